@@ -20,9 +20,9 @@ from _report import Report, cpu_s, rss_mb
 from support.clients.kubectl_session import NEWEST, program
 from support.dashboard import chromium, dashboard, go, tab
 from support.ports import claim_row
-from wherry.alerts.objects import IDLE_FACTOR, IDLE_S, MAX_PAUSE_S
+from wherry.alerts.scanner import IDLE_FACTOR, IDLE_S, MAX_PAUSE_S
 from wherry.machine import lock
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 from wherry.testing.client import Client
 
 MASTER = ("store", "apiserver", "scheduler", "controller-manager")

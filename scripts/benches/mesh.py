@@ -22,9 +22,9 @@ from _report import Report, rss_mb
 from support.network.mesh_rig import Pod, mesh_rig
 from support.objects import mesh as objects
 from support.waiting import eventually
-from wherry.addons.mesh.feed import XdsFeed
-from wherry.addons.mesh.objects import DECODERS
+from wherry.addons.mesh.object_index import DECODERS
 from wherry.addons.mesh.translate import Translator
+from wherry.addons.mesh.xds_feed import XdsFeed
 from wherry.api import mesh
 from wherry.xds.bootstrap import bootstrap
 from wherry.xds.resource import connection_manager, extension, socket_address

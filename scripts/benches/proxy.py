@@ -32,7 +32,7 @@ from wherry.proxy.family import FamilyRules
 from wherry.proxy.lost_masters import LostMasterDisconnector, probe_readyz
 from wherry.proxy.modes import create_proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.portal import build_service_ports
+from wherry.proxy.service_port import build_service_ports
 
 FACTS = RuleSettings("10.244.0.0/16")
 GOALS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}

@@ -25,7 +25,7 @@ from _report import Report, cpu_s, wait_until
 
 from support.ports import claim_row
 from support.store.real.etcd_of_page import Etcd, etcd_of_page
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 
 PODS_A_NODE = 10
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"

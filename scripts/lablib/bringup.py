@@ -40,7 +40,7 @@ from lablib.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.layout import addon_identity
-from wherry.machine.masters.lists import write_address_files
+from wherry.machine.masters.address_files import write_address_files
 from wherry.machine.ranges import ClusterRanges
 
 READY_S: Final = 180.0

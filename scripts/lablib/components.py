@@ -1,6 +1,6 @@
 """The command line of every process of a lab. Pure, but for a few files of the lab.
 
-The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.machine.plan`, so
+The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.machine.process_plan`, so
 a lab runs what a user runs. Only what several hosts on one machine would share is set here.
 """
 
@@ -14,7 +14,7 @@ from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.machine import addons
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import PORTS, MachineConfig, PlannedProcess, plan_processes
+from wherry.machine.process_plan import PORTS, MachineConfig, PlannedProcess, plan_processes
 
 PYTHON: Final = sys.executable
 

@@ -115,7 +115,7 @@ def test_no_grpc_channel_retries_by_itself() -> None:
 
 
 def test_files_that_docstrings_and_comments_name_exist() -> None:
-    """A name in backquotes may leave out the first folders: `raft/match.py`."""
+    """A name in backquotes may leave out the first folders: `raft/log_matching.py`."""
     folders = (*ROOTS, "scripts", "tests", "examples")
     files = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
     known = {"/".join(p.parts[n:]) for p in files for n in range(len(ROOT.parts), len(p.parts))}
@@ -142,8 +142,8 @@ def test_pysyncobj_is_imported_in_one_place() -> None:
 OWN_TLS_CONTEXTS = {
     "pki/server_trust.py": "decides whom clients trust",
     "pki/tls.py": "between Wherry's own processes, with the cluster's CA",
-    "machine/recovery/volumes.py": "asks whether a node of this cluster is up, and sends nothing",
-    "machine/certificates/watch.py": "reads the certificates that this machine serves",
+    "machine/recovery/volume_restore.py": "asks whether a node of this cluster is up, and sends nothing",
+    "machine/certificates/validity_watch.py": "reads the certificates that this machine serves",
     "alerts/destinations.py": "calls a public service, for which no bundle can be given",
 }
 

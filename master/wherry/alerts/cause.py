@@ -16,11 +16,16 @@ from wherry.alerts.message import strip_url_secrets, truncate_body
 from wherry.api.kinds import LEASE, NAMESPACE, POD, SECRET
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, as_sentence, printable_line, walk_answers
+from wherry.explain.answer_format import (
+    evidence_lines,
+    headline,
+    output_lines,
+    split_causes_and_effects,
+)
 from wherry.explain.evidence import with_evidence
 from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
 from wherry.explain.survey import SurveyProblem
-from wherry.explain.text import evidence_lines, headline, output_lines, split_causes_and_effects
 
 HIDDEN: Final = "(hidden)"
 MIN_SECRET: Final = 4

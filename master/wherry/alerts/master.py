@@ -9,12 +9,12 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from wherry.alerts import destinations, masters, secrets, settings
+from wherry.alerts import destinations, master_checks, secrets, settings
 from wherry.alerts.decide import AlertCause, UnobservedScope
 from wherry.alerts.metrics import export_causes_metric
 from wherry.alerts.notifier import SECRET as STATE
 from wherry.alerts.notifier import Notifier
-from wherry.alerts.objects import NODES, OBJECTS, ObjectScanner
+from wherry.alerts.scanner import NODES, OBJECTS, ObjectScanner
 from wherry.alerts.settings import NAMESPACE, AlertSettings, parse_settings
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, StatusError, UnavailableError
@@ -22,7 +22,7 @@ from wherry.api.kinds import SECRET
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.process.addon import MasterContext
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 STEP_S: Final = 2.0
@@ -42,7 +42,7 @@ class _AlertsProcess:
         self._rng = rng
         self._master = master
         self._owners = self._secret_informer(settings.SECRET)
-        self._reports = self._secret_informer(masters.SECRET)
+        self._reports = self._secret_informer(master_checks.SECRET)
         self._status: dict[str, Any] | None = None
         self._elected = False
         self._notifier: Notifier | None = None
@@ -104,17 +104,23 @@ class _AlertsProcess:
 
     async def _write_report(self, status: dict[str, Any]) -> None:
         name = self._master.name
-        own = [c for c in masters.causes_from_status(status, name) if c.source != masters.CLUSTER]
+        own = [
+            c
+            for c in master_checks.causes_from_status(status, name)
+            if c.source != master_checks.CLUSTER
+        ]
         if own or name in self._read_reports():
-            report = msgspec.json.encode(masters.MasterReport(self._clock.now(), own))
-            await secrets.write_secret_key(self._api, masters.SECRET, name, report if own else None)
+            report = msgspec.json.encode(master_checks.MasterReport(self._clock.now(), own))
+            await secrets.write_secret_key(
+                self._api, master_checks.SECRET, name, report if own else None
+            )
 
-    def _read_reports(self) -> dict[str, masters.MasterReport]:
+    def _read_reports(self) -> dict[str, master_checks.MasterReport]:
         reports = {}
         for secret in self._reports.values():
             for name, value in secret.data.items():
                 with suppress(msgspec.DecodeError):
-                    reports[name] = msgspec.json.decode(value, type=masters.MasterReport)
+                    reports[name] = msgspec.json.decode(value, type=master_checks.MasterReport)
         return reports
 
     # The leader
@@ -177,11 +183,16 @@ class _AlertsProcess:
         """Return the latest problems of masters and objects, and what could not be observed."""
         name, reports = self._master.name, self._read_reports()
         if self._status is None:
-            causes, unread = [], {masters.CLUSTER, *map(masters.master_source, (name, *reports))}
+            causes, unread = (
+                [],
+                {master_checks.CLUSTER, *map(master_checks.master_source, (name, *reports))},
+            )
         else:
             reports.pop(name, None)
-            others, unread = masters.causes_from_reports(reports, self._status, self._clock.now())
-            causes = [*masters.causes_from_status(self._status, name), *others]
+            others, unread = master_checks.causes_from_reports(
+                reports, self._status, self._clock.now()
+            )
+            causes = [*master_checks.causes_from_status(self._status, name), *others]
         if self._objects is None:
             return causes, UnobservedScope(frozenset({*unread, OBJECTS, NODES}))
         found, unknown = self._objects.latest_observations()

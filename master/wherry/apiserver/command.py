@@ -32,9 +32,9 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
 from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
-from wherry.apiserver.serving.retired import RetiredCredentialGuard
+from wherry.apiserver.serving.retired_credentials import RetiredCredentialGuard
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
-from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
+from wherry.apiserver.serving.space_monitor import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
 from wherry.apiserver.tunnel.agent import Dialer
 from wherry.http.message import DEFAULT_LIMITS, Limits
@@ -42,10 +42,10 @@ from wherry.kinds.pod_network import initial_network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, parse_duration_flag
-from wherry.process.neighbours import NeighbourFlags
+from wherry.process.neighbour_metrics import NeighbourFlags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.supervisor import ChildSpec, Supervisor
-from wherry.store import retired
+from wherry.store import retired_keys
 from wherry.store.kv import Store
 from wherry.system.memory import set_trim_threshold
 from wherry.system.text import read_text
@@ -422,7 +422,7 @@ async def _check_keys_not_retired(
 ) -> RetiredCredentialGuard:
     keys, tokens = flags.service_account_signing_key_file, flags.access.token_auth_file
     guard = RetiredCredentialGuard(
-        store, partial(retired.file_fingerprints, flags.client_ca_file, keys, tokens)
+        store, partial(retired_keys.file_fingerprints, flags.client_ca_file, keys, tokens)
     )
     runtime.health.add_check("credentials", guard.why_not_serving)
     await guard.wait_until_confirmed()

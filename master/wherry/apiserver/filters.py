@@ -20,7 +20,7 @@ from wherry.apiserver.audit.policy import Stage
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.flowcontrol.pace import RequestPacer, skips_pacing
 from wherry.apiserver.flowcontrol.schemas import Flow
-from wherry.apiserver.long_work import QUEUE
+from wherry.apiserver.offload import QUEUE
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})

@@ -26,7 +26,7 @@ from prometheus_client.utils import floatToGoString
 from wherry.api.version import BUILD_LABELS
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.verbs import RequestAttributes
-from wherry.http.bounds import InFlightLimiter
+from wherry.http.client_limits import InFlightLimiter
 from wherry.kinds.resource import Resource
 
 # kube-apiserver's buckets, and three for faster answers.

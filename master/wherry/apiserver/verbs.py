@@ -17,7 +17,7 @@ import msgspec
 from wherry.api.errors import BadRequestError, Cause, MethodNotAllowedError
 from wherry.api.exchange import PatchType, WatchEvent
 from wherry.api.kinds import NAMESPACE
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.kinds.resource import Resource, Subresource
 from wherry.kinds.rules import fields
 
@@ -312,7 +312,7 @@ def method_not_allowed_error() -> MethodNotAllowedError:
 def raise_if_invalid_options(kind: str, causes: Sequence[Cause]) -> None:
     """Raise `InvalidError` for options of `kind`, such as DeleteOptions, if there are `causes`."""
     if causes:
-        raise refusal.invalid_kind(kind, "meta.k8s.io", "", causes)
+        raise status_errors.invalid_kind(kind, "meta.k8s.io", "", causes)
 
 
 def check_write_options(

@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeVar
 
 from wherry.client.kubeconfig import ClientConfig, Overrides, load, user_files
 from wherry.client.rest import RestApi
-from wherry.machine.directory import default_directory
+from wherry.machine.default_directory import default_directory
 from wherry.process.flags import DIRECTORY, EXISTING_FILE, Flag
 
 T = TypeVar("T")

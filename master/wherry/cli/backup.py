@@ -9,7 +9,7 @@ from wherry.api.quantity import format_size
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.save import save_backup
-from wherry.machine.directory import default_directory
+from wherry.machine.default_directory import default_directory
 from wherry.process.flags import FILE, Command, File, Flag
 
 

@@ -18,7 +18,6 @@ from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.cli.access import ClusterAccessFlags, Namespace
 from wherry.client import history
 from wherry.client.rest import RestApi
-from wherry.explain.ask import parse_object
 from wherry.explain.changes import (
     diff_between_changes,
     format_headline,
@@ -27,9 +26,10 @@ from wherry.explain.changes import (
     gap_line,
     is_routine,
 )
+from wherry.explain.dispatch import parse_object
 from wherry.process.flags import Argument, Command, Flag
 from wherry.undo.manifest import crd_kind
-from wherry.undo.moment import object_of_change
+from wherry.undo.target_change import object_of_change
 
 _LISTED_S: Final = 3600.0
 _COLORS: Final = {"+": "green", "-": "red", "@": "cyan"}

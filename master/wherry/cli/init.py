@@ -10,7 +10,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.certificates.dates import SET_CLOCK, validity_problem
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import (
     SAN_HELP,
     ClusterInitOptions,
@@ -19,7 +19,7 @@ from wherry.machine.init import (
     parse_sans,
 )
 from wherry.machine.layout import ClusterHost
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.ranges import SERVICE_CIDR, SERVICE_HELP
 from wherry.process.flags import DIRECTORY, Command, Flag
 

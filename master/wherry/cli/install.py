@@ -27,24 +27,24 @@ from wherry.client.clock import SystemClock
 from wherry.machine import life_cycle
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest
-from wherry.machine.certificates.obtain import TIMEOUT_S
+from wherry.machine.certificates.signing_request import TIMEOUT_S
 from wherry.machine.datastore.flags import ENDPOINT, Datastore
-from wherry.machine.install import checks, packages, paths, steps, texts, upgrade
+from wherry.machine.install import checks, file_templates, packages, paths, steps, upgrade
 from wherry.machine.install.commands import as_root
+from wherry.machine.install.desired_state import data_directory
+from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
+from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.observe import observe_installed, observe_machine, read_record
-from wherry.machine.install.perform import StepRunner
-from wherry.machine.install.plan import plan_install
 from wherry.machine.install.record import Record
-from wherry.machine.install.wanted import data_directory
-from wherry.machine.install.wanted import desired_installation as wanted_from
+from wherry.machine.install.step_runner import StepRunner
 from wherry.machine.join.join_token import parse_token
+from wherry.machine.join.rest_client import parse_address
 from wherry.machine.join.run import join_cluster
-from wherry.machine.join.server import parse_address
 from wherry.machine.life_cycle import Stage
-from wherry.machine.recovery import master as recovered
+from wherry.machine.recovery import master_restore as recovered
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
-from wherry.machine.recovery.volumes import restore_volumes
+from wherry.machine.recovery.volume_restore import restore_volumes
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import NOT_KEPT, Values, as_list
@@ -150,7 +150,7 @@ def command(
             "--api-address and --datastore-endpoint"
         )
     if registry_mirror:
-        texts.render_mirror_hosts(registry_mirror)
+        file_templates.render_mirror_hosts(registry_mirror)
     installer = _Installer(
         # The saved master may have run no pods.
         given=given if recovery is None else {**given, "role": ["master", "node"]},

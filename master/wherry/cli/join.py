@@ -5,8 +5,8 @@ from typing import Annotated, Literal
 
 import click
 
-from wherry.machine.certificates.obtain import TIMEOUT_S
-from wherry.machine.directory import installed_directory
+from wherry.machine.certificates.signing_request import TIMEOUT_S
+from wherry.machine.default_directory import installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.run import join_cluster
 from wherry.machine.settings.files import set_flags

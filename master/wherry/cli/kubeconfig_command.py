@@ -8,7 +8,7 @@ import click
 from wherry.cli.access import DataDir
 from wherry.client.kubeconfig import user_files
 from wherry.machine import kubeconfig_file
-from wherry.machine.directory import default_directory
+from wherry.machine.default_directory import default_directory
 from wherry.machine.kubeconfig import context_owner
 from wherry.process.flags import Group, Word
 

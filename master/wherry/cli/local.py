@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.local import access, cluster, containers, layout, life_cycle
+from wherry.local import api_access, cluster, containers, layout, life_cycle
 from wherry.local.cluster import LocalCluster
 from wherry.local.engine import ContainerEngine, available_engines
 from wherry.local.flags import ClusterFlags, check_edit_allowed, merge_flags, read_flags_file
@@ -21,7 +21,7 @@ from wherry.local.image import (
     node_image_name,
     own_version,
 )
-from wherry.local.record import UNKNOWN, SettingsRecord, is_older_release
+from wherry.local.settings_record import UNKNOWN, SettingsRecord, is_older_release
 from wherry.machine import kubeconfig_file
 from wherry.machine.kubeconfig import Kubeconfig
 from wherry.process.flags import EXISTING_FILE, Flag, Group, Word
@@ -83,7 +83,7 @@ def create(
     containers.check_host(
         LocalCluster(usable[0], name), record, spec.container_names, "choose another"
     )
-    access.check_context(name)
+    api_access.check_context(name)
     image, version = _choose_image(usable[0], image, base_image)
     spec = replace(
         spec, api_port=spec.api_port or containers.find_free_port()
@@ -231,13 +231,13 @@ def delete(
 ) -> None:
     """Delete a cluster with its volumes, its network and its context. The node image stays."""
     deleted = [cluster.delete_cluster(each, name, _say) for each in available_engines(engine)]
-    current, _ = kubeconfig_file.current_context(access.kubeconfig_paths())
-    if not access.remove_context(name) and not any(deleted):
+    current, _ = kubeconfig_file.current_context(api_access.kubeconfig_paths())
+    if not api_access.remove_context(name) and not any(deleted):
         if ignore_not_found:
             return
         raise ConfigError(_no_cluster_message(engine, name))
     click.echo(f"deleted the cluster {name}")
-    fallback = kubeconfig_file.describe_fallback(access.kubeconfig_paths())
+    fallback = kubeconfig_file.describe_fallback(api_access.kubeconfig_paths())
     if fallback and current in ("", layout.full_name(name)):
         click.echo(fallback)
 
@@ -262,9 +262,9 @@ def _announce_ready(spec: layout.LocalClusterSpec, admin: Kubeconfig) -> None:
     click.echo(f"the cluster {spec.name} is ready at https://{spec.api_endpoint}")
     if spec.registry_port:
         click.echo(f"its registry is localhost:{spec.registry_port}")
-    path, context = access.add_context(spec.name, admin), layout.full_name(spec.name)
+    path, context = api_access.add_context(spec.name, admin), layout.full_name(spec.name)
     try:
-        kubeconfig_file.use_context(access.kubeconfig_paths(), context)
+        kubeconfig_file.use_context(api_access.kubeconfig_paths(), context)
         click.echo(f"kubectl uses context {context!r} now ({path})")
     except ConfigError as error:
         _say(f"warning: {error}")

@@ -16,7 +16,7 @@ from wherry.cli.access import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
-from wherry.machine.recovery.master import list_snapshots, newest_archive
+from wherry.machine.recovery.master_restore import list_snapshots, newest_archive
 from wherry.machine.recovery.setup import set_up_backups as set_up
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, File, Flag, Group, Word

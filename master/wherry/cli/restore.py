@@ -16,7 +16,7 @@ from wherry.machine.backup.prepare import (
 )
 from wherry.machine.backup.restore import perform_restore
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.directory import default_directory, installed_directory
+from wherry.machine.default_directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.step_back.plan import StepBackPlan

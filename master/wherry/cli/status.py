@@ -9,7 +9,7 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.directory import default_directory, default_up_directory
+from wherry.machine.default_directory import default_directory, default_up_directory
 from wherry.machine.status.gather import gather_facts
 from wherry.machine.status.report import (
     as_json,

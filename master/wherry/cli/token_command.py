@@ -7,7 +7,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.machine.directory import default_directory, installed_directory
+from wherry.machine.default_directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
 from wherry.process.flags import DIRECTORY, Group

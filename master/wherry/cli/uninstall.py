@@ -8,15 +8,15 @@ import click
 
 from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags
 from wherry.client.clock import SystemClock
-from wherry.machine.install import paths, provisioned, steps
+from wherry.machine.install import legacy_provisioning, paths, steps
 from wherry.machine.install.commands import as_root
+from wherry.machine.install.desired_state import desired_installation as wanted_from
+from wherry.machine.install.install_plan import initial_record
 from wherry.machine.install.observe import observe_installed, read_record, read_text_or_empty
-from wherry.machine.install.perform import StepRunner
-from wherry.machine.install.plan import initial_record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import desired_installation as wanted_from
+from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.leave import leave_store_members, set_store_aside
-from wherry.machine.masters.lists import read_masters
 from wherry.machine.step_back.purge import plan_purge
 from wherry.process.flags import Command
 
@@ -38,7 +38,10 @@ def command(
     dry_run = consent.dry_run
     with as_root("uninstall"):
         record, first = read_record(), list[steps.Step]()
-        if record is None and provisioned.unit_flags(read_text_or_empty(paths.UNIT)) is not None:
+        if (
+            record is None
+            and legacy_provisioning.unit_flags(read_text_or_empty(paths.UNIT)) is not None
+        ):
             # Scripts of an earlier release have set this host up: its settings are in the unit.
             wanted = wanted_from({})
             record = initial_record(

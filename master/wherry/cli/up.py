@@ -23,10 +23,10 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.client.kubeconfig import user_files
 from wherry.machine import kubeconfig_file, preflight
-from wherry.machine.directory import default_up_directory
+from wherry.machine.default_directory import default_up_directory
 from wherry.machine.last_exit import record_exit
 from wherry.machine.lock import lock_data_directory
-from wherry.machine.plan import (
+from wherry.machine.process_plan import (
     MachineConfig,
     plan_processes,
 )
@@ -38,11 +38,11 @@ from wherry.machine.settings.values import AUTO, as_arguments
 from wherry.machine.up.address import choose_address
 from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory
-from wherry.machine.up.real_node import refuse_default_runtime, refuse_installed
 from wherry.machine.up.supervise import MovedToEtcdError, supervise
+from wherry.machine.up.takeover_guard import refuse_default_runtime, refuse_installed
 from wherry.process.command import process_command
+from wherry.process.prefork import fork_spares
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
-from wherry.process.spare import fork_spares
 from wherry.process.supervisor import STOP_ALL_S
 
 log = logging.getLogger(__name__)

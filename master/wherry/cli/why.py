@@ -37,12 +37,12 @@ from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig, Overrides
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import to_json
-from wherry.explain.ask import explain_with_evidence, parse_object, parse_objects
+from wherry.explain.answer_format import format_text
 from wherry.explain.cluster.control_plane import describe_store_failure
+from wherry.explain.dispatch import explain_with_evidence, parse_object, parse_objects
 from wherry.explain.past_reader import reader_at
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import TIMEOUT_S, RestReader
-from wherry.explain.text import format_text
 from wherry.http.forward_proxy import proxy_from_environment
 from wherry.process.flags import FILE, Argument, Command, Flag, Output, parse_duration_flag
 
@@ -315,7 +315,7 @@ def _explain_everything(
 
 def _explain_connection(flags: _WhyFlags, namespace: str, server: RestReader) -> tuple[str, Json]:
     from wherry.explain.packet.path import TracedRequest, trace_connection
-    from wherry.explain.packet.text import format_path, parse_target, path_json
+    from wherry.explain.packet.trace_format import format_path, parse_target, path_json
 
     word, name = parse_object((flags.source,))
     source = Ref(find_kind(word, server.served_kinds()), name, namespace)

@@ -22,7 +22,7 @@ from wherry.controllers.deployment.controller import DeploymentController
 from wherry.controllers.devices.deallocation import DeallocationController
 from wherry.controllers.devices.pod_claims import PodClaimsController
 from wherry.controllers.devices.taint_eviction import DeviceTaintEvictionController
-from wherry.controllers.endpoints.legacy import EndpointsController
+from wherry.controllers.endpoints.legacy_endpoints import EndpointsController
 from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 from wherry.controllers.endpoints.slices import EndpointSliceController
 from wherry.controllers.garbage.collector import GarbageCollector

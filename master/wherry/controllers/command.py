@@ -16,7 +16,7 @@ from wherry.controllers.autoscaler.replica_calculator import CpuStartupPeriod
 from wherry.controllers.catalogue import CONTROLLERS, select_controllers
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.manifests.mesh_off import MeshLeftoverReporter
+from wherry.controllers.manifests.mesh_leftovers import MeshLeftoverReporter
 from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.zones import EvictionRates
 from wherry.controllers.volume.reclaim import RECYCLER_IMAGE

@@ -27,7 +27,7 @@ from wherry.controllers.catalogue import select_controllers
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
 from wherry.controllers.manifests.applier import NAME, ManifestApplier
-from wherry.controllers.manifests.masters import FingerprintExchange
+from wherry.controllers.manifests.fingerprint_exchange import FingerprintExchange
 
 LEASE_NAME: Final = "kube-controller-manager"
 _DEPLOYER: Final = "deploy-controller"

@@ -37,7 +37,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.live import confirm_before_delete
+from wherry.controllers.live_reads import confirm_before_delete
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 from wherry.controllers.workload.availability import count_available
 from wherry.controllers.workload.ownership import adopt_and_release, owner_still_exists

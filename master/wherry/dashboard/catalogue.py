@@ -14,8 +14,8 @@ from wherry.dashboard.inside.timeline import TIMELINE
 from wherry.dashboard.observe.charts import METRICS_TAB
 from wherry.dashboard.observe.logs import LOGS_PAGE, LOGS_TAB
 from wherry.dashboard.observe.shell import SHELL_TAB
+from wherry.dashboard.views.backups import VOLUMES
 from wherry.dashboard.views.releases import RELEASES
-from wherry.dashboard.views.volumes import VOLUMES
 
 PAGES: Final[Sequence[DashboardPage]] = (
     DEPLOY,

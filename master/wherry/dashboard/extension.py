@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from wherry.api.errors import WherryError
 from wherry.api.kinds import Kind
-from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.session import ViewSession
 
 T = TypeVar("T")

@@ -13,13 +13,13 @@ from nicegui import Client, ui
 from wherry.api.errors import NotFoundError, WherryError
 from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.dashboard import catalogue
-from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.extension import DashboardPage, filter_permitted
+from wherry.dashboard.location import ALL_NAMESPACES, PageLocation, parse_location
 from wherry.dashboard.navigation import Navigation
-from wherry.dashboard.place import ALL_NAMESPACES, PageLocation, parse_location
+from wherry.dashboard.object_source import ListQuery
 from wherry.dashboard.session import ViewSession, run_with_error_display, selected_time
 from wherry.dashboard.slider import TimeSlider
-from wherry.dashboard.source import ListQuery
 from wherry.dashboard.views.home import show_home
 from wherry.dashboard.views.kinds import plural_title, show_kinds
 from wherry.dashboard.views.object import show_object

@@ -7,9 +7,9 @@ from urllib.parse import urlsplit
 from nicegui import ui
 
 from wherry.api.kinds import Kind
-from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.extension import DashboardPage
-from wherry.dashboard.place import ALL_NAMESPACES, PageLocation, object_path
+from wherry.dashboard.location import ALL_NAMESPACES, PageLocation, object_path
 from wherry.dashboard.views.kinds import is_custom, plural_title
 from wherry.dashboard.widgets import box, icon, text
 

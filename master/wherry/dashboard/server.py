@@ -15,7 +15,7 @@ from wherry.client.clock import SystemClock
 from wherry.client.interactive.failover import follow_masters
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
-from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.frame import BrowserTabLayout
 from wherry.dashboard.guard import AccessMiddleware
 

@@ -19,9 +19,9 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
-from wherry.dashboard.cluster import ClusterConnection
-from wherry.dashboard.place import PageLocation, object_path
-from wherry.dashboard.source import PASSING, ListQuery, ObjectSource, validate_path_segment
+from wherry.dashboard.connection import ClusterConnection
+from wherry.dashboard.location import PageLocation, object_path
+from wherry.dashboard.object_source import PASSING, ListQuery, ObjectSource, validate_path_segment
 from wherry.dashboard.widgets import box, error_placeholder, toast
 from wherry.explain.reader import CachedReader
 from wherry.explain.reader import Source as Evidence

@@ -13,7 +13,7 @@ from wherry.api.errors import WherryError
 from wherry.api.history import Span, parse_moment
 from wherry.api.times import format_time
 from wherry.client import history
-from wherry.dashboard.cluster import PULSE_S, ClusterConnection
+from wherry.dashboard.connection import PULSE_S, ClusterConnection
 from wherry.dashboard.widgets import toast
 
 WINDOWS_S: Final = (900, 3600, 6 * 3600, 86400)

@@ -20,8 +20,8 @@ from wherry.api.errors import (
     UnauthorizedError,
     WherryError,
 )
+from wherry.dashboard.object_source import PASSING
 from wherry.dashboard.rows import Tone as Tone
-from wherry.dashboard.source import PASSING
 
 Cell = str | Callable[[], object]
 """Text, or a function that draws."""

@@ -11,7 +11,7 @@ from wherry.api.objects.acme import ISSUER_ANNOTATION, MANAGED_CERTIFICATE, Mana
 from wherry.api.products import CERT_MANAGER
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.explain.answer import Answer
-from wherry.explain.foreign.links import find_secret_writer
+from wherry.explain.foreign.dependencies import find_secret_writer
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import find_references
 

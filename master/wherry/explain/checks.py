@@ -7,11 +7,11 @@ from typing import Final
 from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS, NETWORK_POLICY, PERSISTENT_VOLUME_CLAIM, SERVICE, Kind
-from wherry.explain import acme, roles
+from wherry.explain import acme, role_rules
 from wherry.explain.answer import Answer
 from wherry.explain.backup import check_backup
 from wherry.explain.cluster import webhooks
-from wherry.explain.observe import expiry, running
+from wherry.explain.observe import expiry, ready_workloads
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
 from wherry.explain.traffic import policy_check
@@ -20,13 +20,13 @@ Check = Callable[[Kind, Json, CachedReader], Iterable[Answer]]
 CHECKS: Final[Sequence[tuple[Sequence[Kind], Check]]] = (
     ((INGRESS, GATEWAY), acme.check_certificates),
     ((PERSISTENT_VOLUME_CLAIM,), check_backup),
-    (running.KINDS, running.check_ready_workload),
-    ((SERVICE, INGRESS, HTTP_ROUTE), running.backend_workload_hints),
+    (ready_workloads.KINDS, ready_workloads.check_ready_workload),
+    ((SERVICE, INGRESS, HTTP_ROUTE), ready_workloads.backend_workload_hints),
     (expiry.KINDS, expiry.check_secret_expiry),
     ((NETWORK_POLICY,), policy_check.check_network_policy),
     ((SERVICE,), policy_check.policy_hints_for_service),
     (webhooks.KINDS, webhooks.check_webhook_failures),
-    (roles.KINDS, roles.check_role_rules),
+    (role_rules.KINDS, role_rules.check_role_rules),
 )
 """The kinds that each check is for."""
 

@@ -16,11 +16,11 @@ from wherry.control.explanation import BROKEN, FINE, Ref
 from wherry.controllers.views import StatefulSet
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.foreign.rules import drop_conflicting_fixes
-from wherry.explain.observe import output, sockets
-from wherry.explain.observe.calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe import container_log, sockets
 from wherry.explain.observe.clues import Clue, find_clue, find_silent_clue, find_suspicious_setting
 from wherry.explain.observe.last_change import last_changes
-from wherry.explain.observe.running import with_logged_errors
+from wherry.explain.observe.outbound_calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe.ready_workloads import with_logged_errors
 from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.pods.probe import Probe
@@ -118,19 +118,19 @@ def evidence_log_path(answer: Answer, pod: Pod) -> str:
     """Return the API path of the output that `with_evidence` adds to a pod's answer, or ""."""
     if (status := _container_status(answer, pod)) is None:
         return ""
-    return output.log_path(pod, status.name, previous=_needs_previous_log(answer, status))
+    return container_log.log_path(pod, status.name, previous=_needs_previous_log(answer, status))
 
 
 def _with_container_evidence(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
     if (status := _container_status(answer, pod)) is None:
         return answer
     end = status.state.terminated or status.last_state.terminated
-    read = output.read_log_lines(
+    read = container_log.read_log_lines(
         pod, status.name, reader, previous=_needs_previous_log(answer, status)
     )
     lines = [] if isinstance(read, UnavailableEvidence) else read
-    lines += output.split_log_lines(end.message) if end else ()
-    answer = replace(answer, output=output.pick_informative_lines(lines))
+    lines += container_log.split_log_lines(end.message) if end else ()
+    answer = replace(answer, output=container_log.pick_informative_lines(lines))
     if isinstance(read, UnavailableEvidence):
         answer = _with_unchecked_note(answer, "its output", read)
     manifest = ContainerManifest.from_pod(pod.metadata, status.name, reader)
@@ -142,7 +142,7 @@ def _with_container_evidence(answer: Answer, pod: Pod, reader: CachedReader) -> 
         return answer
     if (
         answer.reason == "ContainerExited"
-        and not output.last_error_lines(lines)
+        and not container_log.last_error_lines(lines)
         and (clue := find_silent_clue(manifest))
     ):
         return _with_clue_as_cause(answer, "output", clue)
@@ -164,19 +164,19 @@ def _with_clue(
     networked = any(map(NETWORK_ERROR.search, answer.output))
     call = find_blocked_call(pod, manifest, answer.output, reader) if networked else None
     clue = None if call else find_clue(answer.output, manifest)
-    if not (networked or clue or output.last_error_lines(lines)):
+    if not (networked or clue or container_log.last_error_lines(lines)):
         call = find_blocked_call(pod, manifest, answer.output, reader)
     if known := call or clue:
         return _with_clue_as_cause(answer, "connection" if call else "output", known)
     if answer.reason == "ContainerExited" and (odd := find_suspicious_setting(manifest)):
         return _with_clue_as_cause(answer, "output", replace(odd, is_guess=True))
-    if answer.reason in ("ContainerExited", "Initializing") and output.last_error_lines(
+    if answer.reason in ("ContainerExited", "Initializing") and container_log.last_error_lines(
         answer.output
     ):
-        answer = replace(answer, error=output.last_error_lines(answer.output)[-1].strip())
+        answer = replace(answer, error=container_log.last_error_lines(answer.output)[-1].strip())
     if not answer.logs or not read:
         return answer
-    if output.last_error_lines(lines):
+    if container_log.last_error_lines(lines):
         return replace(
             answer, helps=f"fix the error that the program reports; its whole output: {answer.logs}"
         )

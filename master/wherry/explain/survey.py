@@ -42,8 +42,14 @@ from wherry.explain.answer import (
     to_json,
     walk_answers,
 )
-from wherry.explain.ask import explain_state
-from wherry.explain.custom import custom_kinds
+from wherry.explain.answer_format import (
+    answer_lines,
+    headline,
+    split_causes_and_effects,
+    unchecked_lines,
+)
+from wherry.explain.custom_resources import custom_kinds
+from wherry.explain.dispatch import explain_state
 from wherry.explain.evidence import with_evidence
 from wherry.explain.foreign.events import RECENT_S
 from wherry.explain.foreign.status import is_worth_listing
@@ -53,7 +59,6 @@ from wherry.explain.owners import WORKLOADS, owner_chain
 from wherry.explain.pods.pod import describe_unavailable_node
 from wherry.explain.reader import ODD, CachedReader
 from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
-from wherry.explain.text import answer_lines, headline, split_causes_and_effects, unchecked_lines
 from wherry.explain.views import AnyObject, Pod
 from wherry.explain.workloads.workload import failure_group_key, is_unhealthy
 

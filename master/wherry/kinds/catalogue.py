@@ -15,8 +15,8 @@ from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import ORDER, Kind
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import GVK, Refuse, Schema, kubernetes_schema
-from wherry.kinds.schema.check import Check
-from wherry.kinds.schema.zeros import get_zero_table
+from wherry.kinds.schema.type_check import Check
+from wherry.kinds.schema.zero_values import get_zero_table
 
 
 def _collect_built_in_resources() -> dict[Kind, Resource]:

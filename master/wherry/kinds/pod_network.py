@@ -17,8 +17,7 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_port, parse_ip
 from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, RuleTable, at_most, one_of
-from wherry.kinds.schema.definitions import TIME
-from wherry.kinds.schema.own import (
+from wherry.kinds.schema.builders import (
     boolean_schema,
     integer_schema,
     kind_definitions,
@@ -26,6 +25,7 @@ from wherry.kinds.schema.own import (
     ref_schema,
     string_schema,
 )
+from wherry.kinds.schema.definitions import TIME
 from wherry.kinds.strategy import Strategy
 
 _OPTIONS = {

@@ -18,7 +18,7 @@ from wherry.kinds.columns import (
     labels_text,
 )
 from wherry.kinds.pod.defaults import default_template
-from wherry.kinds.pod.gated import drop_gated_fields_at
+from wherry.kinds.pod.feature_gates import drop_gated_fields_at
 from wherry.kinds.pod.spec import validate_long_running_template, validate_template
 from wherry.kinds.pod.warnings import pod_template_warnings
 from wherry.kinds.resource import ALL, SCALE, STATUS, Resource

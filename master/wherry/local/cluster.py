@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.local import layout, record
+from wherry.local import layout, settings_record
 from wherry.local.engine import ContainerEngine, EngineError
 from wherry.local.image import BASE
 from wherry.local.layout import CLUSTER, full_name, is_master
-from wherry.local.record import SettingsRecord
+from wherry.local.settings_record import SettingsRecord
 
 Say = Callable[[str], None]
 _WRITER: Final = "io.wherry.writer"
@@ -84,7 +84,7 @@ class LocalCluster:
         writer = secrets.token_hex(8)
         labels = {
             CLUSTER: self.name,
-            record.SETTINGS: record.encode_settings_label(new),
+            settings_record.SETTINGS: settings_record.encode_settings_label(new),
             _WRITER: writer,
         }
         try:
@@ -140,11 +140,11 @@ def list_clusters(engine: ContainerEngine) -> list[LocalCluster]:
         labels = volume["Labels"]
         cluster = found.setdefault(labels[CLUSTER], LocalCluster(engine, labels[CLUSTER]))
         cluster.volumes.add(volume["Name"])
-        kept = record.decode_settings_label(labels.get(record.SETTINGS, ""))
+        kept = settings_record.decode_settings_label(labels.get(settings_record.SETTINGS, ""))
         if kept and (not cluster.record or kept.generation > cluster.record.generation):
             cluster.record = kept
     for name, each in found.items():
-        each.record = each.record or record.settings_from_containers(
+        each.record = each.record or settings_record.settings_from_containers(
             name, each.containers, each.container_names, BASE
         )
     return [found[name] for name in sorted(found)]

@@ -9,10 +9,10 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.local import image, network, proxy
+from wherry.local import http_proxy, image, network
 from wherry.local.cluster import LocalCluster, Say
 from wherry.local.layout import CLUSTER, FOUNDER, LOOPBACK, full_name, is_machine
-from wherry.local.record import DIGEST, PROXY, SettingsRecord
+from wherry.local.settings_record import DIGEST, PROXY, SettingsRecord
 
 _SYSTEM: Final = (
     *("/dev", "/etc", "/proc", "/run", "/sys", "/tmp", "/usr", "/var"),  # noqa: S108  # a machine's
@@ -118,7 +118,7 @@ def start_containers(
         engine.run("container", "rm", *cluster.full_names(old))
     if missing := [part for part in new if part not in old]:
         say(f"starting {', '.join(missing)} in {engine.program}")
-    for name in proxy.loopback_proxy_variables(os.environ)[:1] if new else ():
+    for name in http_proxy.loopback_proxy_variables(os.environ)[:1] if new else ():
         say(f"warning: machines cannot reach a proxy on loopback, so they do not get ${name}")
     for part in new:
         _create_container(cluster, record, part)
@@ -146,7 +146,7 @@ def _has_old_proxy(cluster: LocalCluster, part: str, say: Say) -> bool:
     """Tell whether a stopped machine is to be replaced because the shell's proxy has changed."""
     if not is_machine(part) or part not in cluster.containers or cluster.is_running(part):
         return False
-    now = proxy.proxy_digest(os.environ)
+    now = http_proxy.proxy_digest(os.environ)
     if cluster.containers[part]["Config"]["Labels"].get(PROXY, now) == now:
         return False
     if files := files_outside_volume(cluster, part):
@@ -183,10 +183,10 @@ def _create_container(cluster: LocalCluster, record: SettingsRecord, part: str) 
         cluster.volumes.add(volume)
     options = [
         f"--label={DIGEST}={record.container_digest(part)}",
-        f"--label={PROXY}={proxy.proxy_digest(os.environ)}",
+        f"--label={PROXY}={http_proxy.proxy_digest(os.environ)}",
         f"--volume={record.settings_volume}:/etc/wherry-local:ro",
         f"--env=LOCAL_HOST={engine.host_alias or record.gateway}",
-        *(f"--env={name}" for name in proxy.proxy_variable_names(os.environ)),
+        *(f"--env={name}" for name in http_proxy.proxy_variable_names(os.environ)),
     ]
     if engine.is_podman:
         options.append("--http-proxy=false")  # or it hands on a proxy on loopback too

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.local import proxy
+from wherry.local import http_proxy
 from wherry.local.engine import ContainerEngine, available_engines
 from wherry.machine.image_archive import append_to_archive
 from wherry.machine.install.software import requirements_for_extras, wherry_package_files
@@ -87,7 +87,7 @@ def ensure_node_image(engine: ContainerEngine, base: str, say: Callable[[str], N
             file.write_bytes(data)
         given = [
             f"--build-arg={each}"
-            for each in (f"BASE={base}", *proxy.proxy_variable_names(os.environ))
+            for each in (f"BASE={base}", *http_proxy.proxy_variable_names(os.environ))
         ]
         if not engine.run_with_output("build", "--force-rm", *given, "-t", name, folder):
             raise ConfigError(

@@ -9,11 +9,11 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.local import access, containers, network
+from wherry.local import api_access, containers, network
 from wherry.local.cluster import LocalCluster, Say, delete_cluster, list_clusters
 from wherry.local.engine import ContainerEngine, EngineError
 from wherry.local.layout import FOUNDER, LocalClusterSpec, full_name, is_machine, is_master
-from wherry.local.record import SettingsRecord, count_machines
+from wherry.local.settings_record import SettingsRecord, count_machines
 from wherry.machine.kubeconfig import Kubeconfig
 
 _IS_JOINED: Final = ("sh", "-c", "[ ! -e /var/lib/wherry-joined ] || echo joined")
@@ -162,15 +162,17 @@ def await_ready(
     text = cluster.exec_in_machine(
         master, "cat", "/var/lib/wherry/admin.kubeconfig", timeout_s=timeout_s
     )
-    admin = access.with_published_endpoint(text, record.spec.api_endpoint)
+    admin = api_access.with_published_endpoint(text, record.spec.api_endpoint)
     if record.spec.entry_container == FOUNDER or cluster.is_running(record.spec.entry_container):
-        asyncio.run(access.await_nodes(admin, machines, timeout_s))
+        asyncio.run(api_access.await_nodes(admin, machines, timeout_s))
         if record.generation and list(parts) == cluster.container_names:
             host = record.gateway
             if alias := cluster.engine.host_alias:
                 ask = ("sh", "-c", f"getent ahostsv4 {alias} || echo {host}")
                 host = cluster.exec_in_machine(master, *ask, timeout_s=timeout_s).split()[0]
-            asyncio.run(access.configure_cluster(admin, machines, host, record.spec.registry_port))
+            asyncio.run(
+                api_access.configure_cluster(admin, machines, host, record.spec.registry_port)
+            )
     return admin
 
 

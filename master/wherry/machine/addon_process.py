@@ -18,7 +18,7 @@ from wherry.client.election import LeaderElector
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.addons import package_of
 from wherry.machine.layout import addon_identity
-from wherry.machine.plan import PORTS, join_host_port
+from wherry.machine.process_plan import PORTS, join_host_port
 from wherry.pki.tls import TlsFiles
 from wherry.process.addon import MasterContext
 from wherry.process.client import ClientFlags, default_identity
@@ -52,7 +52,7 @@ class AddonProcessFlags:
 
         Few add-ons have a server, so the import is late.
         """
-        from wherry.store.rpc.renewal import server_credentials
+        from wherry.store.rpc.certificate_reload import server_credentials
 
         cert = self.tls_cert_file or self.client.cert_file
         key = self.tls_private_key_file or self.client.key_file
@@ -78,7 +78,7 @@ async def _send_backup_archive(
 
     The import is late, since only the add-on `backup` needs it.
     """
-    from wherry.machine.recovery.nightly import send_master_archive
+    from wherry.machine.recovery.backup_hook import send_master_archive
 
     await send_master_archive(directory, clock, send)
 

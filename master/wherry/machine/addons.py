@@ -22,12 +22,12 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.api.objects.images import IMAGE_REFERENCE
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import KeyPairFiles
-from wherry.machine.directory import service_of
+from wherry.machine.certificates.key_pairs import KeyPairFiles
+from wherry.machine.default_directory import service_of
 from wherry.machine.layout import addon_identity, addon_user
-from wherry.machine.masters.lists import write_if_changed
-from wherry.machine.plan import Addon, MachineConfig
+from wherry.machine.masters.address_files import write_if_changed
 from wherry.machine.ports import ListenPort, parse_ports
+from wherry.machine.process_plan import Addon, MachineConfig
 from wherry.machine.remedy import SetFlags
 from wherry.pki.certificates import issue
 from wherry.pki.request import matches_private_key

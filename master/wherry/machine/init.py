@@ -20,7 +20,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.machine import addons
 from wherry.machine.certificates.dates import validity_problem
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.join import token_files
 from wherry.machine.kubeconfig import AdminAccess, Kubeconfig, update_admin_access
 from wherry.machine.layout import ClusterHost, certificate_subjects

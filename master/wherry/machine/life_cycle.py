@@ -19,7 +19,7 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine import lock
-from wherry.machine.directory import installed_record, is_installed
+from wherry.machine.default_directory import installed_record, is_installed
 from wherry.process.files import sync_directory
 
 

@@ -13,7 +13,7 @@ import yaml
 
 from wherry.api.yaml_text import original_text
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.settings.values import IDENTITY, Values, as_list
 from wherry.process.config_file import parse_config
 

@@ -8,8 +8,8 @@ import logging
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.machine.directory import service_of
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.default_directory import service_of
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.remedy import SetFlags
 
 log = logging.getLogger(__name__)
@@ -68,8 +68,8 @@ def name_in_store(directory: Path) -> str:
     if not directory.is_dir():
         return ""
     # Late: an ordinary start does not read the log, and `up` stays small while it runs.
-    from wherry.store.raft.record import read_wal_meta
-    from wherry.store.tools.files import ReadOnlyDirectory
+    from wherry.store.raft.wal_format import read_wal_meta
+    from wherry.store.tools.read_only import ReadOnlyDirectory
 
     try:
         meta = read_wal_meta(ReadOnlyDirectory(directory))

@@ -14,7 +14,7 @@ class ListenPort:
     Attributes:
         name: One that ends with `-health` is on loopback.
         number: The well-known one; `--ports-from` moves those of `TCP`.
-        process: As `plan.py` names it.
+        process: As `process_plan.py` names it.
         clients: Who uses it from elsewhere; "" keeps it closed in the firewall.
         purpose: For the manual.
     """

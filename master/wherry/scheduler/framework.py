@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from wherry.api.objects import Node, Service
 from wherry.scheduler.affinity import AffinityTerm, WeightedAffinityTerm
-from wherry.scheduler.binding.reservation import PreBindStep
+from wherry.scheduler.binding.pre_bind_writes import PreBindStep
 from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.cache.node_info import NodeInfo, PodGroupKey, PodInfo
 from wherry.scheduler.cache.node_set import NodeSet, Partition
@@ -30,7 +30,7 @@ MAX_NODE_SCORE: Final = 100
 
 
 class ClusterEvent(Flag):
-    """Changes of the cluster that may make a pending pod schedulable (`wherry.scheduler.hints`)."""
+    """Changes of the cluster that may make a pending pod schedulable (`wherry.scheduler.queueing_hints`)."""
 
     NODE_ADDED = auto()
     NODE_GONE = auto()

@@ -23,20 +23,15 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
+from wherry.scheduler.binding.pre_bind_writes import PreBindError
 from wherry.scheduler.binding.pre_binder import PreBinder
 from wherry.scheduler.binding.reporter import PendingReason, SchedulingReporter
-from wherry.scheduler.binding.reservation import PreBindError
 from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo, update_affects_cache
 from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.core import Bind, Decision, Unschedulable, run_pre_filters, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
-from wherry.scheduler.hints import (
-    are_pods_related,
-    offer_node_to_waiting_pods,
-    pods_helped_by_claim_change,
-)
 from wherry.scheduler.preemption import (
     Preemption,
     PreemptionFailure,
@@ -44,6 +39,11 @@ from wherry.scheduler.preemption import (
     preempt,
 )
 from wherry.scheduler.queue import QueuedPod, SchedulingQueue, SubQueue
+from wherry.scheduler.queueing_hints import (
+    are_pods_related,
+    offer_node_to_waiting_pods,
+    pods_helped_by_claim_change,
+)
 from wherry.scheduler.views import MetadataOnlyObject, Node, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)

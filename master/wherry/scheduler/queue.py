@@ -3,7 +3,7 @@
     active         ready to be tried, by priority, then by age
     backing off    tried in vain lately: 1 s, 2 s, 4 s, ... 10 s, then active
     unschedulable  no node fits; waits until something changes that may help it
-                   (`wherry.scheduler.hints`), or 5 minutes have passed
+                   (`wherry.scheduler.queueing_hints`), or 5 minutes have passed
     gated          has `schedulingGates`; is not tried before the last one is removed
 
     add -> active -> pop -> (bound) gone

@@ -26,7 +26,7 @@ from wherry.stack.model import (
 from wherry.stack.mounts import MountTranslator, volume_claims
 from wherry.stack.names import digest, object_name
 from wherry.stack.placement import placement_fields
-from wherry.stack.restart import (
+from wherry.stack.restart_policy import (
     check_shared_pod_member,
     job_policy,
     must_complete,

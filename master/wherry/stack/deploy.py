@@ -3,9 +3,9 @@
 A deploy keeps no state of its own, so one that was interrupted is completed by the next:
 
 1. It refuses to touch objects without the stack's label, and has the API server check the others.
-   It also refuses storage changes (`storage.py`), and pods that no node can run (`nodes.py`).
+   It also refuses storage changes (`storage_changes.py`), and pods that no node can run (`node_checks.py`).
 2. It prunes, and waits until those pods are gone: a renamed service may use the same claim or port.
-3. It applies each workload when those that it depends on are ready (`waiting.py`).
+3. It applies each workload when those that it depends on are ready (`deploy_wait.py`).
 """
 
 import asyncio
@@ -27,7 +27,8 @@ from wherry.api.exchange import PatchType
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.client.rest import RestApi
-from wherry.stack import nodes, storage
+from wherry.stack import node_checks, storage_changes
+from wherry.stack.deploy_wait import DeployFailure, DeployWaiter, StackSnapshot
 from wherry.stack.model import ROLLBACK, STACK, Stack, StackWorkload
 from wherry.stack.names import escape_unprintable
 from wherry.stack.progress import (
@@ -42,7 +43,6 @@ from wherry.stack.progress import (
     replacement_patch,
 )
 from wherry.stack.pull import pull_images
-from wherry.stack.waiting import DeployFailure, DeployWaiter, StackSnapshot
 
 WORKLOADS: Final = (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.JOB)
 CLAIM: Final = kinds.PERSISTENT_VOLUME_CLAIM
@@ -98,11 +98,11 @@ def _storage_problems(
 ) -> list[str]:
     claims = {kind_and_name(obj)[1]: obj for obj in actual if obj["kind"] == CLAIM.kind}
     workloads = [obj for obj in actual if _KINDS[obj["kind"]] in WORKLOADS]
-    changes = storage.find_storage_changes(stack, workloads, claims, allowed)
+    changes = storage_changes.find_storage_changes(stack, workloads, claims, allowed)
     return [
-        *([*changes, storage.REMEDY] if changes else ()),
+        *([*changes, storage_changes.REMEDY] if changes else ()),
         *(why for name, why in stack.unfilled.items() if name not in claims),
-        *nodes.split_claim_errors(stack, claims.values()),
+        *node_checks.split_claim_errors(stack, claims.values()),
     ]
 
 
@@ -174,7 +174,7 @@ class Deployer:
                 say=self._say,
                 timeout_s=self._timeout_s,
             )
-        nodes.prefer_current_nodes(stack, actual.values(), pods)
+        node_checks.prefer_current_nodes(stack, actual.values(), pods)
         await self._delete_and_wait(pruned, "pruned")
         await self._write_dns_rewrites(stack.rewrites)
         for its_key, obj in sorted(stack.objects.items()):
@@ -217,20 +217,20 @@ class Deployer:
                 found = await self._list(kinds.NODE)
             except ForbiddenError:
                 return []
-            missing = nodes.missing_image_errors(stack, found)
+            missing = node_checks.missing_image_errors(stack, found)
             if not missing or asyncio.get_running_loop().time() >= deadline:
                 break
             await asyncio.sleep(_POLL_S)
         allowed = {}
-        for node in found if any(map(nodes.unsafe_sysctls, stack.workloads)) else ():
+        for node in found if any(map(node_checks.unsafe_sysctls, stack.workloads)) else ():
             name = node["metadata"]["name"]
             # An agent of an earlier release does not have the key.
             with suppress(StatusError, UnavailableError, TimeoutError, KeyError):
                 async with asyncio.timeout(_AGENT_S):
                     page = await self._api.request("GET", f"/api/v1/nodes/{name}/proxy/configz")
                 allowed[name] = json.loads(page)["kubeletconfig"]["allowedUnsafeSysctls"]
-        refused = nodes.refused_sysctl_errors(stack, found, allowed)
-        return [*nodes.unknown_node_errors(stack, found), *missing, *refused]
+        refused = node_checks.refused_sysctl_errors(stack, found, allowed)
+        return [*node_checks.unknown_node_errors(stack, found), *missing, *refused]
 
     async def _dry_run_stack(
         self, stack: Stack, actual: dict[tuple[str, str], Object], namespace: str

@@ -19,7 +19,7 @@ import yaml
 
 from wherry.api import Object
 from wherry.api.errors import ConfigError
-from wherry.stack.local import ReadablePaths
+from wherry.stack.local_files import ReadablePaths
 from wherry.stack.model import ComposeProject
 from wherry.system.text import read_text
 

@@ -15,11 +15,11 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.client.rest import RestApi
+from wherry.stack.deploy_wait import pull_failure
 from wherry.stack.model import PULLED, SERVICE, Stack, StackWorkload, service_containers
 from wherry.stack.names import digest, escape_unprintable
-from wherry.stack.nodes import candidate_nodes
+from wherry.stack.node_checks import candidate_nodes
 from wherry.stack.progress import container_statuses
-from wherry.stack.waiting import pull_failure
 
 _PULL: Final = "wherry.io/stack-pull"
 _POLL_S: Final = 1.0

@@ -26,15 +26,15 @@ from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.quota.upkeep import MemberUpkeep, memory_limit_bytes
 from wherry.store.raft.disk import CorruptError, DirectoryDisk
 from wherry.store.raft.divergence import DivergedError
-from wherry.store.raft.machine import JoinResult, RaftConfig
-from wherry.store.raft.record import read_wal_meta
+from wherry.store.raft.state_machine import JoinResult, RaftConfig
+from wherry.store.raft.wal_format import read_wal_meta
 from wherry.store.replica import Replica
+from wherry.store.rpc.certificate_reload import reload_certificates_forever
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import pin_file, read_pin, write_pin
 from wherry.store.rpc.net import SocketNetwork, parse_cluster
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
-from wherry.store.rpc.pin import pin_file, read_pin, write_pin
-from wherry.store.rpc.renewal import reload_certificates_forever
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand

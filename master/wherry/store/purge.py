@@ -17,7 +17,7 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.store.mvcc.entry import Forget, encode_command
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.replica import Replica
 
 _ANSWER_S: Final = 10.0

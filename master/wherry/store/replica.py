@@ -63,9 +63,9 @@ from wherry.store.quota.space import (
 from wherry.store.raft.core import FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import NoResult, RaftConfig
 from wherry.store.raft.message import DiskSpaceLevel
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.rpc import messages
 from wherry.store.rpc.forwarding import (
     Forwarder,

@@ -2,7 +2,7 @@
 
     the test's process                      the cluster's process
     plugin.py    fixtures                   main.py         lives, forks, cleans up
-    cluster.py   Cluster  --- channel --->  inside.py       what a test can ask for
+    cluster.py   Cluster  --- channel --->  cluster_process.py  the calls of a test
     client.py    Client   --- HTTPS ----->  components.py   API server, controllers, nodes
                                             processes.py    the operators, its children
 

@@ -1,6 +1,6 @@
 """API server, scheduler, controllers and hollow nodes in one event loop.
 
-They are wired as `wherry up` wires its processes (`machine/plan.py`), with the same users and
+They are wired as `wherry up` wires its processes (`machine/process_plan.py`), with the same users and
 certificates. What differs: the store is in memory, there is no leader election, components call the
 API server in-process, and the two listeners (REST, and the agents' for logs and usage) are run by
 the caller, who closes them before a fork. There is no ConfigMap `kube-public/cluster-info`.
@@ -28,10 +28,10 @@ from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.verbs import Verbs
 from wherry.http import HttpServer, Limits
 from wherry.store.memory import MemoryStore
-from wherry.testing.beside import InProcessComponents, Spawn
 from wherry.testing.credentials import LOOPBACK, Pki
-from wherry.testing.front import RealTimeWatches, RequestLoggingHandler
+from wherry.testing.http_layer import RealTimeWatches, RequestLoggingHandler
 from wherry.testing.loop import REAL, ClusterLoop, ListenerClock
+from wherry.testing.other_components import InProcessComponents, Spawn
 from wherry.testing.webhooks import LocalOutbound
 
 START_S: Final = 60.0

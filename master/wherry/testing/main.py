@@ -25,8 +25,8 @@ from typing import NoReturn
 gc.disable()  # imports make no garbage, and searching for it takes a tenth of their time
 
 from wherry.testing import channel  # noqa: E402
+from wherry.testing.cluster_process import Call, ClusterProcess  # noqa: E402
 from wherry.testing.components import START_S  # noqa: E402
-from wherry.testing.inside import Call, ClusterProcess  # noqa: E402
 from wherry.testing.loop import ClusterLoop  # noqa: E402
 from wherry.testing.processes import kill_groups  # noqa: E402
 

@@ -16,10 +16,10 @@ from wherry.api.times import format_micro_time
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.explain.answer import printable_line
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
-from wherry.explain.text import format_text
 from wherry.kinds.catalogue import BUILT_IN
 
 _LINES: Final = 30

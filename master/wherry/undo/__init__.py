@@ -1,6 +1,6 @@
 """`wherry undo`: writes objects of the history back through the API (docs/undo.md).
 
-    read.py     history and present -> Situation      moment.py, secret_values.py
+    read.py     history and present -> Situation      target_change.py, secret_values.py
     plan.py     Situation -> Plan                     manifest.py, consent.py, claims.py
     report.py   Plan -> text
     write.py    Plan -> requests                      volumes.py

@@ -24,7 +24,7 @@ from wherry.api.objects.secret_copy import may_be_copy
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref, Write
 from wherry.explain import fix
-from wherry.explain.observe.recorded import change_author
+from wherry.explain.observe.change_history import change_author
 from wherry.explain.reader import CachedReader
 from wherry.undo import claims
 from wherry.undo.consent import (
@@ -43,9 +43,9 @@ from wherry.undo.manifest import (
     is_terminating,
     mutable_fields,
 )
-from wherry.undo.moment import MANAGER
 from wherry.undo.report import undo_command_line
-from wherry.undo.situation import UndoPlan, UndoState, UndoStep
+from wherry.undo.state import UndoPlan, UndoState, UndoStep
+from wherry.undo.target_change import MANAGER
 
 _HELM_RELEASE: Final = "helm.sh/release.v1"
 _ORDER: Final[Sequence[Sequence[Kind]]] = (

@@ -26,9 +26,9 @@ from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.explain.changes import format_moment
+from wherry.explain.observe.change_history import is_deletion
 from wherry.explain.observe.deleted import last_deletion
-from wherry.explain.observe.recorded import is_deletion
-from wherry.undo import claims, moment
+from wherry.undo import claims, target_change
 from wherry.undo.consent import BINDINGS, restricts_namespace, subject_user_name
 from wherry.undo.manifest import (
     TRANSIENT,
@@ -41,7 +41,7 @@ from wherry.undo.manifest import (
     patch_between,
 )
 from wherry.undo.report import deletion_burst_hint, undo_command_line
-from wherry.undo.situation import Objects, UndoState
+from wherry.undo.state import Objects, UndoState
 
 T = TypeVar("T")
 _AT_ONCE: Final = 8
@@ -130,13 +130,13 @@ class _UndoStateReader:
         actual = await self._get_when_settled()
         changes = await self._list_changes(target)
         span = await history.required_span(api)
-        moment.check_history_current(span)
+        target_change.check_history_current(span)
         situation.now = span.now
         if when:
             situation.time = parse_moment(when, span.now)
         else:
             situation.cause = await self._find_change_to_undo(changes, span)
-            situation.time = moment.time_just_before(situation.cause)
+            situation.time = target_change.time_just_before(situation.cause)
         situation.desired[target] = await self._get_desired(actual)
         if actual:
             situation.actual[target] = actual
@@ -176,18 +176,18 @@ class _UndoStateReader:
 
     async def _find_change_to_undo(self, changes: Sequence[Change], span: Span) -> Change:
         target, situation = self._target, self._situation
-        cause = moment.change_to_undo(target, changes)
+        cause = target_change.change_to_undo(target, changes)
         if target.kind == k.NAMESPACE:
             is_deleted = cause is not None and is_deletion(cause)
-            end = moment.time_just_before(cause) if cause and is_deleted else span.now
-            begin = end - (5 * moment.BURST_S if is_deleted else _BURST_SEARCH_S)
+            end = target_change.time_just_before(cause) if cause and is_deleted else span.now
+            begin = end - (5 * target_change.BURST_S if is_deleted else _BURST_SEARCH_S)
             namespace = "" if is_deleted else target.name  # a former one's list is closed
             found = history.all_changes(self._api, namespace, since=max(begin, 0), until=end)
-            burst = moment.last_deletion_burst([each async for each in found], target.name)
-            if burst and (not is_deleted or end - burst[-1].time < moment.BURST_S):
+            burst = target_change.last_deletion_burst([each async for each in found], target.name)
+            if burst and (not is_deleted or end - burst[-1].time < target_change.BURST_S):
                 situation.burst = burst
         if cause is not None:
-            moment.check_not_in_gap(target, cause, span)
+            target_change.check_not_in_gap(target, cause, span)
             return cause
         begins = format_moment(span.trimmed.get(target.namespace, span.since), None)
         if not changes:
@@ -218,7 +218,7 @@ class _UndoStateReader:
             raise ConfigError(f"{maker} manages {target}, so undo the change there")
         if target.kind == k.PERSISTENT_VOLUME and not actual:
             # Its owner may have saved the data by setting Retain while it was being deleted.
-            last = moment.object_of_change((await self._list_changes(target))[-1])["spec"]
+            last = target_change.object_of_change((await self._list_changes(target))[-1])["spec"]
             if last.get("persistentVolumeReclaimPolicy") == "Retain":
                 then["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
         if not cause or not actual or is_deletion(cause) or target.kind == k.SECRET:
@@ -255,13 +255,13 @@ class _UndoStateReader:
         if (deletion := last_deletion(later)) is None:
             return
         created = [each for each in later if each.type == "ADDED"]
-        strangers = (each for each in created if not each.manager.startswith(moment.MANAGER))
+        strangers = (each for each in created if not each.manager.startswith(target_change.MANAGER))
         situation.successor = next(strangers, None)
         await self._read_rewritten_objects(
             name, [each for each in created if each.time > deletion.time]
         )
         if not (situation.successor or deletion.found):
-            await self._read_deletion_baseline(moment.time_just_before(deletion), kinds)
+            await self._read_deletion_baseline(target_change.time_just_before(deletion), kinds)
 
     async def _read_deletion_baseline(self, time: float, kinds: Sequence[Kind]) -> None:
         """Read what the namespace had when its deletion began, as the baseline for consents."""
@@ -284,7 +284,7 @@ class _UndoStateReader:
         if actual := situation.actual.get(target):
             changes = await self._list_changes(target)
             own = [each for each in changes if each.uid == actual["metadata"]["uid"]]
-            if any(each.type == "MODIFIED" and moment.is_by_user(each) for each in own):
+            if any(each.type == "MODIFIED" and target_change.is_by_user(each) for each in own):
                 situation.deleted_with.pop(target, None)
 
     async def _read_custom_objects(self, changes: Sequence[Change], span: Span) -> None:
@@ -324,8 +324,8 @@ class _UndoStateReader:
         async for change in history.all_changes(self._api, namespace, since=since):
             group = change.api_version.rpartition("/")[0]
             kind = self._kinds.get(f"{change.resource}.{group}" if group else change.resource)
-            is_removal = change.type == "DELETED" and change.manager != moment.MANAGER
-            if kind and (is_removal or moment.is_by_user(change)):
+            is_removal = change.type == "DELETED" and change.manager != target_change.MANAGER
+            if kind and (is_removal or target_change.is_by_user(change)):
                 self._situation.rewritten.add(Ref(kind, change.name, change.namespace))
         self._situation.rewritten.discard(self._target)
 
@@ -361,9 +361,11 @@ class _UndoStateReader:
             if ref.kind == k.SECRET:
                 own = [each for each in changes if not is_deletion(each)]
             elif ref.kind == k.POD:  # a deletion makes a running pod fail
-                own = [each for each in own if not is_terminating(moment.object_of_change(each))]
+                own = [
+                    each for each in own if not is_terminating(target_change.object_of_change(each))
+                ]
             if own:
-                situation.last[ref] = moment.object_of_change(own[-1])
+                situation.last[ref] = target_change.object_of_change(own[-1])
         if is_claim:
             await self._read_claim(ref)
         for reference in desired["metadata"].get("ownerReferences", ()):
@@ -384,7 +386,9 @@ class _UndoStateReader:
         ):
             return False
         later = (each for each in await self._list_changes(ref, since=time) if each.time > time)
-        return not any(moment.is_by_user(e) or e.manager == moment.MANAGER for e in later)
+        return not any(
+            target_change.is_by_user(e) or e.manager == target_change.MANAGER for e in later
+        )
 
     def _is_last_version(self, ref: Ref) -> bool:
         """Tell whether the desired version is known to be the last, which saves a request."""

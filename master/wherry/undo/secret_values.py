@@ -36,17 +36,17 @@ from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.backup.encryption import encryption_config_in_backup
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore import keys
-from wherry.machine.directory import installed_record
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.default_directory import installed_record
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.step_back.present import read_machine
+from wherry.machine.step_back.current_state import read_machine
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range, Store
 from wherry.store.raft.snapshot import MAGIC
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.tools import stopped
-from wherry.store.tools.archive import open_parent_directory
+from wherry.store.tools import stopped_member
 from wherry.store.tools.inspection import load_snapshot
+from wherry.store.tools.snapshot_file import open_parent_directory
 from wherry.undo.read import get_object
 
 Version = tuple[str, str]
@@ -135,7 +135,7 @@ class SecretValueSearch:
                 encryptions.append(encryption_config_in_backup(archive).encryption)
                 header, state = load_snapshot(archive.store, SNAPSHOT)
                 if LOG in archive.store.file_names():
-                    stopped.replay(state, header.cluster, archive.store, LOG)
+                    stopped_member.replay(state, header.cluster, archive.store, LOG)
         for version, key in list(self._keys.items()):
             self._decrypt_if_matching(
                 version, state.peek_version(key, int(version[1])), encryptions

@@ -35,7 +35,7 @@ from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.undo import claims, moment
+from wherry.undo import claims, target_change
 from wherry.undo.consent import BINDINGS, restricts_namespace
 from wherry.undo.manifest import (
     UNDONE,
@@ -47,7 +47,7 @@ from wherry.undo.manifest import (
 )
 from wherry.undo.plan import lost_cluster_ip, write_stage
 from wherry.undo.read import get_object, rest_path, run_concurrently
-from wherry.undo.situation import UndoPlan, UndoStep
+from wherry.undo.state import UndoPlan, UndoStep
 from wherry.undo.volumes import ClaimRestore
 
 _PATIENCE_S: Final = 45.0
@@ -77,7 +77,9 @@ class PlanWriter:
 
     def __init__(self, api: RestApi, plan: UndoPlan, say: Callable[[str], None]) -> None:
         self._api, self._plan, self._say = api, plan, say
-        self._manager = moment.MANAGER if plan.situation.cause else moment.MANAGER_WITH_TIME
+        self._manager = (
+            target_change.MANAGER if plan.situation.cause else target_change.MANAGER_WITH_TIME
+        )
         self._failing_since: float | None = None
         self._is_dry = False
         self.done: dict[Ref, Json] = {}
@@ -287,7 +289,7 @@ class PlanWriter:
 
         async def annotate(value: str | None) -> None:
             patch = {"metadata": {"annotations": {backup.INHERIT: value}}}
-            await self._send("PATCH", rest_path(target), patch, manager=moment.MANAGER)
+            await self._send("PATCH", rest_path(target), patch, manager=target_change.MANAGER)
 
         await annotate("true")
         yield  # after an interruption the tasks go on, and the next run removes the annotation

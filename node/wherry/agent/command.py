@@ -33,7 +33,7 @@ from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag
-from wherry.process.neighbours import NeighbourFlags
+from wherry.process.neighbour_metrics import NeighbourFlags
 from wherry.process.reload import TlsContextReloader
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.side_task import keep_running

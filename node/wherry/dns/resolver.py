@@ -19,7 +19,7 @@ from wherry.dns.address import Server
 from wherry.dns.answer import ClusterDomain, DnsAnswer, Name, Rcode, answer
 from wherry.dns.cache import Question, UpstreamCache
 from wherry.dns.message import DnsQuery, RejectedQuery, build_reply, parse_query
-from wherry.dns.prepared import PreparedReplies
+from wherry.dns.reply_cache import PreparedReplies
 from wherry.dns.settings import DnsSettings, QueryRoute
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import Key, ServiceRecord, Zone

@@ -9,7 +9,7 @@ import msgspec
 
 from wherry.host.file import AtomicFile
 from wherry.host.thread import HostError
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 log = logging.getLogger(__name__)
 

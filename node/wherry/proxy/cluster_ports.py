@@ -12,7 +12,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 Ports = Collection[tuple[str, int]]
 

@@ -24,7 +24,7 @@ from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
-from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.conntrack_limits import ConntrackLimits
 from wherry.proxy.link_switch import run_gateway_while_enabled
 from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes, remove_rules
 from wherry.proxy.node_host import NetlinkNodeHost

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 
 def without_conflicts(portals: Sequence[ServicePortal]) -> Sequence[ServicePortal]:

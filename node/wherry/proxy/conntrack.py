@@ -25,8 +25,8 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
 from wherry.api.families import IPV4, family_of
 from wherry.host.thread import HostError, HostThread
 from wherry.proxy.node_host import ADDRESS_FAMILIES
-from wherry.proxy.portal import PROTOCOL_NUMBERS
-from wherry.proxy.stale import Flow
+from wherry.proxy.service_port import PROTOCOL_NUMBERS
+from wherry.proxy.stale_conntrack import Flow
 from wherry.proxy.syn_ack import syn_ack
 
 PROTOCOLS: Final = ("udp", "tcp")

@@ -10,9 +10,9 @@ from wherry.proxy.conflicts import without_conflicts
 from wherry.proxy.conntrack import PROTOCOLS, Conntrack
 from wherry.proxy.lost_masters import SERVICE, LostMasterDisconnector
 from wherry.proxy.node_host import NodeHost
-from wherry.proxy.portal import ServicePortal
 from wherry.proxy.proxier import Proxier
-from wherry.proxy.stale import stale_flows
+from wherry.proxy.service_port import ServicePortal
+from wherry.proxy.stale_conntrack import stale_flows
 
 log = logging.getLogger(__name__)
 

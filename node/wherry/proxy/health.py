@@ -18,7 +18,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.objects import EndpointSlice, Service
 from wherry.http.message import Limits, Request, Response
 from wherry.http.server import HttpServer
-from wherry.proxy.portal import health_port
+from wherry.proxy.service_port import health_port
 
 log = logging.getLogger(__name__)
 _RETRY_S: Final = 1.0

@@ -1,7 +1,7 @@
 """Ends the connections that the Service `kubernetes` has led to an API server which is lost.
 
 A watch is silent most of the time, so over HTTP/1.1 its client cannot tell a hung server from a
-quiet one (ADR 20). The proxy ends the connections to an API server that is overdue (`absence.py`)
+quiet one (ADR 20). The proxy ends the connections to an API server that is overdue (`apiserver_absence.py`)
 and fails `/readyz`, while an endpoint of the Service answers. The connections are read from
 conntrack each time, so a restarted proxy finds them too.
 """
@@ -22,10 +22,10 @@ from wherry.api.families import family_of
 from wherry.host.thread import HostError
 from wherry.http.client import ClientConnection, send_request
 from wherry.pki.server_trust import insecure_context
-from wherry.proxy.absence import ApiServerAbsences
+from wherry.proxy.apiserver_absence import ApiServerAbsences
 from wherry.proxy.conntrack import Conntrack
-from wherry.proxy.portal import ServiceBackend, ServicePortal
-from wherry.proxy.stale import Flow
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
+from wherry.proxy.stale_conntrack import Flow
 
 log = logging.getLogger(__name__)
 SERVICE: Final = "default/kubernetes"

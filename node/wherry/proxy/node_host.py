@@ -19,7 +19,7 @@ from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.api.families import IPV4, IPV6, family_of
 from wherry.host.thread import HostError, HostThread
-from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.conntrack_limits import ConntrackLimits
 
 log = logging.getLogger(__name__)
 ROUTE_PROTOCOL: Final = 120

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from wherry.proxy.config import RuleSettings
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 
 class Proxier(Protocol):

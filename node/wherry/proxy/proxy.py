@@ -40,8 +40,8 @@ from wherry.proxy.family import FamilyRules
 from wherry.proxy.health import HealthCheck, HealthServers, health_check
 from wherry.proxy.lost_masters import SERVICE, LostMasterDisconnector, Probe, probe_readyz
 from wherry.proxy.node_host import NodeHost
-from wherry.proxy.portal import ServicePortal, build_service_ports, slice_service_key
 from wherry.proxy.proxier import Proxier
+from wherry.proxy.service_port import ServicePortal, build_service_ports, slice_service_key
 
 log = logging.getLogger(__name__)
 ZONE = "topology.kubernetes.io/zone"

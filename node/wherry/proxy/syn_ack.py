@@ -8,8 +8,8 @@ import struct
 from ipaddress import ip_address
 from typing import Final
 
-from wherry.proxy.portal import PROTOCOL_NUMBERS
-from wherry.proxy.stale import Flow
+from wherry.proxy.service_port import PROTOCOL_NUMBERS
+from wherry.proxy.stale_conntrack import Flow
 
 _TCP: Final = PROTOCOL_NUMBERS["tcp"]
 _HEADER_BYTES: Final = 20

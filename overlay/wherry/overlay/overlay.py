@@ -27,7 +27,6 @@ from wherry.host.iptables import Iptables, ensure_chains
 from wherry.host.netlink import HostEvents
 from wherry.host.thread import HostError
 from wherry.overlay.diff import diff
-from wherry.overlay.holder import LeaseHolder
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import parse_lease_name
 from wherry.overlay.lease_cache import (
@@ -38,6 +37,7 @@ from wherry.overlay.lease_cache import (
     network_from_config,
     wait_for_event,
 )
+from wherry.overlay.lease_holder import LeaseHolder
 from wherry.overlay.network import WIREGUARD
 from wherry.overlay.plan import (
     CNI_FILE,

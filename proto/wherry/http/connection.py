@@ -30,7 +30,7 @@ from wherry.api.errors import (
     TooManyRequestsError,
 )
 from wherry.http import encode
-from wherry.http.bounds import BufferBudget, Deadlines, InFlightLimiter
+from wherry.http.client_limits import BufferBudget, Deadlines, InFlightLimiter
 from wherry.http.message import (
     Handler,
     Limits,

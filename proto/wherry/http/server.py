@@ -14,7 +14,7 @@ from typing import Any
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
-from wherry.http.bounds import BufferBudget, InFlightLimiter
+from wherry.http.client_limits import BufferBudget, InFlightLimiter
 from wherry.http.connection import ServerConnection
 from wherry.http.message import DEFAULT_LIMITS, Handler, Limits, Request
 from wherry.system.memory import HeapTrimmer

@@ -32,7 +32,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
 from wherry.process.log_file import LogFile
 from wherry.process.parent import child_environment, die_with_parent
-from wherry.process.spare import SpareProcess
+from wherry.process.prefork import SpareProcess
 
 log = logging.getLogger(__name__)
 HEALTHY_S: Final = 10.0

@@ -22,7 +22,7 @@ from comparelib import servers
 from support.ports import claim, claim_row
 from wherry.apiserver.history.recorder import ROUND_S
 from wherry.client.clock import SystemClock
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 from wherry.pki.certificates import issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context

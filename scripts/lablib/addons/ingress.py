@@ -12,7 +12,7 @@ from lablib.layout import Layout
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
-from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 
 READY_S: Final = 300.0
 

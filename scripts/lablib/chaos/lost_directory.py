@@ -83,11 +83,11 @@ async def _check_report(experiment: Experiment, host: Host) -> None:
 
 def _status_of_masters(layout: Layout, host: Host) -> str:
     """Return what `wherry status` says about the masters; the command itself needs `wherry up`."""
-    from wherry.machine.status import ask, masters  # they would slow every command of the lab
+    from wherry.machine.status import masters, probes  # they would slow every command of the lab
 
     machine = components.machine(layout, host)
     cluster = ClusterFile(machine.masters)
-    found, cluster_id = asyncio.run(ask.probe_masters(machine.directory, host.name, cluster))
+    found, cluster_id = asyncio.run(probes.probe_masters(machine.directory, host.name, cluster))
     here = masters.LocalMaster(
         directory=str(machine.directory), name=host.name, cluster_id=cluster_id
     )

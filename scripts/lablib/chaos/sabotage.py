@@ -22,7 +22,7 @@ from lablib.layout import APISERVER_GRPC_PORT, APISERVER_PORT, PEER_PORT
 from lablib.names import Host, Role
 from lablib.shell import in_netns, run
 from wherry.host.policy_request import CHECKPOINT
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 
 
 @asynccontextmanager

@@ -20,7 +20,7 @@ from wherry.agent.runtime.config import (
     SandboxConfig,
 )
 from wherry.agent.runtime.cri.client import CriRuntime
-from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, RUN_SECONDS
+from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, RUN_SECONDS
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import (
     ContainerRecord,

@@ -35,7 +35,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import CONFIG_MAP, POD, Kind
 from wherry.api.kinds import MUTATING_WEBHOOK_CONFIGURATION as MUTATING
 from wherry.api.kinds import VALIDATING_WEBHOOK_CONFIGURATION as VALIDATING
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import VersionConvertingVerbs

@@ -19,7 +19,7 @@ from wherry.api.errors import (
     TooLargeError,
 )
 from wherry.api.kinds import CONFIG_MAP, DEPLOYMENT, POD
-from wherry.apiserver.grpc.message import split_into_batches
+from wherry.apiserver.grpc.conversion import split_into_batches
 from wherry.apiserver.grpc.service import ClusterService
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.wire.v1 import cluster_pb2 as pb

@@ -21,9 +21,9 @@ from support.store.world import StoreWorld
 from support.waiting import until
 from wherry.api.errors import InsufficientStorageError, ServiceUnavailableError
 from wherry.api.kinds import CONFIG_MAP
-from wherry.apiserver.refusal import StoreDiskError
 from wherry.apiserver.registry.compaction import Compactor
-from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
+from wherry.apiserver.serving.space_monitor import MonitoredStore, SpaceMonitor
+from wherry.apiserver.status_errors import StoreDiskError
 from wherry.client.grpc_api import GrpcApi
 from wherry.process.health import fetch, fetch_problems
 from wherry.store.etcd.client import EtcdStore

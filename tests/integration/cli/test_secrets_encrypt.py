@@ -16,7 +16,7 @@ from wherry.apiserver.encryption.store import TransformingStore
 from wherry.cli.main import wherry
 from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, format_cluster
-from wherry.machine.plan import ports_from
+from wherry.machine.process_plan import ports_from
 from wherry.store.kv import Put
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import SocketNetwork

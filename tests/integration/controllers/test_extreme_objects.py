@@ -10,7 +10,7 @@ from support.clusters.kit import named
 from support.extremes.run import Run
 from support.ports import claim_row
 from support.search import sized
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 from wherry.testing.client import Client
 
 

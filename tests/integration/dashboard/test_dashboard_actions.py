@@ -15,7 +15,7 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.dashboard.actions import plans, writes
+from wherry.dashboard.actions import action_requests, writes
 from wherry.dashboard.actions.manifests import objects_from_yaml
 
 pytestmark = pytest.mark.needs("chromium-headless-shell")
@@ -68,7 +68,7 @@ def with_two_revisions(cluster, kind, name: str, space: str):
             labels=f"app={name}",
             namespace=space,
         )
-    return obj, plans.rollout_revisions(obj, found)
+    return obj, action_requests.rollout_revisions(obj, found)
 
 
 @pytest.mark.parametrize(
@@ -79,11 +79,11 @@ def test_a_rollback_does_what_its_command_does(cluster, space, kind):
     for name in ("ours", "theirs"):
         obj, revisions = with_two_revisions(cluster, kind, name, space)
         assert [(each.number, each.images) for each in revisions] == [(2, "b"), (1, "a")]
-        plan = plans.rollback_request(kind, obj, revisions[1])
+        plan = action_requests.rollback_request(kind, obj, revisions[1])
         if name == "ours":
             call(cluster, writes.send_request, plan)
         else:
-            in_a_shell(cluster, plans.format_command_line([], plan.arguments))
+            in_a_shell(cluster, action_requests.format_command_line([], plan.arguments))
         now = cluster.get(f"{kind.plural}/{name}", namespace=space)
         cause = now["metadata"]["annotations"]["kubernetes.io/change-cause"]
         results.append((now["spec"]["template"]["spec"], cause))
@@ -97,10 +97,10 @@ def test_no_action_hits_a_later_object_of_the_same_name(cluster, space):
     cluster.delete("deployment/web", namespace=space)
     (later,) = cluster.apply(deployment("web"), namespace=space)
     for plan in (
-        plans.scale_request(kind, seen, "0"),
-        plans.restart_request(kind, seen, 0),
-        plans.rollback_request(kind, seen, revisions[1]),
-        plans.delete_request(kind, seen),
+        action_requests.scale_request(kind, seen, "0"),
+        action_requests.restart_request(kind, seen, 0),
+        action_requests.rollback_request(kind, seen, revisions[1]),
+        action_requests.delete_request(kind, seen),
     ):
         with pytest.raises(StatusError):
             call(cluster, writes.send_request, plan)

@@ -8,7 +8,7 @@ from pathlib import Path
 FILE = """
 from wherry.api.kinds import Kind
 from wherry.kinds.resource import Resource
-from wherry.kinds.schema.own import integer_schema, kind_definitions
+from wherry.kinds.schema.builders import integer_schema, kind_definitions
 
 WIDGET = Kind("wherry.io", "v1", "Widget", "widgets")
 ROWS = (Resource(WIDGET, schema=kind_definitions(WIDGET, "A widget.", {"size": integer_schema("In cm.")})),)

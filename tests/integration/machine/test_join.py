@@ -24,7 +24,7 @@ from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer
 from wherry.machine.machine_file import parse_machine
 from wherry.pki.certificates import certificate_hosts, create_key, identity

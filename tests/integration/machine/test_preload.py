@@ -9,7 +9,7 @@ PROGRAM = """
 import pathlib, sys
 import wherry.cli.up
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import PORTS, MachineConfig
+from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.up.preload import preload
 preload(MachineConfig(ClusterHost("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))
 assert len(list(pathlib.Path("/proc/self/task").iterdir())) == 1  # or there are no spares

@@ -19,7 +19,7 @@ from support import released
 from support.clusters import hollow
 from support.clusters.hollow import lasting_cluster
 from support.waiting import until
-from wherry.machine.plan import ports_from
+from wherry.machine.process_plan import ports_from
 
 pytestmark = pytest.mark.release
 WITH_BACKUP_AND_HISTORY = released.ALL[released.ALL.index(released.THIRD) :]

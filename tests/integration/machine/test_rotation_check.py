@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import PORTS, MachineConfig
+from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.rotation.files import create_credential
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.records import RotationRecords

@@ -17,7 +17,7 @@ signal.pause()
 """
 SUPERVISOR = """
 import asyncio, os, pathlib, random, signal, sys
-from wherry.process.spare import fork_spares
+from wherry.process.prefork import fork_spares
 from wherry.process.supervisor import ChildSpec, Supervisor
 
 async def printed(log, lines):
@@ -57,7 +57,7 @@ def test_a_fork_looks_like_a_new_interpreter(tmp_path: Path) -> None:
 
 
 def test_a_python_without_pidfd_open_has_spares() -> None:
-    script = "import os; del os.pidfd_open; import wherry.process.spare as s\n"
+    script = "import os; del os.pidfd_open; import wherry.process.prefork as s\n"
     script += "(spare,) = s.fork_spares(1); spare.dismiss()"
     argv = [sys.executable, "-c", script]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=120)

@@ -6,7 +6,7 @@ from support.apiserver.scripted_server import NONSENSE, ScriptedServer
 from support.pki.certificates import TestPki
 from wherry.pki.tls import server_context
 from wherry.proxy.lost_masters import probe_readyz
-from wherry.proxy.portal import ServiceBackend
+from wherry.proxy.service_port import ServiceBackend
 
 
 def test_the_status_of_a_server_that_answers_and_none_of_any_other(tmp_path, monkeypatch):

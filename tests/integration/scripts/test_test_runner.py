@@ -20,7 +20,7 @@ addopts = --import-mode=importlib -ra -p support.tiers -p no:wherry -p no:hypoth
 pythonpath = scripts tests
 markers =\n integration\n netns\n release\n""",
     "node/wherry/dns/answer.py": "",
-    "node/wherry/proxy/portal.py": "",
+    "node/wherry/proxy/service_port.py": "",
     "tests/unit/dns/test_answer.py": f"""
 import os, pytest
 def test_quick(): {NOTE}('quick ')
@@ -152,11 +152,11 @@ def test_a_killed_release_run_continues_and_a_mend_repeats_only_its_suites(proje
     assert states(project.run("--release")) == {"one-process": "passed", "hosts": "passed"}
     assert project.ran() == ["aged", "churn", "hosts", "lives", "store", "world"]
 
-    project.write("node/wherry/proxy/portal.py", "mended = True")
+    project.write("node/wherry/proxy/service_port.py", "mended = True")
     listed = project.run("--release", "--list", code=1)
     assert states(listed) == {"one-process": "older", "hosts": "touched"}
     output = project.run("--release", code=1, BROKEN="1")
     assert states(output) == {"one-process": "older", "hosts": "failed"}
     assert project.ran() == ["hosts"]
     assert "7 of 7 suites are due" in project.run("--release", "--again", "--list", code=1)
-    assert project.git("status", "--short") == " M node/wherry/proxy/portal.py\n"
+    assert project.git("status", "--short") == " M node/wherry/proxy/service_port.py\n"

@@ -14,7 +14,7 @@ from wherry.store.kv import Compare, CompareTarget, Put, Range
 from wherry.store.members.membership import cluster_id
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.raft.disk import DirectoryDisk
-from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient

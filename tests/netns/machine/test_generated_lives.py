@@ -14,8 +14,8 @@ from support.lives.search import choose_steps, live, replay
 pytestmark = pytest.mark.needs("etcd", "etcdctl", "kubectl", "curl")
 
 REVIVE_USERS = """
-from wherry.machine.step_back import revoked
-revoked.revocations = lambda *_, **__: {}
+from wherry.machine.step_back import revocations
+revocations.revocations = lambda *_, **__: {}
 """
 
 

@@ -18,7 +18,7 @@ from support.network.netns_lab import Place, lab
 from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.objects.cluster_link import CLUSTER_LINK, NAME, NAMESPACE, OWN_KEY
-from wherry.cli.cluster import _derive_public_key, _generate_private_key
+from wherry.cli.cluster_link import _derive_public_key, _generate_private_key
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.proxy.link import wireguard

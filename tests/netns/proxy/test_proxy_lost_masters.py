@@ -15,7 +15,7 @@ SERVICE = ("10.96.0.1", "fd00:10:96::1")
 
 @pytest.mark.parametrize("mode", PROGRAMS)
 def test_only_the_connections_to_the_lost_master_are_reset(tmp_path, monkeypatch, mode):
-    monkeypatch.setattr("wherry.proxy.absence.ABSENT_S", 0.2)
+    monkeypatch.setattr("wherry.proxy.apiserver_absence.ABSENT_S", 0.2)
 
     async def main():
         async with world(tmp_path, mode, dual=True) as w:

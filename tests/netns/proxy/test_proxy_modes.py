@@ -13,7 +13,7 @@ import pytest
 from support.network.netns_lab import Place, lab
 from support.objects.portals import FACTS, every_feature
 from wherry.host.thread import HostThread
-from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.conntrack_limits import ConntrackLimits
 from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes
 from wherry.proxy.node_host import ROUTE_LOCALNET, NetlinkNodeHost
 

@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 
 from wherry.api.errors import NotFoundError
-from wherry.http.bounds import BufferBudget, InFlightLimiter
+from wherry.http.client_limits import BufferBudget, InFlightLimiter
 from wherry.http.connection import ServerConnection
 from wherry.http.message import (
     Handler,

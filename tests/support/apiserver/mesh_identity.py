@@ -10,7 +10,7 @@ import orjson
 import yaml
 
 from support.apiserver.registry_world import World
-from wherry.addons.mesh.identity.lead import run_identity_controllers
+from wherry.addons.mesh.identity.controllers import run_identity_controllers
 from wherry.api import kinds
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN

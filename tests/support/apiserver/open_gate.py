@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.authentication.client_certificates import CertificateUser
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 from wherry.pki.certificates import identity

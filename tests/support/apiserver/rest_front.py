@@ -20,7 +20,7 @@ from support.pki.certificates import TestPki
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
-from wherry.apiserver.rest.info import is_long_running
+from wherry.apiserver.rest.request_info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits

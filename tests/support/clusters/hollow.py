@@ -21,7 +21,7 @@ from typing import Any, Final
 from support import forks
 from support.ports import claim_row
 from support.waiting import until
-from wherry.machine.plan import PORTS, ports_from
+from wherry.machine.process_plan import PORTS, ports_from
 
 NODES: Final = 3
 UP_S: Final = 180.0
@@ -42,7 +42,7 @@ class HollowCluster:
 
     @property
     def ports(self) -> dict[str, int]:
-        """Ports by name, as in `wherry.machine.plan.PORTS`."""
+        """Ports by name, as in `wherry.machine.process_plan.PORTS`."""
         return ports_from(self.first_port)
 
     @property

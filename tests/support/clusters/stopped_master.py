@@ -14,13 +14,13 @@ from wherry.cli.main import wherry
 from wherry.machine.backup.contents import LAST_START, LastStart
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.lists import write_masters
 from wherry.store.kv import DeleteRange, Put
 from wherry.store.members import membership
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.tools import rebuild
 from wherry.store.tools.inspection import inspect, replay_to_state
 

@@ -9,7 +9,7 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import KINDS, Kind
 from wherry.api.times import format_time
 from wherry.explain.answer import Answer
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.reader import CachedReader
 
 Json = dict[str, Any]

@@ -23,16 +23,16 @@ from wherry.apiserver.apply.fieldset import is_valid, iter_paths
 from wherry.apiserver.bodies.decode import PROTOBUF_TYPE, decode_body, decode_object
 from wherry.apiserver.bodies.json_body import nesting_depth
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
-from wherry.apiserver.bodies.strategic import strategic_merge_patch
+from wherry.apiserver.bodies.strategic_merge import strategic_merge_patch
 from wherry.apiserver.registry.read import decode_continue_token
 from wherry.apiserver.rest.accept import negotiate, parse_patch_type
-from wherry.apiserver.rest.info import parse_route, split_path
 from wherry.apiserver.rest.query import (
     add_write_options,
     parse_delete_options,
     parse_list_options,
     parse_watch_options,
 )
+from wherry.apiserver.rest.request_info import parse_route, split_path
 from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Limits, QueryParameters, RemoteClient, Request
 from wherry.http.parser import RequestParser

@@ -9,7 +9,7 @@ from wherry.dns.address import Server
 from wherry.host.iptables import BUILTIN_CHAINS, TABLES
 from wherry.host.ruleset import Chain, Rule, jump_target
 from wherry.host.thread import HostError
-from wherry.proxy.stale import Flow
+from wherry.proxy.stale_conntrack import Flow
 
 
 class NoUpstream:

@@ -25,7 +25,7 @@ from support.objects import mesh as objects
 from support.pki.certificates import TestPki
 from support.ports import claim
 from support.waiting import eventually
-from wherry.addons.mesh.identity.root import create_root, issue_svid
+from wherry.addons.mesh.identity.root_ca import create_root, issue_svid
 from wherry.addons.mesh.pilot import Pilot
 from wherry.agent.plugins import redirect
 from wherry.api import kinds, mesh
@@ -33,7 +33,7 @@ from wherry.api.errors import NotFoundError
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.certificates import create_key
-from wherry.store.rpc.renewal import server_credentials
+from wherry.store.rpc.certificate_reload import server_credentials
 from wherry.xds.relay import PilotConnector, Relay
 
 Json = dict[str, Any]

@@ -21,9 +21,9 @@ from wherry.proxy.config import ProxyConfig, RuleSettings
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import create_proxiers
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.portal import ServiceBackend, ServicePortal
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.proxy import Proxy
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 
 @dataclass

@@ -6,7 +6,7 @@ from typing import Any
 import orjson
 import yaml
 
-from wherry.addons.mesh.objects import DECODERS
+from wherry.addons.mesh.object_index import DECODERS
 from wherry.addons.mesh.translate import TranslationOutput, Translator
 from wherry.api import mesh
 from wherry.api.kinds import Kind

@@ -1,7 +1,7 @@
 """Portals that use every feature, for the tests of both proxy modes."""
 
 from wherry.proxy.config import RuleSettings
-from wherry.proxy.portal import ServiceBackend, ServicePortal
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 FACTS = {
     "IPv4": RuleSettings("10.244.0.0/16", localnet=True),

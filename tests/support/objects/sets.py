@@ -10,7 +10,7 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Node, ObjectMeta, Pod
 from wherry.control.framework import Action, Create, Delete, Emit, Patch
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.history import (
+from wherry.controllers.workload.revision_history import (
     POD_REVISION,
     RevisionHistory,
     ensure_current_revision,

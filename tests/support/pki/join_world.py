@@ -36,9 +36,9 @@ from wherry.controllers.certificates.policy import (
     judge_node_csr,
 )
 from wherry.controllers.views import SigningRequest
-from wherry.machine.certificates.obtain import CreateGetApi
+from wherry.machine.certificates.signing_request import CreateGetApi
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
-from wherry.machine.join.server import ApiServerAddress
+from wherry.machine.join.rest_client import ApiServerAddress
 from wherry.pki.certificates import create_ca, identity, sign
 from wherry.pki.node import BOOTSTRAPPERS
 from wherry.process.files import atomic_write

@@ -26,7 +26,7 @@ from support.store.world import StoreWorld
 from wherry.store.mvcc.entry import NOBODY, Outcome, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.raft.divergence import DivergedError
-from wherry.store.raft.machine import NoResult, RaftConfig
+from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc.server import StoreServer
 

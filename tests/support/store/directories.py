@@ -9,7 +9,7 @@ from support.store.sim import SimDisk
 from wherry.store.members.membership import initial_configuration
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
-from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.rebuild import DEFAULT_BUMP, NewClusterConfig, SourceState, build_directory
 

@@ -16,7 +16,7 @@ from typing import Any
 from wherry.store.kv import Event, KeyValue
 from wherry.store.mvcc.entry import Outcome
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.machine import FrozenStateView, Restorer
+from wherry.store.raft.state_machine import FrozenStateView, Restorer
 
 
 @dataclass(frozen=True, slots=True)

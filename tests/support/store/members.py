@@ -16,8 +16,8 @@ from wherry.store.members.membership import (
     MemberInfo,
     PromoteMember,
 )
-from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.state_machine import NoResult
 
 Cluster = SimCluster[int]
 Member = SimMember[int]

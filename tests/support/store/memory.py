@@ -10,9 +10,9 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.entry import Entry
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.state_machine import RaftConfig
 
 
 @dataclass(frozen=True, slots=True)

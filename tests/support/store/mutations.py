@@ -24,10 +24,10 @@ from wherry.store.members import membership
 from wherry.store.mvcc.entry import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
-from wherry.store.raft import core, record, snapshot, wal
+from wherry.store.raft import core, snapshot, wal, wal_format
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm, RaftCore
-from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries
+from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
@@ -143,7 +143,7 @@ def _no_directory_sync(world: StoreWorld) -> None:
 
 
 def _log_checksum_unchecked(patch: Patch) -> None:
-    patch.set(record, "zlib", SimpleNamespace(crc32=lambda *_: 1))
+    patch.set(wal_format, "zlib", SimpleNamespace(crc32=lambda *_: 1))
 
 
 def _snapshot_checksum_unchecked(patch: Patch) -> None:

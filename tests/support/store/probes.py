@@ -26,8 +26,8 @@ from support.store.sim import SimDisk
 from support.store.world import StoreWorld
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import NoResult
-from wherry.store.raft.record import HARD, iter_records
+from wherry.store.raft.state_machine import NoResult
+from wherry.store.raft.wal_format import HARD, iter_records
 from wherry.store.replica import Replica
 
 _OTHERS_EACH = 4  # looks

@@ -18,7 +18,7 @@ from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_comman
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 
 
 def a_late_acknowledgement_of_an_older_term() -> None:

@@ -14,8 +14,8 @@ from typing import Any, Generic, TypeVar
 
 from support.store.network import SimNetwork
 from wherry.store.raft.disk import DiskFile
-from wherry.store.raft.machine import JoinResult, RaftConfig, StateMachine
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.state_machine import JoinResult, RaftConfig, StateMachine
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -8,7 +8,7 @@ from support.store.members import Cluster, Member
 from support.store.number_machine import HistoryMachine
 from support.store.sim import SimCluster
 from support.waiting import eventually
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 
 
 async def three(**config: Any) -> tuple[Cluster, Member, Member, Member]:

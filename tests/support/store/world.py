@@ -24,12 +24,12 @@ from support.virtual_loop import VirtualClock
 from wherry.store.members.membership import MemberConfiguration, initial_configuration
 from wherry.store.mvcc.compaction import CompactionPolicy
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import JoinResult, RaftConfig
+from wherry.store.raft.state_machine import JoinResult, RaftConfig
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.peer import NetworkLink
-from wherry.store.rpc.pin import ClusterPin
 from wherry.store.rpc.server import StoreServer
 
 SOCKET = "unix:///store.sock"

@@ -39,10 +39,10 @@ from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.pin import ClusterPin
+from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.server import StoreServer
 
 Main = Callable[[Life], Coroutine[Any, Any, None]]

@@ -8,14 +8,14 @@ from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
 from wherry.cli.up import command
-from wherry.controllers.manifests.file import parse_manifests
+from wherry.controllers.manifests.parsing import parse_manifests
 from wherry.machine import addons
 from wherry.machine.backup.contents import BackupContents
-from wherry.machine.backup.files import BackupFileCollection
+from wherry.machine.backup.file_collection import BackupFileCollection
 from wherry.machine.backup.restore_plan import plan_restored_files
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import PORTS, MachineConfig, plan_processes, ports_from
+from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes, ports_from
 from wherry.machine.settings import flags as settings
 from wherry.machine.settings.last_start import last_known_start, write_last_start
 from wherry.pki.certificates import identity

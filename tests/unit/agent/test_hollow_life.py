@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.agent.runtime.hollow.life import (
+from wherry.agent.runtime.hollow.lifetime import (
     EXIT_CODE,
     OOM,
     RUN_SECONDS,

@@ -12,7 +12,7 @@ import pytest
 from support import virtual_loop
 from support.agent.hollow_bench import Bench, Json, container, play
 from wherry.agent.runtime.hollow.flags import HollowFlags
-from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
+from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.runtime.hollow.rules import (
     KIT_RULES,
     checks_references,

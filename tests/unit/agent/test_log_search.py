@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from support import virtual_loop
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
-from wherry.agent.logs.description import build_pod_filter, pod_log_metadata
+from wherry.agent.logs.pod_metadata import build_pod_filter, pod_log_metadata
 from wherry.agent.logs.records import MAX_LINE_BYTES, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.retention import ArchivedFile, files_to_remove
 from wherry.agent.logs.search import BLOCK_BYTES, LogSearch

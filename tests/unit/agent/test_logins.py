@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from wherry.agent.images.logins import credentials_from_secret
+from wherry.agent.images.docker_config import credentials_from_secret
 
 
 def secret(**auths: dict[str, str]) -> dict[str, str]:

@@ -9,7 +9,7 @@ import pytest
 
 from support.agent.node_storage import node_storage
 from support.objects.agent import pod
-from wherry.agent.storage.lost import KnownMountPoints
+from wherry.agent.storage.lost_volumes import KnownMountPoints
 from wherry.agent.storage.projection import MountError
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY

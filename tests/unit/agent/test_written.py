@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.agent.stats.written import is_empty, largest_written_dirs, writable_layer
+from wherry.agent.stats.writable_layer import is_empty, largest_written_dirs, writable_layer
 from wherry.api.objects.pod_network import Written
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from support.alert_receivers import http_receiver
-from wherry.alerts import masters, notifier, secrets
+from wherry.alerts import master_checks, notifier, secrets
 from wherry.alerts.decide import AlertCause, UnobservedScope
 from wherry.alerts.settings import AlertSettings
 from wherry.api.errors import ConflictError, UnavailableError
@@ -115,15 +115,17 @@ def test_a_missing_master_is_the_same_cause_whoever_leads():
     seen = status(
         ("members", "WARNING"), ("members", "WARNING"), ("disk", "CRITICAL"), ("clock", "OK")
     )
-    keys = [[each.key for each in masters.causes_from_status(seen, name)] for name in ("m1", "m2")]
+    keys = [
+        [each.key for each in master_checks.causes_from_status(seen, name)] for name in ("m1", "m2")
+    ]
     assert keys == [["masters/members", "master/m1/disk"], ["masters/members", "master/m2/disk"]]
 
 
 def test_a_silent_masters_alerts_stay_until_it_is_removed():
-    reports = {"m2": masters.MasterReport(0, [DISK])}
-    assert masters.causes_from_reports(reports, status(), 10) == ([DISK], set())
-    assert masters.causes_from_reports(reports, status(), 999) == ([], {"master/m2"})
-    assert masters.causes_from_reports(reports, status(names=["m1"]), 999) == ([], set())
+    reports = {"m2": master_checks.MasterReport(0, [DISK])}
+    assert master_checks.causes_from_reports(reports, status(), 10) == ([DISK], set())
+    assert master_checks.causes_from_reports(reports, status(), 999) == ([], {"master/m2"})
+    assert master_checks.causes_from_reports(reports, status(names=["m1"]), 999) == ([], set())
 
 
 def test_what_why_tells_with_its_object_is_not_told_again_for_each_master():
@@ -133,6 +135,6 @@ def test_what_why_tells_with_its_object_is_not_told_again_for_each_master():
     facts = StatusFacts(
         directory="/d", now_s=0, free_bytes=1 << 40, holder="up", processes=[process]
     )
-    (cause,) = masters.causes_from_status(as_json("/d", status_rows(facts), facts), "m1")
+    (cause,) = master_checks.causes_from_status(as_json("/d", status_rows(facts), facts), "m1")
     assert cause.key == "masters/addon-backup"
     assert "a claim" not in cause.body

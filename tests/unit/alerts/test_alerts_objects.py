@@ -8,7 +8,7 @@ import pytest
 from support.controllers.why_reader import MemoryReader
 from wherry.alerts.cause import format_alert_text
 from wherry.alerts.decide import CLUSTER, AlertCause
-from wherry.alerts.objects import scan_nodes, scan_objects
+from wherry.alerts.scanner import scan_nodes, scan_objects
 from wherry.alerts.settings import AlertSettings
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import DEPLOYMENT

@@ -10,7 +10,7 @@ from support.apiserver import widgets
 from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError, StatusError
-from wherry.apiserver.cache import storage
+from wherry.apiserver.cache import entry_codec
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
@@ -242,7 +242,9 @@ def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expec
         await make(w)
         stored = await w.get(pair[0], "p")
         stored["spec"] |= spec
-        await w.store.txn([], [Put(BUILT_IN[pair[0]].storage_key("", "p"), storage.encode(stored))])
+        await w.store.txn(
+            [], [Put(BUILT_IN[pair[0]].storage_key("", "p"), entry_codec.encode(stored))]
+        )
         await w.objects(pair[0])
         assert (await verdict(w)).startswith(expected)
 
@@ -257,7 +259,9 @@ def test_a_stored_expression_of_mixed_types_runs_and_may_stay():
             await widgets.patch(w, "p", kind, spec=mixed)
         stored = await w.get(kind, "p")
         stored["spec"] |= mixed
-        await w.store.txn([], [Put(BUILT_IN[kind].storage_key("", "p"), storage.encode(stored))])
+        await w.store.txn(
+            [], [Put(BUILT_IN[kind].storage_key("", "p"), entry_codec.encode(stored))]
+        )
         await w.objects(kind)
         await widgets.patch(w, "p", kind, metadata={"labels": {"a": "b"}})
         assert await verdict(w) == "admitted"

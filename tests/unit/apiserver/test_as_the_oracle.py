@@ -9,7 +9,7 @@ from support.objects.every_kind import row_of, samples
 from wherry.api import kinds
 from wherry.api.errors import InvalidError, NotFoundError
 from wherry.apiserver.bodies.patch import merge_patch
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 

@@ -12,9 +12,9 @@ import pytest
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.apiserver.audit.event import DECISION, AuditRecord, render_event
-from wherry.apiserver.audit.file import RotatedFile, RotationLimits
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
 from wherry.apiserver.audit.policy import DEFAULT, AuditPolicy
+from wherry.apiserver.audit.rotated_file import RotatedFile, RotationLimits
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.client.clock import SystemClock
 from wherry.process.config_file import read_config

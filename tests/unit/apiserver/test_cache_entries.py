@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.apiserver.cache.cache import SortedEntries
-from wherry.apiserver.cache.storage import CacheEntry, IndexedFields
+from wherry.apiserver.cache.entry_codec import CacheEntry, IndexedFields
 
 KEYS = st.binary(min_size=1, max_size=2)
 

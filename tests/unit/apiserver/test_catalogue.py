@@ -8,7 +8,7 @@ from support.apiserver.widgets import V1, define, make
 from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi
-from wherry.apiserver.rest.info import PathParser
+from wherry.apiserver.rest.request_info import PathParser
 from wherry.apiserver.verbs import ApiRequest, ListOptions, WatchOptions
 from wherry.client.api import EventType
 from wherry.kinds.catalogue import BUILT_IN, KINDS, Catalogue

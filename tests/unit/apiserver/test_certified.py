@@ -4,7 +4,7 @@ import pytest
 
 from support.pki.authority import Authority
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.authentication.certified import ClientCertificateVerifier
+from wherry.apiserver.access.authentication.client_certificates import ClientCertificateVerifier
 from wherry.pki.trust import ClientCaBundle
 
 NOW = 1_790_000_000.0

@@ -26,7 +26,7 @@ from wherry.apiserver.access.gate import with_field_selector
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.usage import tracked_resource_names, usage_of
+from wherry.kinds.quota_usage import tracked_resource_names, usage_of
 
 R, D = "resource.k8s.io/v1", "spec.devices[0]"
 

@@ -17,10 +17,10 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.formats import FORMATS
 from wherry.kinds.custom.jsonpath import syntax_error
 from wherry.kinds.custom.printer import columns_of
-from wherry.kinds.custom.rows import served_resources
+from wherry.kinds.custom.resources import served_resources
 from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, StructuralSchema
 from wherry.kinds.custom.validation import json_equal, validate
-from wherry.kinds.schema.problem import TypeCheckReport
+from wherry.kinds.schema.type_errors import TypeCheckReport
 
 
 def load(text: str) -> Any:

@@ -10,7 +10,7 @@ from wherry.api import kinds
 from wherry.apiserver.metrics import GaugeCollector, RequestMetrics, resource_labels
 from wherry.apiserver.verbs import RequestAttributes
 from wherry.http import Limits
-from wherry.http.bounds import InFlightLimiter
+from wherry.http.client_limits import InFlightLimiter
 
 POD = ("", "v1", "pods", "", "resource")
 LABELS = {

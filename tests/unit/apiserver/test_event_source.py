@@ -3,7 +3,7 @@
 import pytest
 
 from wherry.api.kinds import EVENT
-from wherry.apiserver.cache.storage import EntryCodec
+from wherry.apiserver.cache.entry_codec import EntryCodec
 from wherry.kinds.catalogue import BUILT_IN
 
 

@@ -15,9 +15,9 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.apiserver.bodies.decode import decode_body
 from wherry.apiserver.bodies.protobuf.encode import encode as encode_answer
+from wherry.apiserver.cache.entry_codec import EntryCodec
+from wherry.apiserver.cache.entry_codec import encode as encode_stored
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import EntryCodec
-from wherry.apiserver.cache.storage import encode as encode_stored
 from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, WatchOptions
 from wherry.client.api import EventType, PatchType, WatchEvent

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.apiserver.grpc.gather import GATHER_S, WatchBatchPolicy
+from wherry.apiserver.grpc.batching import GATHER_S, WatchBatchPolicy
 
 
 def waits(

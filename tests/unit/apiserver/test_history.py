@@ -29,12 +29,12 @@ from wherry.apiserver.history.block import VersionBlock, unpack_block
 from wherry.apiserver.history.database import FILE_NAME, HistoryDatabase
 from wherry.apiserver.history.flags import HistoryFlags
 from wherry.apiserver.history.keys import locate_key
-from wherry.apiserver.history.past import HistoryReader, HistoryWindow
+from wherry.apiserver.history.reader import HistoryReader, HistoryWindow
 from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
+from wherry.apiserver.serving.space_monitor import MonitoredStore, SpaceMonitor
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.rotation.reencryption import check_files

@@ -19,7 +19,7 @@ from support.objects.strategy_cases import (
 from wherry.api import kinds
 from wherry.api.errors import InvalidError
 from wherry.apiserver.bodies.patch import merge_patch
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.flow_defaults import LEVELS, SCHEMAS
 from wherry.store.kv import Put
 

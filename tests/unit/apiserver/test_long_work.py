@@ -18,7 +18,7 @@ from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.filters import RequestFilters
-from wherry.apiserver.long_work import offload_if_long
+from wherry.apiserver.offload import offload_if_long
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN

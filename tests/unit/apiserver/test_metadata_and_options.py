@@ -6,8 +6,8 @@ import pytest
 from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ConflictError, InvalidError
+from wherry.apiserver.cache.entry_codec import EntryCodec
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import EntryCodec
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.read import decode_continue_token
 from wherry.apiserver.rest.objects import ResourceHandler

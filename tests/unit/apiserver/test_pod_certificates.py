@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from support.apiserver.mesh_identity import create_pod, running
 from support.apiserver.registry_world import ADMIN, in_world
 from support.controllers.default_rights import user_named
-from wherry.addons.mesh.identity.root import create_root
+from wherry.addons.mesh.identity.root_ca import create_root
 from wherry.addons.mesh.identity.signer import sign_or_deny_request
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
@@ -22,7 +22,7 @@ from wherry.api.kinds import CLUSTER_TRUST_BUNDLE as BUNDLE
 from wherry.api.kinds import POD_CERTIFICATE_REQUEST as REQUEST
 from wherry.api.objects import Decoder
 from wherry.api.objects.certificate import CertificateRequest
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.access.gate import with_field_selector
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import RequestAttributes, User
@@ -220,7 +220,7 @@ def test_controllers_start_on_an_api_server_of_an_earlier_release():
     class WithoutTheKinds(LocalApi):
         async def list(self, kind, *args, **options):
             if kind in (BUNDLE, REQUEST):
-                raise refusal.resource_not_served()
+                raise status_errors.resource_not_served()
             return await super().list(kind, *args, **options)
 
     in_world(run)

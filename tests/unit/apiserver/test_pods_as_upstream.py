@@ -8,7 +8,7 @@ from support.objects.every_kind import row_of, samples
 from support.objects.strategy_cases import created, cut, refused, status_refused, step_refused
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.apiserver.bodies.patch import merge_patch
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.pod.defaults import default_pull_policy
 from wherry.kinds.pod.warnings import pod_warnings
 from wherry.store.kv import Put

@@ -9,7 +9,7 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import Kind
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 

@@ -12,7 +12,7 @@ from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authori
 from wherry.apiserver.access.authorization.rbac import RbacAuthorizer
 from wherry.apiserver.access.authorization.rule import PolicyRule, parse_role_rules, uncovered_rules
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.catalogue import BUILT_IN
 

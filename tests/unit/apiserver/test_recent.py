@@ -1,6 +1,6 @@
 """The cache of verified tokens and certificates levels off, and forgets what nobody presents."""
 
-from wherry.apiserver.access.authentication.recent import IDLE_S, CredentialCache
+from wherry.apiserver.access.authentication.credential_cache import IDLE_S, CredentialCache
 
 
 def test_a_value_that_is_not_used_is_forgotten() -> None:

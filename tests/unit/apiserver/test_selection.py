@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from wherry.api import kinds
 from wherry.api.selectors import parse_fields, parse_labels
+from wherry.apiserver.cache.entry_codec import CacheEntry, EntryCodec, encode
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import CacheEntry, EntryCodec, encode
 from wherry.kinds.catalogue import BUILT_IN
 
 POD = BUILT_IN[kinds.POD]

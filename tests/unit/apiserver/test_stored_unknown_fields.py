@@ -5,7 +5,7 @@ import pytest
 from support.apiserver.registry_world import in_world
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import LEASE, POD
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 

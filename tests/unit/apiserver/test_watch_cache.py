@@ -13,8 +13,8 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ExpiredError, StatusError
 from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.cache.entry_codec import encode, with_revision
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import encode, with_revision
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import ApiRequest, ListOptions, WatchOptions
 from wherry.client.api import EventType, WatchEvent

@@ -13,9 +13,9 @@ from wherry.api.errors import ConfigError
 from wherry.cli.up import command
 from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, format_machine
-from wherry.machine.plan import PORTS, MachineConfig, ports_from
 from wherry.machine.preflight import check_ports, parse_endpoint, run_preflight, why_no_runtime
-from wherry.machine.up.node import finish_interrupted_renewal
+from wherry.machine.process_plan import PORTS, MachineConfig, ports_from
+from wherry.machine.up.node_upkeep import finish_interrupted_renewal
 
 JOINED = JoinedMachine(ClusterHost("n1", "10.0.0.11"), ("10.0.0.1:6444", "10.0.0.2:6444"))
 

@@ -25,7 +25,7 @@ from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
-from wherry.apiserver.serving.names import sync_certificate_names
+from wherry.apiserver.serving.certificate_names import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.certificates import cleaner
 from wherry.controllers.certificates.policy import (

@@ -13,7 +13,7 @@ from wherry.api.objects import Node, Pod, Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch
-from wherry.controllers.endpoints import legacy
+from wherry.controllers.endpoints import legacy_endpoints
 from wherry.controllers.endpoints import slices as endpoints
 from wherry.controllers.endpoints.slices import (
     HEADLESS,
@@ -115,7 +115,7 @@ def test_each_family_has_a_slice_and_endpoints_has_the_first(families: list[str]
             made.body["addressType"]: [e["addresses"] for e in made.body["endpoints"]]
             for made in endpoints.reconcile(headless, pods, {}, [])
         } == {family: [[ips[family]]] * len(pods) for family in families}
-    [made] = legacy.reconcile(headless, [both], None)
+    [made] = legacy_endpoints.reconcile(headless, [both], None)
     assert [a["ip"] for a in made.body["subsets"][0]["addresses"]] == [ips[families[0]]]
 
 
@@ -139,7 +139,7 @@ def test_named_ports_are_looked_up_in_each_pod() -> None:
         (1, 1),
         (2, 1),
     ]
-    [old] = legacy.reconcile(named, pods, None)
+    [old] = legacy_endpoints.reconcile(named, pods, None)
     assert isinstance(old, Create)
     assert [s["ports"][0]["port"] for s in old.body["subsets"]] == [1, 2]
 
@@ -230,22 +230,22 @@ def test_endpoints_list_ready_and_not_ready_apart() -> None:
         backend("c", "10.0.0.3", ready=False),
         backend("d", "10.0.0.4", **GOING),
     ]
-    [create] = legacy.reconcile(service(), pods, None)
+    [create] = legacy_endpoints.reconcile(service(), pods, None)
     assert isinstance(create, Create)
     [subset] = create.body["subsets"]
     assert [a["ip"] for a in subset["addresses"]] == ["10.0.0.1", "10.0.0.2"]
     assert [a["ip"] for a in subset["notReadyAddresses"]] == ["10.0.0.3"]
     assert subset["ports"] == [{"name": "http", "protocol": "TCP", "port": 8080}]
     made = view(Endpoints, {**create.body, "metadata": {**meta("web"), **create.body["metadata"]}})
-    assert legacy.reconcile(service(), pods, made) == []
-    [patch] = legacy.reconcile(service(), pods[:1], made)
+    assert legacy_endpoints.reconcile(service(), pods, made) == []
+    [patch] = legacy_endpoints.reconcile(service(), pods[:1], made)
     assert isinstance(patch, Patch)
     assert [a["ip"] for a in patch.body["subsets"][0]["addresses"]] == ["10.0.0.2"]
 
 
 def test_more_than_a_thousand_addresses_are_cut_and_said_so() -> None:
     pods = [backend(f"p{n}", f"10.1.{n // 200}.{n % 200 + 1}") for n in range(1001)]
-    [create] = legacy.reconcile(service(), pods, None)
+    [create] = legacy_endpoints.reconcile(service(), pods, None)
     assert isinstance(create, Create)
     assert len(create.body["subsets"][0]["addresses"]) == 1000
     assert create.body["metadata"]["annotations"] == {
@@ -279,18 +279,18 @@ def test_the_memo_changes_no_decision() -> None:
     ):
         fresh = endpoints.reconcile(web, pods, nodes, [])
         assert endpoints.reconcile(web, pods, nodes, [], memo=of_slices) == fresh
-        fresh = legacy.reconcile(web, pods, None)
-        assert legacy.reconcile(web, pods, None, of_object) == fresh
+        fresh = legacy_endpoints.reconcile(web, pods, None)
+        assert legacy_endpoints.reconcile(web, pods, None, of_object) == fresh
 
 
 def test_a_label_that_the_service_loses_is_taken_off() -> None:
     bare = replace(service(), metadata=replace(service().metadata, labels={}))
     slices = perform([], endpoints.reconcile(service(), [], {}, []))
-    [made] = legacy.reconcile(service(), [], None)
+    [made] = legacy_endpoints.reconcile(service(), [], None)
     assert isinstance(made, Create)
     for [patch] in (
         endpoints.reconcile(bare, [], {}, slices),
-        legacy.reconcile(bare, [], view(Endpoints, made.body)),
+        legacy_endpoints.reconcile(bare, [], view(Endpoints, made.body)),
     ):
         assert isinstance(patch, Patch)
         assert patch.body["metadata"]["labels"]["l"] is None

@@ -9,7 +9,7 @@ from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.history import (
+from wherry.controllers.workload.revision_history import (
     ensure_current_revision,
     prune_old_revisions,
     revision_name,

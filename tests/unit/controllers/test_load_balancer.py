@@ -31,7 +31,7 @@ from wherry.controllers.caches import SharedInformers
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.load_balancer.settings import parse_settings
-from wherry.machine.plan import PORTS
+from wherry.machine.process_plan import PORTS
 
 SPACE = "kube-system"
 CONFIG = "wherry-load-balancer"

@@ -22,7 +22,7 @@ from wherry.client.events import EventRecorder
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.manifests.applier import NAME, RETRY_S, ManifestApplier, record_name
-from wherry.controllers.manifests.file import ManifestError, parse_manifests
+from wherry.controllers.manifests.parsing import ManifestError, parse_manifests
 
 TWO = """\
 # a shop

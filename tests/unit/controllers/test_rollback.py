@@ -27,9 +27,9 @@ from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.deployment.revision import LAST_COMPLETE, ROLLED_BACK
 from wherry.controllers.deployment.rollback import ON_FAILURE
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.reader import CachedReader
-from wherry.explain.text import format_text
 
 DEADLINE_S = 60
 ON = {ON_FAILURE: "true"}

@@ -13,7 +13,7 @@ from support.virtual_loop import run
 from wherry.api.kinds import POD, STATEFUL_SET, Kind
 from wherry.api.objects import Pod
 from wherry.controllers.stateful_set.controller import StatefulSetController
-from wherry.controllers.workload.history import POD_REVISION
+from wherry.controllers.workload.revision_history import POD_REVISION
 
 
 def body(replicas: int, most_away: int = 1, **spec: Any) -> bytes:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import DEPLOYMENT
 from wherry.api.yaml_text import decode_all, encode_all
-from wherry.dashboard.actions import plans
+from wherry.dashboard.actions import action_requests
 from wherry.dashboard.actions.manifests import DeployForm, objects_from_form, objects_from_yaml
 from wherry.dashboard.actions.merge import merge_edit, to_editor_yaml, without_server_fields
 
@@ -146,13 +146,15 @@ def test_yaml_that_is_no_object_is_refused(text: str) -> None:
 
 
 def test_a_command_is_quoted_and_has_the_users_flags_before_the_containers_command() -> None:
-    line = plans.format_command_line(["--context=a b"], ["exec", "$(x)", "--", "sh"], "EOF\n$y\n")
+    line = action_requests.format_command_line(
+        ["--context=a b"], ["exec", "$(x)", "--", "sh"], "EOF\n$y\n"
+    )
     assert line == "kubectl exec '$(x)' '--context=a b' -- sh <<'EOF_'\nEOF\n$y\nEOF_"
 
 
 def test_a_paused_deployment_is_not_restarted() -> None:
     with pytest.raises(BadRequestError, match="paused"):
-        plans.restart_request(DEPLOYMENT, changed(READ, {"spec.paused": True}), 0)
+        action_requests.restart_request(DEPLOYMENT, changed(READ, {"spec.paused": True}), 0)
 
 
 @pytest.mark.parametrize(
@@ -161,27 +163,27 @@ def test_a_paused_deployment_is_not_restarted() -> None:
         ({}, False, ()),
         ({"metadata.ownerReferences.0.kind": "DaemonSet"}, True, ()),
         ({"metadata.annotations": {"kubernetes.io/config.mirror": "x"}}, True, ()),
-        ({"metadata.ownerReferences": GONE}, False, (plans.FORCE,)),
+        ({"metadata.ownerReferences": GONE}, False, (action_requests.FORCE,)),
         ({"metadata.ownerReferences": GONE, "status.phase": "Failed"}, False, ()),
-        ({"spec.volumes": [{"emptyDir": {}}]}, False, (plans.EMPTY_DIR,)),
+        ({"spec.volumes": [{"emptyDir": {}}]}, False, (action_requests.EMPTY_DIR,)),
     ],
     ids=["owned", "daemon", "static", "bare", "finished", "emptyDir"],
 )
 def test_a_drain_judges_pods_as_kubectl_does(changes, stays, needs) -> None:
     pod = {"metadata": {"ownerReferences": [{"kind": "Job", "controller": True}]}, "spec": {}}
-    judged = plans.decide_drain(changed(pod, changes))
+    judged = action_requests.decide_drain(changed(pod, changes))
     assert (bool(judged.stays), judged.needs) == (stays, needs)
 
 
 @pytest.mark.parametrize(("orphan", "policy"), [(True, "Orphan"), (False, "Background")])
 def test_keep_its_pods_orphans_them(orphan: bool, policy: str) -> None:
-    plan = plans.delete_request(DEPLOYMENT, READ, orphan=orphan)
+    plan = action_requests.delete_request(DEPLOYMENT, READ, orphan=orphan)
     assert plan.body == {"preconditions": {"uid": "1"}, "propagationPolicy": policy}
     assert ("--cascade=orphan" in plan.arguments) is orphan
 
 
 def test_scaling_takes_only_a_whole_number() -> None:
-    assert plans.scale_request(DEPLOYMENT, READ, " 0 ").body["spec"] == {"replicas": 0}
+    assert action_requests.scale_request(DEPLOYMENT, READ, " 0 ").body["spec"] == {"replicas": 0}
     for typed in ("", "-1", "1.5", "\N{ARABIC-INDIC DIGIT THREE}", "1" * 10):
         with pytest.raises(BadRequestError, match="whole number"):
-            plans.scale_request(DEPLOYMENT, READ, typed)
+            action_requests.scale_request(DEPLOYMENT, READ, typed)

@@ -5,12 +5,12 @@ import pytest
 
 from wherry.api.discovery import parse_served
 from wherry.api.kinds import CLUSTER_ROLE, DEPLOYMENT, NETWORK_POLICY, POD, Kind
-from wherry.dashboard.place import object_path, parse_location
+from wherry.dashboard.location import object_path, parse_location
 from wherry.dashboard.rows import health_tone, parse_columns, parse_rows, summarize_row
 from wherry.dashboard.views.kinds import plural_title
 from wherry.dashboard.views.manifest import hide_values, to_yaml
 from wherry.dashboard.views.overview import LAST_APPLIED
-from wherry.dashboard.views.tree import MAX_CHILDREN, TreeNode, build_tree
+from wherry.dashboard.views.ownership_tree import MAX_CHILDREN, TreeNode, build_tree
 
 
 @pytest.mark.parametrize("name", ["web", "system:node", "a b?c#d&e", "<b>", "ü", "a\\b"])

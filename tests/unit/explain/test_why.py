@@ -30,9 +30,9 @@ from wherry.api.kinds import (
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, DetailTable, format_json
-from wherry.explain.ask import explain_with_evidence, parse_object
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence, parse_object
 from wherry.explain.reader import CachedReader
-from wherry.explain.text import format_text
 from wherry.scheduler.config.configuration import PUBLISHED, published_configuration
 
 Json = dict[str, Any]

@@ -7,7 +7,7 @@ from support.controllers.why_questions import made, policy
 from wherry.api.kinds import POD, SERVICE
 from wherry.api.objects.service import IMPORT_LABEL, derived_name
 from wherry.control.explanation import Ref
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.packet import path
 from wherry.explain.survey import run_survey
 

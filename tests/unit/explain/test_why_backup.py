@@ -11,9 +11,9 @@ from wherry.api.objects.storage import BIND_COMPLETED, PROVISIONED_BY
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.explain.answer import walk_answers
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.survey import run_survey
-from wherry.explain.text import format_text
 
 ON = made("ClusterRoleBinding", "wherry:backup") | {"apiVersion": "rbac.authorization.k8s.io/v1"}
 NOW = o.reader().now

@@ -24,11 +24,11 @@ from support.controllers.why_reader import NOW, MemoryReader
 from wherry.api.kinds import KINDS, Kind
 from wherry.api.times import format_time
 from wherry.explain.answer import to_json
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
 from wherry.explain.survey import format_survey, run_survey
-from wherry.explain.text import format_text
 
 Json = dict[str, Any]
 BY_NAME = {kind.kind: kind for kind in (*KINDS, GATEWAY, HTTP_ROUTE)}

@@ -12,10 +12,10 @@ from wherry.api.kinds import DEPLOYMENT, POD, ROLE, SERVICE
 from wherry.control.explanation import Ref
 from wherry.explain import fix
 from wherry.explain.answer import to_json
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.pods.manifest import ContainerManifest
 from wherry.explain.survey import format_survey, run_survey
-from wherry.explain.text import format_text
 from wherry.explain.views import Pod
 
 WEB = Ref(SERVICE, "web", "shop")

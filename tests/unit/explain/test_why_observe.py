@@ -38,14 +38,14 @@ from wherry.api.kinds import (
 from wherry.api.times import format_time
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, to_json
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.fix import format_fix_command
-from wherry.explain.observe.output import pick_informative_lines, split_log_lines
+from wherry.explain.observe.container_log import pick_informative_lines, split_log_lines
 from wherry.explain.packet.path import trace_connection
 from wherry.explain.reader import MAX_REQUESTS, CachedReader
 from wherry.explain.references import HTTP_ROUTE
 from wherry.explain.survey import format_survey, run_survey
-from wherry.explain.text import format_text
 
 Json = dict[str, Any]
 DB = o.running("db", "10.244.2.7", "b", 8080)

@@ -15,7 +15,7 @@ from wherry.api.kinds import CONFIG_MAP, POD, SERVICE
 from wherry.cli.why import command
 from wherry.control.explanation import Ref
 from wherry.explain.packet import path
-from wherry.explain.packet.text import format_path, parse_target, path_json
+from wherry.explain.packet.trace_format import format_path, parse_target, path_json
 
 Json = dict[str, Any]
 CLIENT = o.running("client", "10.244.1.5", "a")

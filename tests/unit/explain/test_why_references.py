@@ -8,10 +8,10 @@ import yaml
 from support.controllers.why_reader import MemoryReader
 from wherry.api import kinds
 from wherry.api.kinds import INGRESS, Kind
-from wherry.explain.ask import explain_with_evidence
-from wherry.explain.missing import explain_missing_references
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
+from wherry.explain.missing_references import explain_missing_references
 from wherry.explain.reader import CachedReader
-from wherry.explain.text import format_text
 
 THERE = """
 - {apiVersion: v1, kind: Service, metadata: {name: web, namespace: a}, spec: {ports: [{name: http, port: 80}]}}

@@ -10,10 +10,10 @@ from support.why.containers import route
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS
 from wherry.api.times import format_time
-from wherry.explain.ask import explain_with_evidence
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.observe.access_log import NGINX, WHERRY, parse_access_log
 from wherry.explain.reader import CachedReader
-from wherry.explain.text import format_text
 
 APP = o.running("app", "10.244.2.7", "b", 8080)
 

@@ -20,8 +20,8 @@ from support.controllers.why_questions import (
     workload,
 )
 from wherry.explain.answer import walk_answers
+from wherry.explain.answer_format import format_text
 from wherry.explain.survey import run_survey
-from wherry.explain.text import format_text
 
 Json = dict[str, Any]
 WEB = o.running("web", "10.244.2.7", "a", 8080)

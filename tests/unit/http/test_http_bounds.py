@@ -6,7 +6,7 @@ from typing import cast
 import pytest
 
 from support.apiserver.http_wire import GET, POST, FakeHost, Wire, echo, scenario, settle
-from wherry.http.bounds import InFlightCounter
+from wherry.http.client_limits import InFlightCounter
 from wherry.http.connection import OUT_OF_TIME, ServerConnection
 from wherry.http.message import (
     Limits,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.http.bounds import BufferBudget
+from wherry.http.client_limits import BufferBudget
 
 
 class Client:

@@ -7,12 +7,12 @@ from support.apiserver.registry_world import in_world
 from support.objects.workloads import meta, template, view
 from wherry.api import kinds
 from wherry.api.exchange import PatchType
-from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.controllers.deployment.revision import REVISION, find_new_replica_set
 from wherry.controllers.views import ControllerRevision, Deployment, ReplicaSet
-from wherry.controllers.workload import history
+from wherry.controllers.workload import revision_history
 from wherry.kinds.catalogue import BUILT_IN, get_schema, normalize
-from wherry.kinds.schema.zeros import get_zero_table
+from wherry.kinds.schema.zero_values import get_zero_table
 from wherry.store.kv import Put
 
 SELECTOR = {"matchLabels": {"app": "web"}}
@@ -162,4 +162,4 @@ def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
 def test_a_template_finds_its_revision_in_another_form():
     data = {"spec": {"template": old_template()}}
     revision = view(ControllerRevision, {"metadata": meta("r"), "revision": 1, "data": data})
-    assert history.split_revisions(template(), [revision]).current is revision
+    assert revision_history.split_revisions(template(), [revision]).current is revision

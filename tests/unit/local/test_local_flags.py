@@ -8,10 +8,10 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.cli.local import create
-from wherry.local import proxy
+from wherry.local import http_proxy
 from wherry.local.flags import ClusterFlags, check_edit_allowed, merge_flags, read_flags_file
 from wherry.local.layout import LocalClusterSpec, PublishedPort
-from wherry.local.record import (
+from wherry.local.settings_record import (
     SettingsRecord,
     decode_settings_label,
     encode_settings_label,
@@ -146,7 +146,7 @@ def test_releases_have_an_order_and_revisions_have_none() -> None:
 
 def test_a_proxy_is_handed_on_unless_it_is_on_loopback() -> None:
     shell = {"https_proxy": "http://proxy.test:3128", "NO_PROXY": ".test", "HTTP_PROXY": ""}
-    assert proxy.proxy_variable_names(shell) == ["https_proxy", "NO_PROXY"]
-    assert proxy.proxy_digest(shell) != proxy.proxy_digest(shell | {"NO_PROXY": "other"})
+    assert http_proxy.proxy_variable_names(shell) == ["https_proxy", "NO_PROXY"]
+    assert http_proxy.proxy_digest(shell) != http_proxy.proxy_digest(shell | {"NO_PROXY": "other"})
     for url in ("http://localhost:3128/", "127.0.0.1:3128", "socks5://a:b@[::1]:1080"):
-        assert proxy.proxy_variable_names(shell | {"https_proxy": url}) == []
+        assert http_proxy.proxy_variable_names(shell | {"https_proxy": url}) == []

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from wherry.machine.backup.contents import LastStart
-from wherry.machine.backup.files import BackupFileCollection
+from wherry.machine.backup.file_collection import BackupFileCollection
 
 ALWAYS = (
     *("pki/ca.key", "encryption.yaml", "tokens.csv", "join.token", "admin.kubeconfig"),

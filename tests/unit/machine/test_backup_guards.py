@@ -17,19 +17,19 @@ from wherry.machine.backup.prepare import RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.lists import write_masters
-from wherry.machine.recovery.nightly import send_master_archive
+from wherry.machine.recovery.backup_hook import send_master_archive
 from wherry.machine.step_back.stores import apply_writes
 from wherry.pki.certificates import create_signing_key
-from wherry.store import retired
+from wherry.store import retired_keys
 from wherry.store.kv import Put
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.record import read_wal_meta
-from wherry.store.rpc.pin import pin_file, write_pin
-from wherry.store.tools.files import ReadOnlyDirectory
+from wherry.store.raft.wal_format import read_wal_meta
+from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.tools.inspection import inspect
+from wherry.store.tools.read_only import ReadOnlyDirectory
 
 HOSTS = (ClusterHost("m", "127.0.0.1"), ClusterHost("m2", "127.0.0.2"))
 
@@ -101,11 +101,11 @@ def test_a_key_that_an_earlier_release_has_rotated_returns_only_by_force(
 def test_a_restore_that_keeps_the_credentials_deletes_the_join_tokens() -> None:
     state = MvccState()
     secrets = [b"/registry/secrets/kube-system/" + name for name in (b"bootstrap-token-a", b"mine")]
-    writes = [*(Put(key, b"{}") for key in secrets), retired.build_put_op({"old": "ca"})]
+    writes = [*(Put(key, b"{}") for key in secrets), retired_keys.build_put_op({"old": "ca"})]
     state.apply(encode_command(transaction_command(NOBODY, (), writes, ())))
     apply_writes(state, OUTDATED)
     assert [state.current_version(key) is not None for key in secrets] == [False, True]
-    assert retired.parse(state.current_version(retired.KEY).value) == {"old": "ca"}
+    assert retired_keys.parse(state.current_version(retired_keys.KEY).value) == {"old": "ca"}
 
 
 def test_an_empty_machine_has_no_credentials_to_keep(master: Path, tmp_path: Path) -> None:

@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from support import ROOT
-from wherry.machine.install import texts
+from wherry.machine.install import file_templates
 
 CONFIGS = {
-    "installed": texts.containerd_config(Path("/data"), systemd_cgroup=True, restrict_oom=False),
+    "installed": file_templates.containerd_config(
+        Path("/data"), systemd_cgroup=True, restrict_oom=False
+    ),
     "local": (ROOT / "master/wherry/local/node_image/containerd.toml").read_text(),
 }
 

@@ -17,7 +17,7 @@ from wherry.machine.install.facts import (
     MachineFacts,
     SoftwareEnvironment,
 )
-from wherry.machine.install.plan import plan_install
+from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.record import Record, digest
 from wherry.machine.status import report
 from wherry.machine.status.report import DailyBackup, SavedFile

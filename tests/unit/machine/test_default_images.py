@@ -7,7 +7,7 @@ import pytest
 
 from wherry.machine import addons
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.install import texts
+from wherry.machine.install import file_templates
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.settings.flags import build_settings
 from wherry.machine.settings.machine import machine_of
@@ -71,7 +71,7 @@ def test_a_master_that_joins_gets_the_kept_image(tmp_path):
 
 def test_the_pause_image_stays_text_in_containerds_file():
     image = 'example.org/pause:1"\n[x]'
-    text = texts.containerd_config(
+    text = file_templates.containerd_config(
         Path("/d"), systemd_cgroup=True, restrict_oom=False, pause_image=image
     )
     assert tomllib.loads(text)["plugins"]["io.containerd.grpc.v1.cri"]["sandbox_image"] == image

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from wherry.machine.layout import ClusterHost
-from wherry.machine.masters.fellows import peer_problem
+from wherry.machine.masters.peer_check import peer_problem
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
 from wherry.store.rpc.probe import ProbedStore, ProbeFailure

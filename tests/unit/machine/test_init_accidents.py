@@ -12,8 +12,8 @@ from wherry.cli.init import command
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.join.join_token import find_pinned_ca, parse_token
 from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.lists import write_masters
 from wherry.pki.request import matches_private_key
 from wherry.pki.trust import ClientCaBundle, parse_certificates
 

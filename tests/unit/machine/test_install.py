@@ -15,34 +15,37 @@ from wherry.api.errors import ConfigError
 from wherry.api.mesh import PILOT_PORT
 from wherry.cli import install, up
 from wherry.host.ruleset import parse_save
-from wherry.kinds.schema import prose
+from wherry.kinds.schema import descriptions
 from wherry.machine import preflight
 from wherry.machine.backup.contents import LastStart
-from wherry.machine.directory import installed_directory
+from wherry.machine.default_directory import installed_directory
 from wherry.machine.install import (
+    file_templates,
+    filter_rules,
     firewall,
+    legacy_provisioning,
     packages,
     paths,
-    provisioned,
-    rules,
     software,
-    texts,
 )
 from wherry.machine.install import steps as do
 from wherry.machine.install.checks import run_preflight_checks
 from wherry.machine.install.commands import run
+from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import (
     DesiredInstallation,
     Installed,
     MachineFacts,
     SoftwareEnvironment,
 )
-from wherry.machine.install.plan import plan_install
+from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.record import InstalledNode, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import desired_installation as wanted_from
 from wherry.machine.settings.flags import parse_up_arguments
-from wherry.machine.settings.installed import settings_from_manual_start, with_install_defaults
+from wherry.machine.settings.install_settings import (
+    settings_from_manual_start,
+    with_install_defaults,
+)
 from wherry.machine.settings.values import format_settings, merge_given_flags
 from wherry.process.config import parse_flags
 from wherry.store.tools import recovery, rejoin
@@ -188,12 +191,16 @@ def test_packages_are_installed_for_missing_programs_only(release, lacks, names)
 
 def test_containerd_shares_no_directory_with_the_machines() -> None:
     odd = Path('/srv/my "data" 100%')
-    config = tomllib.loads(texts.containerd_config(odd, systemd_cgroup=True, restrict_oom=False))
+    config = tomllib.loads(
+        file_templates.containerd_config(odd, systemd_cgroup=True, restrict_oom=False)
+    )
     assert config["root"] == f"{odd}/containerd"
     assert not {"/run/containerd", "/etc/containerd", "/var/lib/containerd"} & {
         "/".join(word.split("/")[:depth]) for word in str(config).split("'") for depth in (3, 4)
     }
-    assert 'RequiresMountsFor="/srv/my \\"data\\" 100%%"' in texts.render_service_unit(None, odd)
+    assert 'RequiresMountsFor="/srv/my \\"data\\" 100%%"' in file_templates.render_service_unit(
+        None, odd
+    )
 
 
 def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
@@ -210,7 +217,7 @@ def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
 
 def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
     unit = OLD_UNIT.replace(" --name m ", " --name m --ingress \\\n --tls-san 'a b' ")
-    kept = settings_from_manual_start(parse_up_arguments(provisioned.unit_flags(unit)))
+    kept = settings_from_manual_start(parse_up_arguments(legacy_provisioning.unit_flags(unit)))
     assert with_install_defaults(kept, address="10.0.2.15", joined=None) == {
         "role": ["master", "node"],
         "runtime": "cri",
@@ -345,7 +352,7 @@ def test_only_our_chains_are_removed(podman) -> None:
     actual, expected, others = FakeIptables(), FakeIptables(), ["podman"] * podman
     actual.take(saved := table("wherry", *others, overlay=True))
     expected.take(table(*others))
-    for text in rules.iptables_removal_input(parse_save(saved)):
+    for text in filter_rules.iptables_removal_input(parse_save(saved)):
         actual.take(text)
     assert actual.chains == expected.chains
 
@@ -362,7 +369,9 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
         "table inet mine {\n}\n"
         f"table ip wherry-dns {{\n{chain('in', 'drop')}}}\n"
     )
-    assert rules.leftover_nft_objects(ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]) == [
+    assert filter_rules.leftover_nft_objects(
+        ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]
+    ) == [
         "table ip wherry-dns",
         "chain ip filter INPUT",
         "chain ip nat OUTPUT",
@@ -382,7 +391,7 @@ def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
     software.create_environment(replace(found, directory=tmp_path / "copy"), print)
-    script = f"from {prose.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
+    script = f"from {descriptions.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
     file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
     assert Path(file).is_relative_to(tmp_path)
     assert int(definitions) > 0

@@ -14,7 +14,7 @@ from wherry.machine.install.facts import (
     MachineFacts,
     SoftwareEnvironment,
 )
-from wherry.machine.install.plan import plan_install
+from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.record import InstalledNode
 
 WANTED = DesiredInstallation(

@@ -19,17 +19,17 @@ from wherry.machine import addons, lock, ports
 from wherry.machine.backup.contents import LastStart
 from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES
+from wherry.machine.file_ownership import other_files, own_files
 from wherry.machine.install import paths, steps
 from wherry.machine.install.checks import run_preflight_checks
+from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import Installed, MachineFacts, SoftwareEnvironment
 from wherry.machine.install.record import Record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.install.wanted import desired_installation as wanted_from
 from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.lists import write_masters
-from wherry.machine.ownership import other_files, own_files
-from wherry.machine.plan import PORTS, MachineConfig, plan_processes
+from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.settings.files import merge_machine_yaml
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.up.address import choose_address

@@ -11,11 +11,11 @@ from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.join.cluster_info import parse_cluster_info
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint, find_pinned_ca, parse_token
 from wherry.machine.join.node import JoinNode
-from wherry.machine.join.server import ApiServerAddress, parse_address
+from wherry.machine.join.rest_client import ApiServerAddress, parse_address
 from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     JoinedMachine,

@@ -1,8 +1,8 @@
 """The files from which a machine's processes read the masters' addresses."""
 
 from wherry.machine.layout import ClusterHost
-from wherry.machine.masters.lists import write_address_files
-from wherry.machine.plan import PORTS, MachineConfig
+from wherry.machine.masters.address_files import write_address_files
+from wherry.machine.process_plan import PORTS, MachineConfig
 
 
 def test_a_single_master_has_an_empty_list_of_other_stores(tmp_path) -> None:

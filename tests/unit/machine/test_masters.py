@@ -20,7 +20,7 @@ from wherry.machine.masters.membership import (
     why_not_join,
     why_unhealthy,
 )
-from wherry.machine.plan import PORTS, ports_from
+from wherry.machine.process_plan import PORTS, ports_from
 from wherry.store.members.membership import (
     NOT_IN_SYNC,
     TOO_MANY_LEARNERS,

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import (
+from wherry.machine.process_plan import (
     PORTS,
     MachineConfig,
     plan_processes,

@@ -6,10 +6,10 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.machine.layout import ClusterHost
+from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.lists import write_masters
-from wherry.machine.plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.preflight import check_ranges
+from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, ClusterRanges
 
 DUAL = ClusterRanges(f"{CLUSTER_CIDR},fd00:1::/56", f"{SERVICE_CIDR},fd00:2::/112")

@@ -18,9 +18,9 @@ from wherry.machine.data_directory import ARCHIVE_FOLDER
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts, SoftwareEnvironment
 from wherry.machine.layout import ClusterHost
+from wherry.machine.recovery.backup_hook import send_master_archive
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
-from wherry.machine.recovery.master import needs_store_restore
-from wherry.machine.recovery.nightly import send_master_archive
+from wherry.machine.recovery.master_restore import needs_store_restore
 
 HOST = ClusterHost("m", "127.0.0.1")
 RECOVERY = RecoveryFile(

@@ -14,7 +14,7 @@ from wherry.api.volumes.backup import POD_LABEL
 from wherry.api.volumes.rehearsal import MARKER, NAMESPACES
 from wherry.machine.install import packages
 from wherry.machine.recovery.file import RecoveryFile
-from wherry.machine.recovery.master import needs_store_restore
+from wherry.machine.recovery.master_restore import needs_store_restore
 from wherry.machine.recovery.rehearsal import rehearsal_flags
 
 

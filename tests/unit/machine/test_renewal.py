@@ -10,7 +10,7 @@ from support import virtual_loop
 from support.pki.join_world import Client, Disk, JoinCluster, SwitchedOff
 from support.virtual_loop import VirtualClock
 from support.waiting import eventually
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer, renewal_time_s
 from wherry.pki.certificates import issue
 from wherry.pki.node import NODES, node_certificate_subjects

@@ -18,12 +18,12 @@ from wherry.apiserver.access.authentication.tokens import (
     TokenIssuer,
 )
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import ca_fingerprint, parse_token
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import PORTS, MachineConfig
+from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.rotation.files import RECORD, apply_step_to_master, create_credential
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.processes import check_flags

@@ -9,7 +9,7 @@ from support import virtual_loop
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.lock import LockHolder, lock_data_directory
-from wherry.machine.rotation.run import open_rotation
+from wherry.machine.rotation.coordinator import open_rotation
 
 
 @pytest.mark.parametrize(

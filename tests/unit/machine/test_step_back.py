@@ -24,7 +24,7 @@ from wherry.machine.step_back.plan import (
     plan_step_back,
 )
 from wherry.machine.step_back.report import format_plan, raise_refusal
-from wherry.machine.step_back.revoked import keys_to_report, revocations
+from wherry.machine.step_back.revocations import keys_to_report, revocations
 from wherry.machine.step_back.state import (
     ClusterState,
     RestoreEnvironment,

@@ -7,8 +7,8 @@ from typing import get_args
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.machine import plan as processes
-from wherry.machine.install import packages, paths, steps, texts, upgrade
+from wherry.machine import process_plan as processes
+from wherry.machine.install import file_templates, packages, paths, steps, upgrade
 from wherry.machine.install.facts import (
     DesiredInstallation,
     Installed,
@@ -16,12 +16,12 @@ from wherry.machine.install.facts import (
     MachineFacts,
     SoftwareEnvironment,
 )
-from wherry.machine.install.plan import plan_install
+from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.readiness import FAILING_S, ReadinessTracker, ReadinessVerdict
 from wherry.machine.install.record import Record, digest
 from wherry.machine.layout import ClusterHost
 from wherry.store.mvcc import entry, snapshot
-from wherry.store.raft import record as log_record
+from wherry.store.raft import wal_format as log_record
 from wherry.store.raft.snapshot import MAGIC
 from wherry.system.release import DATA_FORMAT
 
@@ -34,7 +34,7 @@ WANTED = DesiredInstallation(
 
 def running(copy: Path, previous: Path | str = OLDER, data: str = "store") -> Installed:
     files = dict.fromkeys(
-        (paths.LAUNCHER, paths.COMMAND), digest(texts.render_launcher(copy).encode())
+        (paths.LAUNCHER, paths.COMMAND), digest(file_templates.render_launcher(copy).encode())
     )
     files[paths.UNIT] = digest(b"the old unit")
     written = {str(path): (content,) for path, content in files.items()}
@@ -69,7 +69,9 @@ def removed(found) -> list[Path]:
 
 def test_an_upgrade_saves_a_snapshot_first_and_keeps_the_copy_that_it_replaces() -> None:
     found = planned(running(OLD))
-    switch = found.index(steps.WriteFile(paths.LAUNCHER, texts.render_launcher(NEW), 0o755))
+    switch = found.index(
+        steps.WriteFile(paths.LAUNCHER, file_templates.render_launcher(NEW), 0o755)
+    )
     assert found.index(SNAPSHOT) < found.index(steps.RecordRollbackTarget(str(OLD))) < switch
     assert removed(found) == removed(found[found.index(wait_of(found)) :]) == [OLDER]
     assert SNAPSHOT not in planned(running(OLD), snapshot=False)
@@ -88,12 +90,12 @@ def test_a_change_of_settings_keeps_the_snapshot_and_the_earlier_copy() -> None:
 
 def test_the_way_back_replaces_the_program_and_no_data() -> None:
     assert wait_of(planned(running(OLD))).otherwise == (
-        steps.WriteFile(paths.LAUNCHER, texts.render_launcher(OLD), 0o755),
-        steps.WriteFile(paths.COMMAND, texts.render_launcher(OLD), 0o755),
+        steps.WriteFile(paths.LAUNCHER, file_templates.render_launcher(OLD), 0o755),
+        steps.WriteFile(paths.COMMAND, file_templates.render_launcher(OLD), 0o755),
         steps.WriteFile(paths.UNIT, "the old unit"),
         steps.RunCommand(("systemctl", "daemon-reload")),
         steps.RecordRollbackTarget(str(OLDER)),
-        steps.RestartService(paths.SERVICE, texts.UP),
+        steps.RestartService(paths.SERVICE, file_templates.UP),
         steps.WaitReady(),
         steps.RemovePath(NEW),
     )

@@ -10,8 +10,8 @@ from support.network.fakes import FakeConntrack
 from support.virtual_loop import VirtualClock, run
 from wherry.host.thread import HostError
 from wherry.proxy.lost_masters import LostMasterDisconnector
-from wherry.proxy.portal import ServiceBackend, ServicePortal
-from wherry.proxy.stale import Flow
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
+from wherry.proxy.stale_conntrack import Flow
 from wherry.proxy.syn_ack import syn_ack
 
 MASTERS = {name: ServiceBackend(f"192.0.2.{number}", 6443) for number, name in enumerate("abc", 1)}

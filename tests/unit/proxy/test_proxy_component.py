@@ -25,7 +25,7 @@ from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name
 from wherry.proxy.proxy import Proxy
-from wherry.proxy.stale import Flow
+from wherry.proxy.stale_conntrack import Flow
 
 SVC = Chain("nat", chain_name("KUBE-SVC", "default/web", "tcp"))
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from wherry.explain.packet.tracer import IptablesTracer, Packet
+from wherry.explain.packet.iptables_tracer import IptablesTracer, Packet
 from wherry.proxy.config import ProxyConfig
+from wherry.proxy.conntrack_limits import ConntrackLimits
 from wherry.proxy.iptables.render import render
-from wherry.proxy.limits import ConntrackLimits
-from wherry.proxy.portal import ServiceBackend, ServicePortal
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 NODE, SECOND, LOOPBACK = LOCAL = ("192.0.2.1", "198.51.100.1", "127.0.0.1")
 

@@ -10,10 +10,10 @@ from wherry.host.iptables import ensure_chains
 from wherry.host.ruleset import Chain, Jump, RuleSet
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables import proxier as module
-from wherry.proxy.iptables.frame import SERVICES
+from wherry.proxy.iptables.base_rules import SERVICES
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name
-from wherry.proxy.portal import ServiceBackend, ServicePortal
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 FACTS = RuleSettings("10.244.0.0/16")
 PORTALS = [

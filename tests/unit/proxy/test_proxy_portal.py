@@ -8,8 +8,8 @@ import pytest
 
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service, ServiceStatus
 from wherry.proxy.conflicts import without_conflicts
-from wherry.proxy.portal import ServiceBackend, ServicePortal, build_service_ports
-from wherry.proxy.stale import Flow, stale_flows
+from wherry.proxy.service_port import ServiceBackend, ServicePortal, build_service_ports
+from wherry.proxy.stale_conntrack import Flow, stale_flows
 
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2"}
 NAMES = {address: name for name, address in ADDRESSES.items()}

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from support.network.fakes import FakeIptables
 from support.search import sized
-from wherry.explain.packet.tracer import IptablesTracer, Packet, PacketFate
+from wherry.explain.packet.iptables_tracer import IptablesTracer, Packet, PacketFate
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables.render import (
@@ -19,7 +19,7 @@ from wherry.proxy.iptables.render import (
     render,
 )
 from wherry.proxy.nftables.render import chain_suffix
-from wherry.proxy.portal import ServiceBackend, ServicePortal
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 NODE = "192.0.2.1"
 LOCAL = frozenset({NODE, "10.244.1.0", "10.244.1.1"})

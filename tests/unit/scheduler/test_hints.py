@@ -7,9 +7,9 @@ import pytest
 from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import Profile
-from wherry.scheduler.hints import are_pods_related, offer_node_to_waiting_pods
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
+from wherry.scheduler.queueing_hints import are_pods_related, offer_node_to_waiting_pods
 from wherry.scheduler.views import TopologySpreadConstraint
 
 HOST = "kubernetes.io/hostname"

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from support.clients.stack import write
-from wherry.stack.local import MAX_BYTES, ReadablePaths
+from wherry.stack.local_files import MAX_BYTES, ReadablePaths
 from wherry.stack.model import LocalFile, LocalFolder, MissingPath, OutsidePath, UnusablePath
 
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from support.compose_model import LOCAL, bind, named, pod, stack_of
 from support.search import sized
 from wherry.stack.model import LocalFile, LocalFolder, MissingPath
-from wherry.stack.nodes import split_claim_errors
-from wherry.stack.storage import find_storage_changes
+from wherry.stack.node_checks import split_claim_errors
+from wherry.stack.storage_changes import find_storage_changes
 
 
 def problems(old, new, *allowed, removed=False):

@@ -3,9 +3,9 @@
 import pytest
 
 from support.compose_model import stack_of
+from wherry.stack.deploy_wait import DeployWaiter, StackSnapshot
 from wherry.stack.model import COMPLETED
 from wherry.stack.progress import failing_pods, keep_shared_addresses, kind_and_name
-from wherry.stack.waiting import DeployWaiter, StackSnapshot
 
 RUNNING = {"state": {"running": {}}, "ready": True}
 PORTS = {"ports": [{"target": 22, "published": "22"}]}

@@ -17,11 +17,11 @@ from support.store.world import SOCKET, StoreWorld
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
 from wherry.store.members.join import request_admission
-from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin, read_pin, write_pin
 from wherry.store.rpc.net import Connection
 from wherry.store.rpc.peer import Welcome
-from wherry.store.rpc.pin import ClusterPin, read_pin, write_pin
 from wherry.store.tools import rejoin
 
 ON_M2 = (SOCKET, "m1:2381", "m3:2381")

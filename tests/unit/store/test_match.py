@@ -6,7 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries, match_entries
+from wherry.store.raft.log_matching import (
+    AlreadyMatched,
+    AppendMissing,
+    RejectEntries,
+    match_entries,
+)
 
 
 class Log:

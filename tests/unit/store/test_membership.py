@@ -37,8 +37,8 @@ from wherry.store.members.membership import (
     initial_configuration,
 )
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RemovedError
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.raft.wal import CONFIGURATION
 
 

@@ -13,8 +13,8 @@ from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.store.raft import core, syncobj
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import NoResult, RaftConfig
 from wherry.store.raft.snapshot import list_snapshots, verify_snapshot
+from wherry.store.raft.state_machine import NoResult, RaftConfig
 
 
 def test_a_single_member_leads_at_once_and_commits_without_waiting_for_ticks() -> None:

@@ -23,7 +23,7 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 
 
 async def three(names: str = "abc") -> tuple[Cluster, Member, Member]:

@@ -14,9 +14,9 @@ from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.reload import EVERY_S
+from wherry.store.rpc.certificate_reload import CertificateReloader, reload_certificates_forever
 from wherry.store.rpc.net import SocketNetwork
 from wherry.store.rpc.peer_trust import PeerTrust
-from wherry.store.rpc.renewal import CertificateReloader, reload_certificates_forever
 
 NOW_S = SystemClock().now()
 CA = create_ca("ca", now_s=NOW_S)

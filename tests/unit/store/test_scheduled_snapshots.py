@@ -15,7 +15,7 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.store.backup.saver import ScheduledSnapshots
 from wherry.store.backup.schedule import SavedSnapshot, SnapshotSchedule, format_name, parse_name
 from wherry.store.kv import Put
-from wherry.store.tools import archive
+from wherry.store.tools import snapshot_file
 
 HOUR = 3600
 NAMES = ("m1", "m2", "m3")
@@ -54,7 +54,7 @@ def test_one_an_interval_and_five_are_kept(tmp_path: Path) -> None:
         assert len(found) == 5
         assert all(one.at_s % 120 < 70 for one in found)
         assert found[-1].at_s - found[0].at_s > 450
-        status = archive.status(directory / format_name(found[0]))
+        status = snapshot_file.status(directory / format_name(found[0]))
         assert (status.total_key, status.revision) == (1, found[0].revision)
         task.cancel()
         await client.close()
@@ -79,7 +79,7 @@ def test_the_name_tells_the_revision_although_writes_go_on(tmp_path: Path) -> No
         writing.cancel()
         named = parse_name(path.name)
         assert named is not None
-        assert named.revision == archive.status(path).revision
+        assert named.revision == snapshot_file.status(path).revision
         assert path.stat().st_mode & 0o777 == 0o600
         await world.stop()
 

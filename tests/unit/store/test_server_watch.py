@@ -10,8 +10,8 @@ from wherry.store.kv import Put
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.net import PeerIdentity

@@ -34,7 +34,7 @@ from wherry.store.quota.space import (
     member_disk_problem,
 )
 from wherry.store.quota.upkeep import memory_limit_bytes
-from wherry.store.raft.machine import NoResult, RaftConfig
+from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.rpc.client import StoreClient
 
 MB = 1 << 20

@@ -16,9 +16,9 @@ from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
-from wherry.store.raft.machine import RaftConfig
+from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
-from wherry.store.tools import archive
+from wherry.store.tools import snapshot_file
 
 
 async def filled(count: int = 1) -> StoreWorld:
@@ -96,19 +96,19 @@ def test_it_is_fetched_over_the_socket_and_saved_whole_or_not_at_all(tmp_path: P
         world = await filled()
         network = world.streams.host("a")
         file = tmp_path / "backup.snap"
-        await archive.save(file, archive.fetch_snapshot(SOCKET, network))
-        status = archive.status(file)
+        await snapshot_file.save(file, snapshot_file.fetch_snapshot(SOCKET, network))
+        status = snapshot_file.status(file)
         assert (status.total_key, status.revision) == (60, 61)
         kept = file.read_bytes()
-        pieces = archive.fetch_snapshot(SOCKET, network)
+        pieces = snapshot_file.fetch_snapshot(SOCKET, network)
         await anext(pieces)
         await world.kill("a")
         with pytest.raises(UnavailableError):
-            await archive.save(file, pieces)
+            await snapshot_file.save(file, pieces)
         assert file.read_bytes() == kept
         assert [one.name for one in tmp_path.iterdir()] == ["backup.snap"]
         with pytest.raises(UnavailableError, match="unix:///store"):
-            await archive.save(file, archive.fetch_snapshot(SOCKET, network))
+            await snapshot_file.save(file, snapshot_file.fetch_snapshot(SOCKET, network))
         await world.stop()
 
     run(main())
@@ -120,7 +120,7 @@ def test_a_file_that_is_too_short_for_a_checksum_is_damaged(tmp_path: Path) -> N
     for size in range(len(snapshot.MAGIC) + 32):
         file.write_bytes(snapshot.MAGIC.ljust(size, b"x")[:size])
         with pytest.raises(CorruptError, match="not a snapshot"):
-            snapshot.verify_snapshot(*archive.open_parent_directory(file))
+            snapshot.verify_snapshot(*snapshot_file.open_parent_directory(file))
 
 
 def test_an_fsync_error_ends_the_member_before_it_says_anything_more() -> None:

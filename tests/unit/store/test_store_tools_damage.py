@@ -12,8 +12,8 @@ from support.store.sim import SimDisk
 from wherry.api.errors import ConfigError
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError, DirectoryDisk, DiskError, _PreallocatedFile
-from wherry.store.raft.record import iter_records, read_wal_meta
 from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_format import iter_records, read_wal_meta
 from wherry.store.tools.inspection import inspect
 
 

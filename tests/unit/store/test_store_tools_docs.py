@@ -29,7 +29,7 @@ def test_places_of_rules_exist() -> None:
 
 
 def test_every_kind_of_record_is_described() -> None:
-    source = (RAFT / "record.py").read_text()
+    source = (RAFT / "wal_format.py").read_text()
     names = re.search(r"^((?:[A-Z]+, )+[A-Z]+) = range\(1, ", source, re.MULTILINE)
     assert names is not None
     for name in names[1].split(", "):

@@ -17,8 +17,8 @@ from wherry.store.raft.disk import CorruptError, DirectoryDisk
 from wherry.store.raft.wal import CONFIGURATION, Wal
 from wherry.store.rpc.peer import Welcome
 from wherry.store.tools import recovery
-from wherry.store.tools.files import lock_directory
 from wherry.store.tools.inspection import inspect, replay_to_state
+from wherry.store.tools.read_only import lock_directory
 from wherry.store.tools.rebuild import (
     NewClusterConfig,
     SourceState,

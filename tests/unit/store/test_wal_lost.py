@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from wherry.store.raft.disk import CorruptError, DirectoryDisk, DiskError
-from wherry.store.raft.record import HEAD_BYTES, iter_records, segment_name
 from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_format import HEAD_BYTES, iter_records, segment_name
 
 SEGMENT = 4096
 Harm = Callable[[Path], object]

@@ -3,10 +3,10 @@
 import pytest
 
 from wherry.testing.command.sweep import last_informative_line
+from wherry.testing.faults.end_state import differences, rollout_cause
 from wherry.testing.faults.fault import ApiCall, Effect, parse_fault
 from wherry.testing.faults.plan import RunOutcome
 from wherry.testing.faults.runs import SweepRun, SweepSeries, SweepSettings
-from wherry.testing.faults.state import differences, rollout_cause
 from wherry.testing.faults.verdict import find_regressions, find_warnings
 from wherry.testing.no_proxy import no_proxy_variables
 

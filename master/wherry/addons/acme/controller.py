@@ -28,7 +28,7 @@ from wherry.addons.acme.decide import (
     next_order_s,
     record_order_attempt,
 )
-from wherry.addons.acme.wishes import (
+from wherry.addons.acme.desired_certificates import (
     Ingress,
     collect_desired_certificates,
     collect_host_claims,

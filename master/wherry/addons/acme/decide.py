@@ -12,9 +12,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.addons.acme.desired_certificates import (
+    DesiredCertificate,
+    HostClaim,
+    find_rival_namespace,
+)
 from wherry.addons.acme.issuer import TRUSTED, Issuer, Solver
 from wherry.addons.acme.keys import LeafCertificate, parse_leaf
-from wherry.addons.acme.wishes import DesiredCertificate, HostClaim, find_rival_namespace
 from wherry.api import Json
 from wherry.api.conditions import find, transition_time
 from wherry.api.gateway import Object

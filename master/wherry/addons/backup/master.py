@@ -15,12 +15,13 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup import jobs, places, schedule
+from wherry.addons.backup import jobs, schedule, task_queue
 from wherry.addons.backup.catalogue import snapshot_status_entries
 from wherry.addons.backup.pods import BackupPodRunner
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
+from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.verify import verify_backup
 from wherry.addons.backup.views import (
     COMMAND,
@@ -30,7 +31,6 @@ from wherry.addons.backup.views import (
     TaskError,
     pods_by_claim,
 )
-from wherry.addons.backup.work import TaskAttempt
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import (
@@ -238,7 +238,7 @@ class Controller:
         actions: list[Action] = [Cancel(uid) for uid in env.running - {job, *unfinished}]
         if "Restore" in blocked and any(t.spec.action == "Restore" for t in unfinished.values()):
             actions.append(Cancel(job))
-        for task, why in places.schedule_tasks(world, env.running, blocked):
+        for task, why in task_queue.schedule_tasks(world, env.running, blocked):
             if not why:
                 actions.append(Run(task.metadata.uid, partial(self._run_task, task)))
             elif why != task.status.message:

@@ -23,13 +23,13 @@ import orjson
 from wherry.addons.backup.catalogue import BackupRun, ResticSnapshot
 from wherry.addons.backup.pods import DAMAGED, ScriptReport
 from wherry.addons.backup.save import RECORD, claim_manifest
+from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import (
     BackupClusterView,
     TaskError,
     is_node_ready,
     why_not_backed_up,
 )
-from wherry.addons.backup.work import TaskAttempt
 from wherry.api import local_path
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM

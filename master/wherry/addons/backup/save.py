@@ -12,8 +12,8 @@ import orjson
 
 from wherry.addons.backup.pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restic import LIST_S
+from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import COMMAND, TaskError, why_not_backed_up
-from wherry.addons.backup.work import TaskAttempt
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import ObjectMeta, Pod

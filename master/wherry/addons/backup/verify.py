@@ -7,8 +7,8 @@ from wherry.addons.backup.pods import DAMAGED
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.restore import choose_node, describe_damaged_files
 from wherry.addons.backup.save import RECORD
+from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import NO_API, TaskError
-from wherry.addons.backup.work import TaskAttempt
 from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM

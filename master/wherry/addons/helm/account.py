@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import orjson
 
-from wherry.addons.helm import server
+from wherry.addons.helm import api_server_choice
 from wherry.addons.helm.release import ReleaseRecord
 from wherry.addons.helm.views import BlockedError, DataObject, HelmChart
 from wherry.api import kinds
@@ -160,10 +160,10 @@ async def service_account_client(
     root = _decode(await api.get(kinds.CONFIG_MAP, "kube-root-ca.crt", "kube-system"))
     ca = root.data["ca.crt"].encode()
     credentials = StaticCredentials(token=token)
-    config = await server.first_ready_server(
+    config = await api_server_choice.first_ready_server(
         [
             ClientConfig(server=u, ca=ca, credentials=credentials)
-            for u in await server.list_server_urls(api)
+            for u in await api_server_choice.list_server_urls(api)
         ]
     )
     cluster = {"server": config.server, "certificate-authority-data": base64.b64encode(ca).decode()}

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from wherry.addons.helm import inputs, release, server
+from wherry.addons.helm import api_server_choice, inputs, release
 from wherry.addons.helm.account import ServiceAccountClient
+from wherry.addons.helm.helm_cli import KUBECONFIG, Helm, HelmError, sandboxed_helm
 from wherry.addons.helm.inputs import HelmInputs
-from wherry.addons.helm.program import KUBECONFIG, Helm, HelmError, sandboxed_helm
 from wherry.addons.helm.release import ReleaseRecord
 from wherry.addons.helm.views import BlockedError, HelmChartSpec
 from wherry.api.kinds import CONFIG_MAP, SECRET
@@ -129,7 +129,7 @@ class ReleaseOperations:
         run = self.helm.run(
             verb, chart.metadata.name, *arguments, timeout, deadline_s=deadline_s(chart.spec)
         )
-        await server.run_while_server_ready(self.account.api, run)
+        await api_server_choice.run_while_server_ready(self.account.api, run)
 
 
 @contextlib.asynccontextmanager

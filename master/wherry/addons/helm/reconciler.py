@@ -23,9 +23,9 @@ from wherry.addons.helm.decide import (
     last_deployed_revision,
     readiness_recheck_s,
 )
+from wherry.addons.helm.helm_cli import HelmError
 from wherry.addons.helm.inputs import HelmInputs
 from wherry.addons.helm.operations import deadline_s, open_operations
-from wherry.addons.helm.program import HelmError
 from wherry.addons.helm.release import ReleaseRecord
 from wherry.addons.helm.views import (
     HELM_CHART,

@@ -11,12 +11,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import pattern, syntax, variables
+from wherry.addons.ingress import nginx_variables, pattern, syntax
+from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_parser
 from wherry.addons.ingress.authentication import parse_basic_auth, parse_forward_auth
-from wherry.addons.ingress.cluster import IngressClusterView
-from wherry.addons.ingress.foreign import PREFIX, ForeignAnnotations, parse_foreign
-from wherry.addons.ingress.reader import AnnotationReader, choice_parser
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.cluster_view import IngressClusterView
+from wherry.addons.ingress.foreign_annotations import PREFIX, ForeignAnnotations, parse_foreign
+from wherry.addons.ingress.routing_table import (
     ALL,
     MAX_HEADER_BYTES,
     Cors,
@@ -188,7 +188,7 @@ def _parse_rewrite_target(text: str) -> tuple[UrlRewrite | None, Redirect | None
 
     The rewrite's pattern is left empty for the caller to fill in.
     """
-    spelled = variables.normalize_variables(
+    spelled = nginx_variables.normalize_variables(
         syntax.require_match(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
     )
     origin = re.match(r"(?:https?|\$\{scheme\})://(?:\$\{(?:http_)?host\}|[\w.:\[\]-])+", spelled)

@@ -4,10 +4,10 @@ import re
 from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
-from wherry.addons.ingress import secret, syntax, variables
-from wherry.addons.ingress.cluster import IngressClusterView
-from wherry.addons.ingress.reader import AnnotationReader, choice_parser
-from wherry.addons.ingress.table import HTTP, HTTPS, BasicAuth, ForwardAuth, RoutingAction
+from wherry.addons.ingress import nginx_variables, secret, syntax
+from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_parser
+from wherry.addons.ingress.cluster_view import IngressClusterView
+from wherry.addons.ingress.routing_table import HTTP, HTTPS, BasicAuth, ForwardAuth, RoutingAction
 
 _HEADERS: Final = {
     "x-original-url": "${scheme}://${http_host}${request_uri}",
@@ -85,7 +85,7 @@ def _resolve_auth_server(
         raise ValueError("it needs a scheme and a host without variables other than $host")
     if "$" in found[2] and host[:1] in ("", "*"):
         raise ValueError("$host needs rules with a host that is not a wildcard")
-    authority, tls = variables.VARIABLE.sub(lambda _: host, found[2]), found[1] == "https"
+    authority, tls = nginx_variables.VARIABLE.sub(lambda _: host, found[2]), found[1] == "https"
     parts = urlsplit(f"//{authority}")
     name, port = parts.hostname or "", parts.port or (HTTPS if tls else HTTP)
     to = cluster.resolve_host_backend(namespace, name, port).apply_to_action(RoutingAction(tls=tls))
@@ -103,7 +103,7 @@ def _parse_auth_snippet(text: str) -> dict[str, str]:
     if _SET_HEADER.sub("", code).strip():
         raise ValueError("only proxy_set_header is supported")
     return {
-        syntax.validate_changeable_header(name.lower()): variables.normalize_variables(
+        syntax.validate_changeable_header(name.lower()): nginx_variables.normalize_variables(
             value and syntax.validate_single_line(value)
         )
         for name, _, value in _SET_HEADER.findall(code)

@@ -9,8 +9,15 @@ import base64
 import re
 from collections.abc import Iterator
 
-from wherry.addons.ingress.cluster import NAMESPACE, IngressClusterView
-from wherry.addons.ingress.table import ACME_PATH, HTTP, HTTPS, RequestMatch, RoutingAction, Rule
+from wherry.addons.ingress.cluster_view import NAMESPACE, IngressClusterView
+from wherry.addons.ingress.routing_table import (
+    ACME_PATH,
+    HTTP,
+    HTTPS,
+    RequestMatch,
+    RoutingAction,
+    Rule,
+)
 from wherry.addons.ingress.views import Secret
 from wherry.api.objects.acme import CHALLENGES
 

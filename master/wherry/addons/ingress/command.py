@@ -8,12 +8,12 @@ from pathlib import Path
 from random import Random
 from typing import Annotated
 
-from wherry.addons.ingress.cluster import NAME
+from wherry.addons.ingress.cluster_view import NAME
 from wherry.addons.ingress.controller import Controller
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.haproxy.local import DRAIN_S, LocalHaproxy
 from wherry.addons.ingress.haproxy.render import HaproxySettings
-from wherry.addons.ingress.table import HTTP, HTTPS, STATUS_PORT
+from wherry.addons.ingress.routing_table import HTTP, HTTPS, STATUS_PORT
 from wherry.api.clock import Clock
 from wherry.client import kubeconfig
 from wherry.client.api import Api

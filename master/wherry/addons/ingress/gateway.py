@@ -7,8 +7,8 @@ oldest listener on it; 80 is always HTTP and 443 HTTPS.
 from dataclasses import dataclass, field
 
 from wherry.addons.ingress import secret, syntax
-from wherry.addons.ingress.cluster import IngressClusterView, oldest_first
-from wherry.addons.ingress.table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
+from wherry.addons.ingress.cluster_view import IngressClusterView, oldest_first
+from wherry.addons.ingress.routing_table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, Listener
 from wherry.api.kinds import SECRET

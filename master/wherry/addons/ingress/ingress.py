@@ -14,9 +14,13 @@ from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, secret, syntax
 from wherry.addons.ingress.annotations import AnnotationOptions, Canary, parse_options
-from wherry.addons.ingress.cluster import IngressClusterView, MissingReferenceError, oldest_first
-from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.cluster_view import (
+    IngressClusterView,
+    MissingReferenceError,
+    oldest_first,
+)
+from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.routing_table import (
     ACME_PATH,
     HTTP,
     HTTPS,

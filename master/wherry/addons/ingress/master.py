@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.controller import Controller, DeliveryResult
 from wherry.addons.ingress.haproxy.archive import (
     SCRIPT,
@@ -22,8 +22,8 @@ from wherry.addons.ingress.haproxy.archive import (
     pack_config_archive,
 )
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.routing_table import Certificate, Entry, Rule, Table
 from wherry.addons.ingress.sidecar import SidecarController
-from wherry.addons.ingress.table import Certificate, Entry, Rule, Table
 from wherry.addons.ingress.views import Secret, SecretData
 from wherry.api.clock import Clock
 from wherry.api.kinds import DAEMON_SET, SECRET

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 
 from wherry.addons.ingress import sharing, syntax
 from wherry.addons.ingress.challenge import challenge_rules
-from wherry.addons.ingress.cluster import IngressClusterView
+from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
 from wherry.addons.ingress.routes.http_route import RouteState, translate_routes
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.routing_table import (
     STANDARD_PORTS,
     Entry,
     Table,

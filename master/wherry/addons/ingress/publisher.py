@@ -4,7 +4,7 @@ import logging
 from importlib.resources import files
 from typing import Final
 
-from wherry.addons.ingress.cluster import NAME
+from wherry.addons.ingress.cluster_view import NAME
 from wherry.addons.ingress.status import ServedPlan
 from wherry.api.gateway import GROUP
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION

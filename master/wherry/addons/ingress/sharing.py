@@ -12,11 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.addons.ingress import secret
-from wherry.addons.ingress.cluster import IngressClusterView
+from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState
 from wherry.addons.ingress.ingress import TranslatedIngress
 from wherry.addons.ingress.routes.http_route import RouteState
-from wherry.addons.ingress.table import Certificate, RequestMatch, RoutingAction, Rule
+from wherry.addons.ingress.routing_table import Certificate, RequestMatch, RoutingAction, Rule
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.fence import patterns_of
 

@@ -5,7 +5,7 @@ The sidecar takes only outgoing connections. The changed label makes the DaemonS
 
 from typing import Final
 
-from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.api import mesh
 from wherry.api.kinds import DAEMON_SET, MUTATING_ADMISSION_POLICY_BINDING
 from wherry.api.objects import Meta

@@ -8,7 +8,7 @@ import re
 from ipaddress import ip_network
 from typing import Final
 
-from wherry.addons.ingress import variables
+from wherry.addons.ingress import nginx_variables
 
 _FRAMING: Final = ("connection", "content-length", "transfer-encoding", "upgrade")
 
@@ -55,7 +55,7 @@ def validate_url_path(text: str) -> str:
 
 def validate_url(text: str) -> str:
     """Validate an annotation's URL, and return it with nginx variables written as `${name}`."""
-    return variables.normalize_variables(
+    return nginx_variables.normalize_variables(
         require_match(text, r"(https?|\$[\w{}]+)://[!-~]+", "a URL")
     )
 
@@ -63,7 +63,7 @@ def validate_url(text: str) -> str:
 def validate_redirect_target(text: str) -> str:
     """Validate a redirect's URL or path; return it with nginx variables written as `${name}`."""
     if re.match(r"/|\$\{?(request_)?uri", text):
-        return variables.normalize_variables(require_match(text, r"[!-~]+", "a path"))
+        return nginx_variables.normalize_variables(require_match(text, r"[!-~]+", "a path"))
     return validate_url(text)
 
 

@@ -2,11 +2,11 @@
 
 ADR 129 has the design.
 
-    informers -> objects.py -> translate.py -> feed.py -> the nodes' relays (`wherry.xds`)
+    informers -> object_index.py -> translate.py -> xds_feed.py -> the nodes' relays (`wherry.xds`)
                                  |  outbound.py: a Service, a pod's address; routes/
-                                 |  inbound.py: a pod; policy.py
+                                 |  inbound.py: a pod; security_policy.py
                                  -> status.py
 
-`views.py` has the fields of Istio's kinds that are served; `definitions.py` refuses all others,
-and the values that break `rules.py`.
+`views.py` has the fields of Istio's kinds that are served; `crds.py` refuses all others,
+and the values that break `validation_rules.py`.
 """

@@ -14,10 +14,10 @@ import orjson
 
 from wherry.addons.mesh import inbound, outbound
 from wherry.addons.mesh.matching import MeshRequest, normalize_path, policy_matches, route_matches
-from wherry.addons.mesh.objects import DECODERS, ObjectIndex
-from wherry.addons.mesh.policy import PodAuthentication, PodAuthorization
-from wherry.addons.mesh.routes import table
-from wherry.addons.mesh.routes.parts import RouteTarget
+from wherry.addons.mesh.object_index import DECODERS, ObjectIndex
+from wherry.addons.mesh.routes import selection
+from wherry.addons.mesh.routes.route_parts import RouteTarget
+from wherry.addons.mesh.security_policy import PodAuthentication, PodAuthorization
 from wherry.addons.mesh.views import AUTHORIZATION_POLICY, VIRTUAL_SERVICE, MeshPod
 from wherry.api import Json, kinds
 from wherry.api.gateway import HTTP_ROUTE
@@ -114,7 +114,7 @@ class SidecarExplainer:
         service, number = self._service, self._connection.port
         if (
             not service
-            or table.why_no_listener(service)
+            or selection.why_no_listener(service)
             or self._bypasses_sidecar(service.spec.cluster_ip)
         ):
             return None
@@ -124,7 +124,7 @@ class SidecarExplainer:
         if port is None:
             return None
         key, about = service.metadata.key, Ref.of(kinds.SERVICE, service.metadata)
-        routes = table.routes_for_port(self._objects, service, port)
+        routes = selection.routes_for_port(self._objects, service, port)
         if routes is None:
             return self._weighted_endpoints(about, "", {"cluster": str(RouteTarget(key, number))})
         for route in routes:

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from wherry.addons.mesh import envoy
-from wherry.addons.mesh.objects import ObjectIndex
-from wherry.addons.mesh.policy import PodAuthentication, PodAuthorization
+from wherry.addons.mesh.object_index import ObjectIndex
+from wherry.addons.mesh.security_policy import PodAuthentication, PodAuthorization
 from wherry.addons.mesh.settings import MeshOptions, parse_mesh_options
 from wherry.addons.mesh.views import MeshPod
 from wherry.api import Json, mesh

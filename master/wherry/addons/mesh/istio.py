@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from importlib.resources import files
 from typing import Any, Final
 
-from wherry.addons.mesh import definitions
+from wherry.addons.mesh import crds
 from wherry.api import Json, kinds
 from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GROUP, HTTP_ROUTE
@@ -29,7 +29,7 @@ _REPEAT_S: Final = 1800.0
 async def is_real_istio_installed(api: Api) -> bool:
     """Tell by a live read whether real Istio's definitions are installed."""
     found = await fetch_all(api, CUSTOM_RESOURCE_DEFINITION, "")
-    return any(definitions.is_real_istio_crd(each.metadata) for each in found)
+    return any(crds.is_real_istio_crd(each.metadata) for each in found)
 
 
 def _crd_change_keys(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
@@ -75,24 +75,24 @@ class MeshCrdController:
         del key
         found = [each.metadata for each in await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")]
         actions: list[Action] = []
-        if theirs := next(filter(definitions.is_real_istio_crd, found), None):
+        if theirs := next(filter(crds.is_real_istio_crd, found), None):
             why = (
                 f"the add-on mesh is inactive, because {theirs.name} is Istio's CRD; uninstall "
                 "Istio and its CRDs, or start without --enable mesh"
             )
             log.warning("%s", why)
             actions.append(warning(CUSTOM_RESOURCE_DEFINITION, theirs, "MeshStandsBack", why))
-            for kind, body in definitions.build_admission_policies():
+            for kind, body in crds.build_admission_policies():
                 if guard := await env.fetch(kind, body["metadata"]["name"]):
                     actions.append(Delete(kind, "", guard.metadata.name, guard.metadata.uid))
             return Result(actions, again_s=_REPEAT_S)
         role = (await env.fetch_object(kinds.CLUSTER_ROLE, _OWNER, ""))["metadata"]
         owner = {"apiVersion": kinds.CLUSTER_ROLE.api_version, "kind": kinds.CLUSTER_ROLE.kind}
-        for kind, body in definitions.build_admission_policies():
+        for kind, body in crds.build_admission_policies():
             body["metadata"]["ownerReferences"] = [owner | {"name": _OWNER, "uid": role["uid"]}]
             if not await _is_up_to_date(env, kind, body):
                 actions.append(Apply(kind, "", body["metadata"]["name"], body))
-        bodies = list(definitions.build_crds())
+        bodies = list(crds.build_crds())
         if not any(e.name == HTTP_ROUTE.qualified and _UPSTREAMS in e.annotations for e in found):
             document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
             bodies += [

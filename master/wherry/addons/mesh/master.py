@@ -3,7 +3,7 @@
 import asyncio
 from random import Random
 
-from wherry.addons.mesh.identity import lead as identity
+from wherry.addons.mesh.identity import controllers as identity
 from wherry.addons.mesh.istio import KEY, MeshCrdController, is_real_istio_installed
 from wherry.addons.mesh.pilot import Pilot
 from wherry.api import mesh

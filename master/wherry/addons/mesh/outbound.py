@@ -11,10 +11,10 @@ from ipaddress import ip_address
 from typing import Final
 
 from wherry.addons.mesh import envoy, inbound
-from wherry.addons.mesh.objects import ObjectIndex
-from wherry.addons.mesh.policy import PodAuthentication
-from wherry.addons.mesh.routes import parts, table
-from wherry.addons.mesh.routes.parts import RouteTarget
+from wherry.addons.mesh.object_index import ObjectIndex
+from wherry.addons.mesh.routes import route_parts, selection
+from wherry.addons.mesh.routes.route_parts import RouteTarget
+from wherry.addons.mesh.security_policy import PodAuthentication
 from wherry.addons.mesh.settings import MeshOptions, parse_mesh_options
 from wherry.addons.mesh.views import MeshPod, Subset, TrafficPolicy
 from wherry.api import Json, mesh
@@ -46,25 +46,25 @@ def service_resources(objects: ObjectIndex, service: Service) -> Resources:
     if service.spec.type == "ExternalName":
         return
     key = service.metadata.key
-    rule = parts.find_destination_rule(objects, key)
+    rule = route_parts.find_destination_rule(objects, key)
     for port in (each for each in service.spec.ports if each.protocol == "TCP"):
         for subset in ("", *(each.name for each in (rule.subsets if rule else ()))):
             target = RouteTarget(key, port.port, subset)
             yield from target_resources(objects, target, str(target))
-        if not table.why_no_listener(service):
+        if not selection.why_no_listener(service):
             yield from _service_port_listeners(objects, service, port)
 
 
 def _service_port_listeners(objects: ObjectIndex, service: Service, port: ServicePort) -> Resources:
     name = str(RouteTarget(service.metadata.key, port.port))
     sticky = service.spec.session_affinity == "ClientIP"
-    if (routes := table.routes_for_port(objects, service, port)) is None:
+    if (routes := selection.routes_for_port(objects, service, port)) is None:
         by_client: list[Json] = [{"source_ip": {}}] if sticky else []
         handler = envoy.tcp_proxy_filter(
             _OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client
         )
     else:
-        routes = [one for each in routes for one in parts.with_idempotent_retries(each)]
+        routes = [one for each in routes for one in route_parts.with_idempotent_retries(each)]
         if sticky:
             routes = [
                 each | {"route": each["route"] | {"hash_policy": [_BY_CLIENT]}}
@@ -153,7 +153,7 @@ def _effective_subset(objects: ObjectIndex, target: RouteTarget) -> Subset:
 
     A target without a subset gets one without labels, which covers the whole Service.
     """
-    rule = parts.find_destination_rule(objects, target.service)
+    rule = route_parts.find_destination_rule(objects, target.service)
     whole = Subset(name="", traffic_policy=rule.traffic_policy if rule else TrafficPolicy())
     own = next((e for e in (rule.subsets if rule else ()) if e.name == target.subset), whole)
     first, second = own.traffic_policy, whole.traffic_policy

@@ -16,11 +16,11 @@ import grpc
 from google.protobuf.json_format import ParseError
 
 from wherry.addons.mesh import settings
-from wherry.addons.mesh.definitions import is_real_istio_crd
-from wherry.addons.mesh.feed import XdsFeed
-from wherry.addons.mesh.objects import DECODERS, Topic
+from wherry.addons.mesh.crds import is_real_istio_crd
+from wherry.addons.mesh.object_index import DECODERS, Topic
 from wherry.addons.mesh.status import StatusReport
 from wherry.addons.mesh.translate import Translator
+from wherry.addons.mesh.xds_feed import XdsFeed
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.addons.mesh.objects import ObjectIndex
+from wherry.addons.mesh.object_index import ObjectIndex
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-mesh"

@@ -14,10 +14,15 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from wherry.addons.mesh import inbound, policy
-from wherry.addons.mesh.objects import ObjectIndex, describe_service, service_key, service_parents
-from wherry.addons.mesh.routes import http_route, parts, table, virtual_service
-from wherry.addons.mesh.routes.parts import RouteTarget, RouteTranslation
+from wherry.addons.mesh import inbound, security_policy
+from wherry.addons.mesh.object_index import (
+    ObjectIndex,
+    describe_service,
+    service_key,
+    service_parents,
+)
+from wherry.addons.mesh.routes import http_route, route_parts, selection, virtual_service
+from wherry.addons.mesh.routes.route_parts import RouteTarget, RouteTranslation
 from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
@@ -140,8 +145,10 @@ def object_report(objects: ObjectIndex, view: IstioObject | HttpRoute) -> Status
 
 def _policy_condition(objects: ObjectIndex, config: IstioObject) -> StatusCondition:
     authorizes, namespace = config.kind == AUTHORIZATION_POLICY, config.metadata.namespace
-    if authorizes and policy.is_dry_run(config):
-        return _not_accepted("DryRun", f"not enforced, as {policy.DRY_RUN} asks; nothing is logged")
+    if authorizes and security_policy.is_dry_run(config):
+        return _not_accepted(
+            "DryRun", f"not enforced, as {security_policy.DRY_RUN} asks; nothing is logged"
+        )
     if refusal := _invalid_policy_condition(config):
         return refusal
     everywhere = namespace == ROOT_NAMESPACE and (authorizes or not config.labels)
@@ -180,7 +187,7 @@ def _invalid_policy_condition(config: IstioObject) -> StatusCondition | None:
         why = config.problem
         return _not_accepted("Invalid", f"is treated as STRICT: {why}") if why else None
     try:
-        policy.translate_to_rbac(config, http=True)
+        security_policy.translate_to_rbac(config, http=True)
     except ValueError as error:
         return _not_accepted("Invalid", f"denies all requests to the pods that it selects: {error}")
     if config.spec.action == "DENY" and not config.spec.rules:
@@ -194,7 +201,7 @@ def _conflict_condition(
     """Report a PeerAuthentication that another one of the same scope overrides."""
     kind, meta = config.kind, config.metadata
     if not config.labels:
-        first = policy.effective_authentication(
+        first = security_policy.effective_authentication(
             objects.oldest_first(kind.kind, meta.namespace)
         ).metadata.name
         why = f"PeerAuthentication {first} applies instead"
@@ -203,7 +210,7 @@ def _conflict_condition(
         f"PeerAuthentication {first} applies instead to pod {pod.metadata.name}"
         for pod in pods
         if (
-            first := policy.effective_authentication(
+            first := security_policy.effective_authentication(
                 objects.policies_selecting(kind, meta.namespace, pod)
             ).metadata.name
         )
@@ -221,7 +228,7 @@ def _http_on_tcp_condition(
 
     `config` is the AuthorizationPolicy. The result is None if it has no such rule.
     """
-    if not any(map(policy.has_http_conditions, config.spec.rules)):
+    if not any(map(security_policy.has_http_conditions, config.spec.rules)):
         return None  # so that the Services of its pods are not read
     seen = {mesh.METRICS_PORT}
     for pod in pods:
@@ -229,7 +236,7 @@ def _http_on_tcp_condition(
             {n for n, http in inbound.inbound_ports(objects, pod).items() if not http} - seen
         ):
             seen.add(port)
-            if (index := policy.first_http_rule_index(config, port)) is None:
+            if (index := security_policy.first_http_rule_index(config, port)) is None:
                 continue
             does = "never matches there"
             if config.spec.action == "DENY":
@@ -275,7 +282,7 @@ def _host_conditions(
     service = objects.get_service(key)
     why = _why_invalid_parent(objects, meta.namespace, key, routes=True)
     ports = (
-        [e for e in service.spec.ports if table.accepts_portless_routes(service, e)]
+        [e for e in service.spec.ports if selection.accepts_portless_routes(service, e)]
         if service
         else []
     )
@@ -287,7 +294,7 @@ def _host_conditions(
         yield from (
             _not_accepted("Invalid", f"http[{n}]: {why}") for n, why in found.invalid.items()
         )
-        holder = table.effective_virtual_service(objects, service, port)
+        holder = selection.effective_virtual_service(objects, service, port)
         if holder is None or found.are_all_rules_invalid(len(config.spec.http)):
             continue
         if (first := holder[0].metadata.name) != meta.name:
@@ -305,7 +312,7 @@ def _why_invalid_parent(objects: ObjectIndex, namespace: str, key: str, *, route
         return "is in another namespace; only that namespace can configure it"
     if (service := objects.get_service(key)) is None:
         return "is not found"
-    return table.why_no_listener(service) if routes else ""
+    return selection.why_no_listener(service) if routes else ""
 
 
 def _parent_ref_conditions(
@@ -323,14 +330,14 @@ def _parent_ref_conditions(
             _not_accepted("NoMatchingParent", f"{describe_service(key, ref.name)} {why}"),
             resolved,
         ]
-    tcp = (each for each in service.spec.ports if each.port in parts.tcp_ports(service))
-    ports = [each for each in tcp if table.attaches_to_port(ref, service, each)]
+    tcp = (each for each in service.spec.ports if each.port in route_parts.tcp_ports(service))
+    ports = [each for each in tcp if selection.attaches_to_port(ref, service, each)]
     if not ports:
         return [
             _not_accepted("NoMatchingParent", f"{describe_service(key, ref.name)} {_NOT_HTTP}"),
             resolved,
         ]
-    holders = [table.effective_virtual_service(objects, service, each) for each in ports]
+    holders = [selection.effective_virtual_service(objects, service, each) for each in ports]
     if holders[0] and all(holders):
         why = f"VirtualService {holders[0][0].metadata.name} applies to {describe_service(key, ref.name)}"
         return [_not_accepted("Conflicted", why), resolved]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wherry.addons.mesh import envoy, inbound, outbound, status
-from wherry.addons.mesh.objects import ObjectIndex, Topic
+from wherry.addons.mesh.object_index import ObjectIndex, Topic
 from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.api import Json
 from wherry.api.kinds import Kind

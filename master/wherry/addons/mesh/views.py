@@ -1,6 +1,6 @@
 """The fields of Istio's kinds that the mesh serves, and its view of pods. Pure.
 
-These classes are the only list of those fields: `definitions.py` makes the schemas and the
+These classes are the only list of those fields: `crds.py` makes the schemas and the
 admission policy from them. Names and meanings are those of Istio's API reference.
 """
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.authenticator import Authenticator
-from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.authentication.client_certificates import CertificateUser
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import RequestAttributes, User

@@ -10,7 +10,7 @@ Per-request values are msgspec structs: a frozen dataclass costs ten times as mu
 The authenticated user needs the verb `impersonate` for each header: on `users` (or on
 `serviceaccounts` of a namespace), `groups`, `uids` and `userextras/KEY` (upstream's rules). A
 request with a header that it may not use is refused. To ignore the header would be worse: a client
-that asks for fewer rights would act with all of its own. `constrained.py` has narrower permissions.
+that asks for fewer rights would act with all of its own. `constrained_impersonation.py` has narrower permissions.
 """
 
 from base64 import urlsafe_b64decode
@@ -29,8 +29,8 @@ from wherry.api.errors import (
     ServiceUnavailableError,
 )
 from wherry.api.selectors import parse_fields
-from wherry.apiserver.access.authentication.certified import CertificateUser
-from wherry.apiserver.access.constrained import impersonation_modes
+from wherry.apiserver.access.authentication.client_certificates import CertificateUser
+from wherry.apiserver.access.constrained_impersonation import impersonation_modes
 from wherry.apiserver.verbs import ANONYMOUS, RequestAttributes, User
 
 PROTOCOL_TOKEN: Final = "base64url.bearer.authorization.k8s.io."  # noqa: S105 - a prefix

@@ -12,7 +12,7 @@ from typing import Any
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, Cause, ServiceUnavailableError, UnauthorizedError
 from wherry.api.times import format_time
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.access.authorization.node import node_name_of_user
 from wherry.apiserver.access.gate import AuthGate, with_field_selector
 from wherry.apiserver.verbs import RequestAttributes, User
@@ -77,7 +77,7 @@ class ReviewHandler:
         self, kind: str, spec: dict[str, Any], user: User, causes: Sequence[Cause]
     ) -> dict[str, Any]:
         if causes:
-            raise refusal.invalid_kind(kind, AUTHORIZATION, "", causes)
+            raise status_errors.invalid_kind(kind, AUTHORIZATION, "", causes)
         decision = self._gate.authorize(user, _attributes_from_spec(spec))
         if decision.pending:
             raise ServiceUnavailableError(decision.reason, retry_after_s=1)

@@ -21,11 +21,11 @@ import msgspec
 from wherry.api import Object
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.bodies.patch import copy_json
-from wherry.apiserver.plan import TxnGuard
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
+from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.resource import Resource
 
 _CONFIGURATION_GROUP: Final = "admissionregistration.k8s.io"
@@ -81,7 +81,7 @@ class AdmissionAttempt(msgspec.Struct):
 
     def forbidden_error(self, why: str) -> ForbiddenError:
         """Return the error `pods "x" is forbidden: why`."""
-        return refusal.forbidden(self.request.resource, self.request.name, why)
+        return status_errors.forbidden(self.request.resource, self.request.name, why)
 
     def record_for_reinvocation(self, mutator: Hashable) -> None:
         """Record the object as `mutator` left it, for `reinvocationPolicy: IfNeeded`.

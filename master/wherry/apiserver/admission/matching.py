@@ -9,7 +9,7 @@ from typing import Final
 
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt
 from wherry.apiserver.admission.review import object_name
 from wherry.apiserver.admission.view import AdmissionView
@@ -49,7 +49,7 @@ class RequestMatcher:
         ):
             return None
         if self._wrong:
-            raise refusal.internal_error(f"{self._wrong[0].field}: {self._wrong[0].message}")
+            raise status_errors.internal_error(f"{self._wrong[0].field}: {self._wrong[0].message}")
         if self._objects and not any(
             self._objects.matches(obj["metadata"].get("labels", {}))
             for obj in (attempt.object, attempt.old or {})
@@ -115,5 +115,5 @@ async def _namespace_labels(
         return None
     found = await view.find(_NAMESPACE, "", request.namespace)
     if found is None:
-        raise refusal.not_found(_NAMESPACE, request.namespace)
+        raise status_errors.not_found(_NAMESPACE, request.namespace)
     return found.index.metadata.labels

@@ -6,7 +6,7 @@ from typing import Protocol, TypeVar
 from wherry.api import Object
 from wherry.apiserver.access.authentication.authenticator import ObjectLookup
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 

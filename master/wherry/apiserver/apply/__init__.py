@@ -20,6 +20,6 @@ Source: structured-merge-diff and apimachinery `managedfields`, whose results ar
 
 from wherry.apiserver.apply.fieldset import FieldSet
 from wherry.apiserver.apply.tracking import ApplyResult, ManagedFieldsTracker
-from wherry.apiserver.apply.typed import find_schema_errors
+from wherry.apiserver.apply.type_check import find_schema_errors
 
 __all__ = ["ApplyResult", "FieldSet", "ManagedFieldsTracker", "find_schema_errors"]

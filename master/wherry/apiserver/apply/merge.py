@@ -1,6 +1,6 @@
 """Server-side apply: merges a configuration into an object, and prunes what its manager gave up.
 
-Other patches are in `bodies/patch.py` and `bodies/strategic.py`.
+Other patches are in `bodies/patch.py` and `bodies/strategic_merge.py`.
 
 A field that the applier owned and does not name any more is removed, unless another manager owns
 it. Null is a value: it replaces a scalar, and adds nothing to a map or a list that has owners
@@ -12,6 +12,12 @@ Source: structured-merge-diff `typed/merge.go`, `merge/update.go`.
 from collections import deque
 from typing import Any
 
+from wherry.apiserver.apply.field_diff import (
+    element_path_key,
+    field_set_of,
+    index_list,
+    is_granular,
+)
 from wherry.apiserver.apply.fieldset import (
     LEAF,
     SELF,
@@ -23,7 +29,6 @@ from wherry.apiserver.apply.fieldset import (
     union,
 )
 from wherry.apiserver.apply.types import MergeType
-from wherry.apiserver.apply.walk import element_path_key, field_set_of, index_list, is_granular
 
 
 def merge(live: Any, config: Any, typ: MergeType) -> Any:

@@ -23,8 +23,8 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.api import Object
-from wherry.apiserver.apply import entries, upgrade
-from wherry.apiserver.apply.entries import APPLY, UPDATE, FieldManager, Managed, ManagedFieldsEntry
+from wherry.apiserver.apply import last_applied, managed_fields
+from wherry.apiserver.apply.field_diff import FieldChanges, configured_fields, diff_fields
 from wherry.apiserver.apply.fieldset import (
     FieldSet,
     difference,
@@ -32,9 +32,15 @@ from wherry.apiserver.apply.fieldset import (
     union,
     without_subtrees,
 )
+from wherry.apiserver.apply.managed_fields import (
+    APPLY,
+    UPDATE,
+    FieldManager,
+    Managed,
+    ManagedFieldsEntry,
+)
 from wherry.apiserver.apply.merge import merge, prune, remove_fields
 from wherry.apiserver.apply.types import MergeType, merge_type_of
-from wherry.apiserver.apply.walk import FieldChanges, configured_fields, diff_fields
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Conversion
@@ -48,7 +54,7 @@ class ApplyResult:
     """The result of a server-side apply: the merged object and its `managedFields`."""
 
     object: Object
-    managed: list[entries.Entry]
+    managed: list[managed_fields.Entry]
 
 
 class ManagedFieldsTracker(msgspec.Struct, frozen=True):
@@ -85,14 +91,16 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         subresource = "" if bare else self.subresource
         return FieldManager(name or self.manager, operation, self._api_version, subresource)
 
-    def fields_after_create(self, obj: Object) -> list[entries.Entry]:
+    def fields_after_create(self, obj: Object) -> list[managed_fields.Entry]:
         """Return `managedFields` for a new object: one manager that owns all its fields."""
         fields = self._changes_in_version({}, obj, self._api_version).changed
-        return entries.encode(
+        return managed_fields.encode(
             {(): ManagedFieldsEntry(self._field_manager(UPDATE), fields, self.now)}
         )  # type: ignore[dict-item]
 
-    def fields_after_update(self, old: Object, new: Object, sent: Any) -> list[entries.Entry]:
+    def fields_after_update(
+        self, old: Object, new: Object, sent: Any
+    ) -> list[managed_fields.Entry]:
         """Return the `managedFields` of an object after an update.
 
         Args:
@@ -103,16 +111,16 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         """
         had = old["metadata"].get("managedFields") or []
         if not self.subresource and sent is not None and sent != had:
-            if entries.is_reset(sent):
+            if managed_fields.is_reset(sent):
                 return []
-            if entries.is_well_formed(sent):
+            if managed_fields.is_well_formed(sent):
                 had = sent
         if not had:
             return []
         diff = self._changes_in_version(old, new, self._api_version)
         if not diff.changed and not diff.removed:
             return had
-        managed = entries.decode(had) or {}
+        managed = managed_fields.decode(had) or {}
         managed = _without_changed_fields(
             managed, diff, self._changes_by_other_version(managed, old, new)
         )
@@ -121,7 +129,7 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
             mine = managed.get(me.identity)
             fields = union(mine.fields, diff.changed) if mine else diff.changed
             managed[me.identity] = ManagedFieldsEntry(me, fields, self.now)
-        return entries.encode(entries.cap_update_managers(managed))
+        return managed_fields.encode(managed_fields.cap_update_managers(managed))
 
     def apply(self, live: Object, config: Object, *, force: bool) -> ApplyResult:
         """Server-side apply `config` to the object `live`.
@@ -157,16 +165,16 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         if touched or last is None or last.fields != mine.fields:
             mine = replace(mine, time=self.now)
         after[me.identity] = mine
-        if self._is_kubectl and upgrade.last_applied_annotation(live):
-            merged = upgrade.with_last_applied(merged, config)
-        return ApplyResult(merged, entries.encode(after))
+        if self._is_kubectl and last_applied.last_applied_annotation(live):
+            merged = last_applied.with_last_applied(merged, config)
+        return ApplyResult(merged, managed_fields.encode(after))
 
     @property
     def _is_kubectl(self) -> bool:
-        return self.manager == upgrade.KUBECTL and not self.subresource
+        return self.manager == last_applied.KUBECTL and not self.subresource
 
     def _current_managers(self, live: Object) -> Managed:
-        managed = entries.decode(live["metadata"].get("managedFields") or []) or {}
+        managed = managed_fields.decode(live["metadata"].get("managedFields") or []) or {}
         if not managed:
             before = (
                 self._changes_in_version({}, live, self._api_version).changed
@@ -184,8 +192,8 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         if not diff.changed:
             return
         allowed: FieldSet = {}
-        if self._is_kubectl and upgrade.last_applied_annotation(live):
-            allowed = upgrade.unchanged_last_applied_fields(live, self._type)
+        if self._is_kubectl and last_applied.last_applied_annotation(live):
+            allowed = last_applied.unchanged_last_applied_fields(live, self._type)
         found = []
         for owned in others.values():
             changed = elsewhere.get(owned.manager.api_version, diff).changed
@@ -193,7 +201,7 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
             if both:
                 found.append(replace(owned, fields=both))
         if found:
-            raise entries.apply_conflict_error(found)
+            raise managed_fields.apply_conflict_error(found)
 
     def _ownable_changes(self, diff: FieldChanges) -> FieldChanges:
         if self.unowned is None:

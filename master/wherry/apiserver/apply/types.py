@@ -22,7 +22,7 @@ from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK, Definitions
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
-from wherry.kinds.schema.zeros import get_zero_table
+from wherry.kinds.schema.zero_values import get_zero_table
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """The types that server-side apply treats as scalars of any JSON type."""

@@ -18,8 +18,8 @@ from prometheus_client.registry import Collector
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.apiserver.audit.event import AuditRecord, render_event
-from wherry.apiserver.audit.file import RotatedFile, RotationLimits
 from wherry.apiserver.audit.policy import DEFAULT, AuditPolicy, Stage
+from wherry.apiserver.audit.rotated_file import RotatedFile, RotationLimits
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE
 from wherry.system.name import new_uid

@@ -14,7 +14,7 @@ import orjson
 
 from wherry.api.errors import UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
-from wherry.apiserver.bodies.syntax import syntax_error
+from wherry.apiserver.bodies.json_syntax import syntax_error
 from wherry.apiserver.bodies.unicode import repair_json_unicode
 
 _SUMMARY_BYTES = 30

@@ -15,7 +15,7 @@ The ring of a large kind may hold half as many bytes as the kind. The time that 
 list grows with the kind, and the ring must last until the watch that follows the list. With a fixed
 bound, an informer of a large and busy kind would get 410 after every list and never catch up.
 
-Nothing here waits or does I/O: `wherry.apiserver.cache.feed` brings the changes.
+Nothing here waits or does I/O: `wherry.apiserver.cache.store_feed` brings the changes.
 
 Selector transitions (a pod that gets a label a watcher selects) become ADDED and DELETED,
 the latter with the object's last selected state, as kube-apiserver's cacher does.
@@ -32,8 +32,8 @@ from typing import Any
 import orjson
 
 from wherry.api.errors import ExpiredError
+from wherry.apiserver.cache.entry_codec import CacheEntry, EntryCodec, replace_revision
 from wherry.apiserver.cache.selection import TRIGGERS, Selection
-from wherry.apiserver.cache.storage import CacheEntry, EntryCodec, replace_revision
 from wherry.apiserver.cache.watcher import Watcher
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.resource import Resource

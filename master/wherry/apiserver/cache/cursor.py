@@ -7,7 +7,7 @@ cache, so a client that has seen an object in a watch is never judged by an olde
 from collections.abc import Callable
 
 from wherry.apiserver.cache.cache import SortedEntries, WatchCache
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.cache.entry_codec import CacheEntry
 
 
 class ChangeCursor:

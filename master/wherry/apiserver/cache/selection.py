@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from wherry.api.errors import BadRequestError, InvalidSelectorError
 from wherry.api.selectors import FieldTerm, Requirement, parse_fields, parse_labels
-from wherry.apiserver.cache.storage import CacheEntry, EntryCodec
+from wherry.apiserver.cache.entry_codec import CacheEntry, EntryCodec
 
 TRIGGERS = ("spec.nodeName", "metadata.name")
 """Fields that most watchers differ in: an agent watches its node's pods, a client one object.

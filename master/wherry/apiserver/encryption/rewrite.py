@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import Kind
-from wherry.apiserver.cache.storage import HEAD
+from wherry.apiserver.cache.entry_codec import HEAD
 from wherry.apiserver.encryption.config import REGISTRY, EncryptionPolicy, resource_of_store_key
 from wherry.apiserver.encryption.providers import ENCRYPTED, describe_prefix, encryption_prefix
 from wherry.apiserver.encryption.store import COMPRESSED, decode

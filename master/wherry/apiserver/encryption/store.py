@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP
-from wherry.apiserver.cache.storage import HEAD
+from wherry.apiserver.cache.entry_codec import HEAD
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.providers import ENCRYPTED, describe_prefix, encryption_prefix
-from wherry.apiserver.plan import StaleEncryptedValue
+from wherry.apiserver.write_plan import StaleEncryptedValue
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import (
     Compare,

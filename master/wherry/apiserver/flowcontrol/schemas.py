@@ -9,7 +9,7 @@ from functools import lru_cache
 import msgspec
 
 from wherry.api import Object
-from wherry.apiserver.access.authorization.memo import DecisionCache
+from wherry.apiserver.access.authorization.decision_cache import DecisionCache
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.flow_defaults import CATCH_ALL
 

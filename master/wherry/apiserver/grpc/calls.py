@@ -21,12 +21,12 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.apiserver.access.gate import AuthGate, parse_bearer_token, with_field_selector
-from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_request
 from wherry.apiserver.aggregation.aggregator import AGGREGATED, Aggregator
+from wherry.apiserver.aggregation.metrics_adapters import ADAPTER, adapter_request
 from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.grpc import structs
-from wherry.apiserver.grpc.message import check_list_options_size, default_field_manager
+from wherry.apiserver.grpc.conversion import check_list_options_size, default_field_manager
 from wherry.apiserver.metrics import NO_RESOURCE, RequestMetrics, resource_labels
 from wherry.apiserver.verbs import (
     ApiRequest,
@@ -36,7 +36,7 @@ from wherry.apiserver.verbs import (
     check_verb_is_served,
     method_not_allowed_error,
 )
-from wherry.http.bounds import InFlightLimiter
+from wherry.http.client_limits import InFlightLimiter
 from wherry.http.connection import OUT_OF_TIME
 from wherry.http.message import Limits
 from wherry.kinds.catalogue import Catalogue

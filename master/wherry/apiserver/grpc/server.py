@@ -10,10 +10,10 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
 from wherry.api.errors import ConfigError
+from wherry.apiserver.grpc.malformed_messages import MalformedMessageInterceptor
 from wherry.apiserver.grpc.service import ClusterService
-from wherry.apiserver.grpc.unreadable import MalformedMessageInterceptor
 from wherry.pki.tls import TlsFiles
-from wherry.store.rpc.renewal import server_credentials
+from wherry.store.rpc.certificate_reload import server_credentials
 from wherry.wire.v1.cluster_pb2_grpc import add_ClusterServicer_to_server
 
 SERVICE: Final = "wherry.wire.v1.Cluster"

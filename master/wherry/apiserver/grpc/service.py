@@ -12,18 +12,15 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, ServiceUnavailableError, StatusError
 from wherry.apiserver.access.gate import AuthGate
 from wherry.apiserver.access.reviews import ReviewHandler
-from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.forwarder import Forwarder
+from wherry.apiserver.aggregation.metrics_adapters import ADAPTER, list_metric
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.grpc import structs
+from wherry.apiserver.grpc.batching import GATHER_S, WatchBatchPolicy
 from wherry.apiserver.grpc.calls import Call, CallCredentials, CallHandler, call_credentials
-from wherry.apiserver.grpc.discovery import list_masters, list_resources
-from wherry.apiserver.grpc.errors import abort_call
-from wherry.apiserver.grpc.gather import GATHER_S, WatchBatchPolicy
-from wherry.apiserver.grpc.logs import as_get_request, read_log
-from wherry.apiserver.grpc.message import (
+from wherry.apiserver.grpc.conversion import (
     BATCH_BYTES,
     decode_request_object,
     decode_request_patch,
@@ -31,6 +28,9 @@ from wherry.apiserver.grpc.message import (
     parse_patch_type,
     split_into_batches,
 )
+from wherry.apiserver.grpc.discovery import list_masters, list_resources
+from wherry.apiserver.grpc.errors import abort_call
+from wherry.apiserver.grpc.logs import as_get_request, read_log
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.streams import PodStreams

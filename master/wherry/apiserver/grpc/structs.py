@@ -12,7 +12,7 @@ import orjson
 from google.protobuf.struct_pb2 import Struct, Value
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.long_work import is_large, offload_if_long
+from wherry.apiserver.offload import is_large, offload_if_long
 from wherry.wire.v1 import cluster_pb2 as pb
 
 PAGE_BYTES: Final = 512 * 1024

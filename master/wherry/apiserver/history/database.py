@@ -7,7 +7,7 @@
 
 Times are microseconds, and each row has its own. The state at time T is each key's last row up to
 T, unless that is a deletion. So dropping the past before T keeps one row for each living object.
-One namespace's past can be dropped alone (`shares.py`), so a block has versions of one namespace.
+One namespace's past can be dropped alone (`trimming.py`), so a block has versions of one namespace.
 
 Every call runs in the file's own thread, so a disk that hangs stalls nothing else. Python's sqlite3
 releases the GIL at each row, and gets it back from a busy event loop only after 5 ms. Statements
@@ -30,7 +30,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from wherry.apiserver.history import shares
+from wherry.apiserver.history import trimming
 from wherry.apiserver.history.block import HistoryCorruptError, VersionBlock
 from wherry.apiserver.history.keys import NAMESPACES
 
@@ -261,7 +261,7 @@ class HistoryTables:
         while self._used_bytes() > most_bytes:
             if state.since >= state.until:
                 raise HistoryTooSmallError
-            if trim := shares.choose_namespace_to_trim(
+            if trim := trimming.choose_namespace_to_trim(
                 self._block_extents(state), state.trimmed, most_bytes
             ):
                 state = self._trim_namespace(state, trim)
@@ -314,7 +314,7 @@ class HistoryTables:
         used = self._query_scalar("PRAGMA page_count") - self._query_scalar("PRAGMA freelist_count")
         return int((used + 1) * self._query_scalar("PRAGMA page_size"))
 
-    def _block_extents(self, state: RecorderState) -> list[shares.BlockExtent]:
+    def _block_extents(self, state: RecorderState) -> list[trimming.BlockExtent]:
         query = (
             "SELECT json_group_array(json_array(last, key, count * ? + length(data))) FROM"
             " (SELECT block, max(time) AS last, key, count(*) AS count FROM changes"
@@ -322,9 +322,9 @@ class HistoryTables:
             " CROSS JOIN blocks ON id = block"
         )
         found = self._query_scalar(query, _ROW_BYTES, state.since, state.until)
-        return msgspec.json.decode(found, type=list[shares.BlockExtent])
+        return msgspec.json.decode(found, type=list[trimming.BlockExtent])
 
-    def _trim_namespace(self, state: RecorderState, trim: shares.NamespaceTrim) -> RecorderState:
+    def _trim_namespace(self, state: RecorderState, trim: trimming.NamespaceTrim) -> RecorderState:
         """Delete one namespace's history as `_drop_before` deletes that of all."""
         for directory in trim.directories:
             span = {"first": directory, "end": f"{directory[:-1]}0", "horizon": trim.horizon}

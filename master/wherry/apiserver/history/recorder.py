@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.api.times import format_time
-from wherry.apiserver.cache.storage import IndexedFields
+from wherry.apiserver.cache.entry_codec import IndexedFields
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.history.block import (
     BLOCK_BYTES,

@@ -32,10 +32,10 @@ from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError
 from wherry.api.families import IpNetwork, family_of
 from wherry.api.objects.service_cidr import ServiceCIDR, is_allocatable_ip
-from wherry.apiserver import refusal
-from wherry.apiserver.plan import Lost, TxnGuard
+from wherry.apiserver import status_errors
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.verbs import ListOptions
+from wherry.apiserver.write_plan import Lost, TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
@@ -181,7 +181,7 @@ class ServiceAllocator:
     ) -> None:
         spec = new["spec"]
         if causes := fit_ip_families(spec, self._networks):
-            raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
+            raise status_errors.invalid(self._resource, new["metadata"]["name"], causes)
         if spec.get("clusterIP") == "None":
             return
         addresses = []
@@ -290,7 +290,7 @@ class ServiceAllocator:
             claimed.add(asked)
             self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
         if causes := check_duplicate_node_ports(spec):
-            raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
+            raise status_errors.invalid(self._resource, new["metadata"]["name"], causes)
 
     def _check_port(self, new: Object, index: int, asked: int) -> None:
         if why := self._why_port_out_of_range(asked):
@@ -353,7 +353,7 @@ class ServiceAllocator:
         allocation.ops.append(Put(key, owner))
 
     def _invalid_service_error(self, new: Object, cause: Cause) -> StatusError:
-        return refusal.invalid(self._resource, new["metadata"]["name"], [cause])
+        return status_errors.invalid(self._resource, new["metadata"]["name"], [cause])
 
 
 def static_band_size(size: int, *, least: int, part: int, most: int) -> int:
@@ -379,13 +379,13 @@ def _node_port_numbers(spec: Object) -> set[int]:
 
 
 def _health_check_port_error(port: int, why: str) -> StatusError:
-    return refusal.internal_error(
+    return status_errors.internal_error(
         f"failed to allocate requested HealthCheck NodePort {port}: {why}"
     )
 
 
 def _range_full_error(what: str) -> StatusError:
-    return refusal.internal_error(f"failed to allocate a {what}: range is full")
+    return status_errors.internal_error(f"failed to allocate a {what}: range is full")
 
 
 class ServiceAddresses:

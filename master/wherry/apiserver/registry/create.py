@@ -15,17 +15,21 @@ from msgspec.structs import replace
 
 from wherry.api import Object, kinds
 from wherry.api.errors import AlreadyExistsError, BadRequestError
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.builtin.quota import is_tracked_by_quota
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.bodies.patch import copy_json
-from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.long_work import is_large, offload_if_long, validate_in_steps
-from wherry.apiserver.plan import WritePlan
-from wherry.apiserver.registry import intent, managed, prepare
+from wherry.apiserver.cache.entry_codec import encode
+from wherry.apiserver.offload import is_large, offload_if_long, validate_in_steps
+from wherry.apiserver.registry import field_management, prepare, sent_fields
+from wherry.apiserver.registry.dependencies import (
+    RegistryDependencies,
+    normalize_mutated,
+    to_write_result,
+)
 from wherry.apiserver.registry.namespace_content import default_object_writes
-from wherry.apiserver.registry.parts import RegistryDependencies, normalize_mutated, to_write_result
 from wherry.apiserver.verbs import ApiRequest, WriteResult
+from wherry.apiserver.write_plan import WritePlan
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.system.name import generate_name, new_uid
 
@@ -48,7 +52,7 @@ async def create(parts: RegistryDependencies, request: ApiRequest, obj: Object) 
         except AlreadyExistsError:
             if not meta.get("generateName"):
                 raise
-    raise refusal.name_generation_failed(request.resource, meta["name"])
+    raise status_errors.name_generation_failed(request.resource, meta["name"])
 
 
 async def create_schema_checked(
@@ -65,11 +69,12 @@ async def create_schema_checked(
     """
     resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
     revision = obj["metadata"].pop("resourceVersion", None)
-    sent = intent.copy_sent_for_create(resource, obj, generated=generated)
+    sent = sent_fields.copy_sent_for_create(resource, obj, generated=generated)
     meta = prepare.prepare_for_create(request, obj, now=now, uid=uid)["metadata"]
     large = is_large(orjson.dumps(obj))
     await offload_if_long(
-        partial(managed.set_initial_managed_fields, request, obj, sent, managers), long=large
+        partial(field_management.set_initial_managed_fields, request, obj, sent, managers),
+        long=large,
     )
 
     def prepare_mutated(mutated: Object) -> Object:

@@ -7,7 +7,7 @@ import orjson
 
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import (
     ApiRequest,
@@ -42,7 +42,7 @@ class LocalApi:
     ) -> ApiRequest:
         row = self._find_resource(kind)
         if row is None:
-            raise refusal.resource_not_served()
+            raise status_errors.resource_not_served()
         return ApiRequest(verb, row, namespace, name, subresource, self._user)
 
     async def get(

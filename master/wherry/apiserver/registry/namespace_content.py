@@ -9,11 +9,11 @@ from collections.abc import Sequence
 
 from wherry.api import kinds
 from wherry.api.namespace_content import default_account, root_ca
-from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import TxnGuard
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.registry.parts import RegistryDependencies
+from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.verbs import ApiRequest
+from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, CompareTarget, Op, Put
 from wherry.system.name import new_uid

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from wherry.api import Object
 from wherry.api.errors import BadRequestError, Cause, ConflictError
 from wherry.api.times import format_time
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.rules import fields
@@ -169,7 +169,7 @@ def validate_for_create(request: ApiRequest, obj: Object) -> None:
         lambda: request.resource.strategy.validate_create(obj),
     )
     if causes:
-        raise refusal.invalid(request.resource, obj["metadata"].get("name", ""), causes)
+        raise status_errors.invalid(request.resource, obj["metadata"].get("name", ""), causes)
 
 
 def _validate_generation(generation: int) -> list[Cause]:
@@ -206,7 +206,7 @@ def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
     stated = meta.get("resourceVersion")
     if stated and stated != "0":
         if stated != was["resourceVersion"]:
-            raise refusal.conflict(request.resource, request.name)
+            raise status_errors.conflict(request.resource, request.name)
     elif not request.resource.strategy.unconditional_update:
         cause = Cause(
             "FieldValueInvalid",
@@ -214,7 +214,7 @@ def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
             "metadata.resourceVersion",
         )
         kind = request.resource.kind  # upstream names the resource here, not the kind
-        raise refusal.invalid_kind(kind.plural, kind.group, request.name, [cause])
+        raise status_errors.invalid_kind(kind.plural, kind.group, request.name, [cause])
 
 
 def check_uid(request: ApiRequest, sent: Object, actual: str) -> None:
@@ -243,7 +243,7 @@ def check_subresource_identity(request: ApiRequest, sent: Object, old: Object) -
     uid = sent["metadata"].get("uid")
     if uid and uid != old["metadata"]["uid"]:
         cause = fields.invalid("metadata.uid", uid, fields.IMMUTABLE)
-        raise refusal.invalid(request.resource, request.name, [cause])
+        raise status_errors.invalid(request.resource, request.name, [cause])
 
 
 def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str) -> ConflictError:
@@ -256,7 +256,7 @@ def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str)
         f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
         f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
     )
-    return refusal.conflict(request.resource, request.name, why)
+    return status_errors.conflict(request.resource, request.name, why)
 
 
 def copy_server_metadata(meta: Object, was: Object) -> None:
@@ -296,7 +296,7 @@ def validate_and_bump_generation(request: ApiRequest, new: Object, old: Object) 
         *(checks if strategy.step_first else reversed(checks)),
     )
     if causes := drop_ratcheted_errors(causes, lambda: strategy.validate(old)):
-        raise refusal.invalid(request.resource, request.name, _unique(causes))
+        raise status_errors.invalid(request.resource, request.name, _unique(causes))
     _bump_generation(request, new, old)
 
 
@@ -321,7 +321,7 @@ def update_containers(
         lambda: request.resource.strategy.validate(new), lambda: causes(new)
     )
     if wrong := drop_ratcheted_errors(wrong, lambda: request.resource.strategy.validate(old)):
-        raise refusal.invalid(request.resource, request.name, _unique(wrong))
+        raise status_errors.invalid(request.resource, request.name, _unique(wrong))
     _bump_generation(request, new, old)
     return new
 
@@ -370,7 +370,7 @@ def check_status(
         checks.append(lambda: _validate_object_metadata(request, out))
     of_old = (lambda: request.resource.strategy.validate(old), lambda: validate(old, old))
     if causes := drop_ratcheted_errors(fields.collect_errors(*checks), *of_old):
-        raise refusal.invalid(request.resource, request.name, _unique(causes))
+        raise status_errors.invalid(request.resource, request.name, _unique(causes))
 
 
 def _validate_object_metadata(request: ApiRequest, obj: Object) -> list[Cause]:

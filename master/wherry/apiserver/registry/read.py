@@ -35,11 +35,11 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnavailableError,
 )
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.feed import StoreFeed
+from wherry.apiserver.cache.entry_codec import CacheEntry, with_revision
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.cache.storage import CacheEntry, with_revision
+from wherry.apiserver.cache.store_feed import StoreFeed
 from wherry.apiserver.cache.watcher import Watcher
 from wherry.apiserver.registry.compaction import CompactedRevision
 from wherry.apiserver.registry.revision import RevisionReader
@@ -154,7 +154,7 @@ class RegistryReader:
             await self.wait_for_revision(parse_revision(revision))
             cached = self._cache_for(resource).get(key)
             if cached is None:
-                raise refusal.not_found(resource, name)
+                raise status_errors.not_found(resource, name)
             return cached.object
         entry = self._cache_for(resource).get(key)
         if entry is not None and self._feed.has_reached(await self._current_revision()):
@@ -163,7 +163,7 @@ class RegistryReader:
                 return entry.object
         kv = await self.find(key)
         if kv is None:
-            raise refusal.not_found(resource, name)
+            raise status_errors.not_found(resource, name)
         return with_revision(kv.value, kv.mod_revision)
 
     # -- lists ------------------------------------------------------------------------------

@@ -17,9 +17,9 @@ from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperatio
 from wherry.apiserver.admission.connect import connect_options
 from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.feed import CacheSubscriber, FeedSubscriber, StoreFeed
-from wherry.apiserver.cache.storage import CacheEntry
-from wherry.apiserver.registry import change, remove
+from wherry.apiserver.cache.entry_codec import CacheEntry
+from wherry.apiserver.cache.store_feed import CacheSubscriber, FeedSubscriber, StoreFeed
+from wherry.apiserver.registry import delete, update
 from wherry.apiserver.registry.allocator import (
     ServiceAddresses,
     ServiceAllocator,
@@ -30,9 +30,9 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
 from wherry.apiserver.registry.custom.controller import CrdController
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
-from wherry.apiserver.registry.custom.definitions import CrdChangeSignal, CrdTracker, WatchCaches
+from wherry.apiserver.registry.custom.crd_tracker import CrdChangeSignal, CrdTracker, WatchCaches
 from wherry.apiserver.registry.custom.storage import ConvertingReader, ConvertingWriter
-from wherry.apiserver.registry.parts import EventLease, RegistryDependencies
+from wherry.apiserver.registry.dependencies import EventLease, RegistryDependencies
 from wherry.apiserver.registry.request import VIEWS, not_served_error
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.registry.subresources.actions import perform_action
@@ -214,17 +214,17 @@ class Registry:
         return await create(await self._wait_until_synced(), request, obj)
 
     async def update(self, request: ApiRequest, obj: Object) -> WriteResult:
-        return await change.update(await self._wait_until_synced(), request, obj)
+        return await update.update(await self._wait_until_synced(), request, obj)
 
     async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> WriteResult:
-        return await change.patch(await self._wait_until_synced(), request, patch, patch_type)
+        return await update.patch(await self._wait_until_synced(), request, patch, patch_type)
 
     async def delete(self, request: ApiRequest, options: DeleteOptions) -> WriteResult:
-        return await remove.delete(await self._wait_until_synced(), request, options)
+        return await delete.delete(await self._wait_until_synced(), request, options)
 
     async def delete_collection(
         self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> ListPage:
-        return await remove.delete_collection(
+        return await delete.delete_collection(
             await self._wait_until_synced(), request, selection, options
         )

@@ -15,10 +15,10 @@ from wherry.api.errors import (
     UnsupportedMediaError,
 )
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, Kind
-from wherry.apiserver import refusal
-from wherry.apiserver.bodies.go import go_value
+from wherry.apiserver import status_errors
+from wherry.apiserver.bodies.go_format import go_value
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
-from wherry.apiserver.bodies.strategic import strategic_merge_patch
+from wherry.apiserver.bodies.strategic_merge import strategic_merge_patch
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, decode_delete_options
 from wherry.client.api import PatchType
 from wherry.kinds.rules import fields
@@ -70,7 +70,7 @@ def _precondition_error(
         why = (
             f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
         )
-        return refusal.conflict(request.resource, request.name, why)
+        return status_errors.conflict(request.resource, request.name, why)
     name = f"{kind.kind}.{kind.group}" if kind.group else kind.kind
     return ConflictError(
         f'Operation cannot be fulfilled on {name} "{request.name}": the {what} in the precondition '

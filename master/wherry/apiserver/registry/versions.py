@@ -23,7 +23,7 @@ from wherry.api.errors import (
     MethodNotAllowedError,
     NotFoundError,
 )
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.request import apply_patch, patch_error_builder
 from wherry.apiserver.verbs import (
@@ -61,7 +61,7 @@ class VersionConvertingVerbs:
                 if shown == request.name
             ]
             if not found:
-                raise refusal.not_found(request.resource, request.name)
+                raise status_errors.not_found(request.resource, request.name)
             return found[0]
         stored, conversion = _to_stored_request(request)
         raw = await self._verbs.get(stored, revision)
@@ -214,7 +214,7 @@ def _validate_for_version(
     meta = new["metadata"]
     placed = new | {"metadata": meta | {"namespace": meta.get("namespace") or request.namespace}}
     if causes := conversion.refused(placed, old):
-        raise refusal.invalid(request.resource, request.name, causes)
+        raise status_errors.invalid(request.resource, request.name, causes)
 
 
 def _convert_result(written: WriteResult, conversion: Conversion) -> WriteResult:

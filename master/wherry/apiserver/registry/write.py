@@ -21,13 +21,19 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import LEASE
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.plan import CurrentObject, StaleEncryptedValue, Transform, TxnGuard, WritePlan
 from wherry.apiserver.registry.author import author_put_op
-from wherry.apiserver.registry.essential import is_allowed_when_store_full
+from wherry.apiserver.registry.essential_writes import is_allowed_when_store_full
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.verbs import ApiRequest
+from wherry.apiserver.write_plan import (
+    CurrentObject,
+    StaleEncryptedValue,
+    Transform,
+    TxnGuard,
+    WritePlan,
+)
 from wherry.kinds.resource import Resource
 from wherry.store.kv import (
     Compare,
@@ -84,13 +90,13 @@ class StoreWriter:
             AlreadyExistsError: an object of this name exists.
         """
         resource, name, key = request.resource, request.name, request.store_key
-        taken = partial(refusal.already_exists, resource, name)
+        taken = partial(status_errors.already_exists, resource, name)
         absent = TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
             plan = await make(attempt)
             if request.dry_run:
                 if await self._reader.find(key) is not None:
-                    raise refusal.already_exists(resource, name)
+                    raise status_errors.already_exists(resource, name)
                 return WriteOutcome(plan.value or b"", 0)
             try:
                 outcome = await self._execute_plan(request, plan, [absent, *plan.guards])
@@ -134,7 +140,7 @@ class StoreWriter:
             if isinstance(outcome, WriteOutcome):
                 return outcome
             if outcome is None:
-                raise refusal.not_found(resource, name)
+                raise status_errors.not_found(resource, name)
             current = _current_from_kv(outcome)
         raise ConflictError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
 
@@ -149,7 +155,7 @@ class StoreWriter:
     async def _current_from_store(self, resource: Resource, key: bytes, name: str) -> CurrentObject:
         kv = await self._reader.find(key)
         if kv is None:
-            raise refusal.not_found(resource, name)
+            raise status_errors.not_found(resource, name)
         return _current_from_kv(kv)
 
     async def _execute_plan(
@@ -179,11 +185,11 @@ class StoreWriter:
         except LeaseNotFoundError as error:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
         except ValueError as error:  # etcd: "too many operations in txn request"
-            raise refusal.internal_error(str(error)) from error
+            raise status_errors.internal_error(str(error)) from error
         except UnavailableError as error:
             settled = await self._resolve_lost_response(key, plan)
             if settled is None:
-                raise refusal.unknown_outcome(resource, name, error) from error
+                raise status_errors.unknown_outcome(resource, name, error) from error
             return settled
         if answer.succeeded:
             deleted = plan.value is None

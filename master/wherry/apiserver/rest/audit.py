@@ -5,7 +5,7 @@ from ipaddress import ip_address
 
 from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.filters import RequestFilters
-from wherry.apiserver.rest.info import PROXY
+from wherry.apiserver.rest.request_info import PROXY
 from wherry.http.message import JSON, Reply, Request, Response
 
 _MAX_PROXIES = 10

@@ -24,7 +24,7 @@ from wherry.apiserver.rest.health import (
     single_check_response,
 )
 from wherry.http.message import NO_CACHE, QueryParameters, Request, Response
-from wherry.process.neighbours import with_neighbour_metrics
+from wherry.process.neighbour_metrics import with_neighbour_metrics
 
 VERSION: Final = {
     "major": version.MAJOR,

@@ -20,7 +20,7 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnauthorizedError,
 )
-from wherry.apiserver.access.authentication.certified import CertificateUser
+from wherry.apiserver.access.authentication.client_certificates import CertificateUser
 from wherry.apiserver.access.gate import (
     AuthGate,
     parse_bearer_token,
@@ -34,7 +34,7 @@ from wherry.apiserver.audit.event import AuditRecord
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.metrics import RequestMetrics, resource_labels
-from wherry.apiserver.registry.managed import with_review_managed_fields
+from wherry.apiserver.registry.field_management import with_review_managed_fields
 from wherry.apiserver.rest import protobuf
 from wherry.apiserver.rest.accept import (
     accepts_only_protobuf,
@@ -49,14 +49,6 @@ from wherry.apiserver.rest.history import (
     parse_history_route,
     strip_history_prefix,
 )
-from wherry.apiserver.rest.info import (
-    PROXY,
-    READS,
-    STREAMS,
-    PathParser,
-    build_api_request,
-    request_info,
-)
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.query import manager_from_user_agent, parse_list_options
 from wherry.apiserver.rest.render import (
@@ -64,6 +56,14 @@ from wherry.apiserver.rest.render import (
     warning_headers,
     with_indented_json,
     with_newline,
+)
+from wherry.apiserver.rest.request_info import (
+    PROXY,
+    READS,
+    STREAMS,
+    PathParser,
+    build_api_request,
+    request_info,
 )
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.handler import ProxyHandler

@@ -31,12 +31,12 @@ from wherry.api.times import parse_time
 from wherry.apiserver.access.gate import AuthGate, with_field_selector
 from wherry.apiserver.history.database import LATEST
 from wherry.apiserver.history.keys import KeyLocation
-from wherry.apiserver.history.past import HistoryReader, HistoryWindow
+from wherry.apiserver.history.reader import HistoryReader, HistoryWindow
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.registry.versions import VersionConvertingVerbs
-from wherry.apiserver.rest.info import READS, parse_route, request_info
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.render import warning_headers
+from wherry.apiserver.rest.request_info import READS, parse_route, request_info
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User, Verbs
 from wherry.http.message import NO_CACHE, QueryParameters, Reply, Request, Response
 from wherry.kinds.catalogue import Catalogue

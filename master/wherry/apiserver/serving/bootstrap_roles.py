@@ -25,7 +25,7 @@ from wherry.apiserver.access.authorization.default_roles import (
     upgrade_binding,
 )
 from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
-from wherry.apiserver.cache.storage import CacheEntry, decode, encode
+from wherry.apiserver.cache.entry_codec import CacheEntry, decode, encode
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN

@@ -8,9 +8,9 @@ import orjson
 
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.reviews import ReviewHandler
-from wherry.apiserver.aggregation.adapters import adapter_request, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.forwarder import Forwarder
+from wherry.apiserver.aggregation.metrics_adapters import adapter_request, list_metric
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.usage import ResourceMetricsApi

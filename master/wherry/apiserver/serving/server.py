@@ -28,7 +28,7 @@ from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.filters import RequestFilters
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.history.past import HistoryReader
+from wherry.apiserver.history.reader import HistoryReader
 from wherry.apiserver.history.recorder import HistoryRecorder
 from wherry.apiserver.metrics import GaugeCollector, RequestMetrics
 from wherry.apiserver.registry.registry import Registry
@@ -37,7 +37,7 @@ from wherry.apiserver.rest.cors import CorsMiddleware
 from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.history import HistoryAndRaftHandler
-from wherry.apiserver.rest.info import is_long_running
+from wherry.apiserver.rest.request_info import is_long_running
 from wherry.apiserver.serving.in_process import InProcessApi
 from wherry.apiserver.serving.shared_port import PROTOCOLS, SharedPortServer
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer

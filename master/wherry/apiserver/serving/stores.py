@@ -14,9 +14,9 @@ from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin, pin_file
+from wherry.store.rpc.member_status import MemberStatusPoller
 from wherry.store.rpc.net import SocketNetwork, unix_path
-from wherry.store.rpc.pin import ClusterPin, pin_file
-from wherry.store.rpc.survey import MemberStatusPoller
 
 _MEMORY = "memory://"
 _ETCD = "etcd://"

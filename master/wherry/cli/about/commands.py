@@ -52,7 +52,7 @@ HEADINGS: Final = {
             "wherry.cli.volume.command", "Copy, move, back up and restore PVCs."
         ),
         "cluster": SubcommandEntry(
-            "wherry.cli.cluster", "Link clusters, to share exported Services."
+            "wherry.cli.cluster_link", "Link clusters, to share exported Services."
         ),
     },
     "Test operators": {

@@ -12,11 +12,11 @@ from wherry.client.clock import SystemClock
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.move import move_to_etcd
-from wherry.machine.datastore.start import cluster_id
-from wherry.machine.directory import default_directory
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import join_host_port
-from wherry.machine.status.ask import probe_readiness
+from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.default_directory import default_directory
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.process_plan import join_host_port
+from wherry.machine.status.probes import probe_readiness
 from wherry.process.flags import Group, Word
 
 

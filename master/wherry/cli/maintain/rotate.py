@@ -14,8 +14,8 @@ from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.cli.access import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.directory import default_directory
-from wherry.machine.rotation.run import RotationCoordinator, RotationOptions, open_rotation
+from wherry.machine.default_directory import default_directory
+from wherry.machine.rotation.coordinator import RotationCoordinator, RotationOptions, open_rotation
 from wherry.machine.rotation.steps import RotatedCredential, RotationStep
 from wherry.process.flags import Flag, Group
 

@@ -12,7 +12,7 @@ from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.providers import describe_prefix
 from wherry.cli.access import DataDir
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.directory import default_directory
+from wherry.machine.default_directory import default_directory
 from wherry.machine.rotation.reencryption import check_files, check_objects
 from wherry.process.flags import FILE, Group
 

@@ -13,7 +13,6 @@ from wherry.store.members.membership import cluster_id, decode
 from wherry.store.raft import snapshot
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import old_cluster
-from wherry.store.tools.archive import open_parent_directory
 from wherry.store.tools.command import snapshot as snapshot_commands
 from wherry.store.tools.rebuild import (
     DEFAULT_BUMP,
@@ -24,6 +23,7 @@ from wherry.store.tools.rebuild import (
     restore,
 )
 from wherry.store.tools.recover_command import Bump, random_cluster_id
+from wherry.store.tools.snapshot_file import open_parent_directory
 
 if TYPE_CHECKING:
     from wherry.machine.step_back.plan import StepBackPlan

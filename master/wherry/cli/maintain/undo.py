@@ -20,14 +20,14 @@ from wherry.cli.history import find_recorded_kind, print_line
 from wherry.client import history
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.explain.ask import parse_object
-from wherry.machine.directory import default_directory
+from wherry.explain.dispatch import parse_object
+from wherry.machine.default_directory import default_directory
 from wherry.process.flags import EXISTING_FILE, Argument, Command, Flag
 from wherry.undo import report
 from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan, wanted_secrets
 from wherry.undo.read import read_undo_state
-from wherry.undo.situation import UndoPlan, UndoState, UndoStep
+from wherry.undo.state import UndoPlan, UndoState, UndoStep
 from wherry.undo.write import PlanWriter
 
 _INCOMPLETE: Final = 3

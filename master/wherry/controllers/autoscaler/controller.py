@@ -41,8 +41,8 @@ from wherry.control.framework import (
     no_keys,
     reference,
 )
-from wherry.controllers.autoscaler.adapters import Reading, read_metric
 from wherry.controllers.autoscaler.metrics import combine_proposals
+from wherry.controllers.autoscaler.metrics_adapters import Reading, read_metric
 from wherry.controllers.autoscaler.replica_calculator import (
     CpuStartupPeriod,
     Tolerance,

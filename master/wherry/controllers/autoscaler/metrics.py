@@ -14,7 +14,7 @@ from decimal import Decimal
 from functools import partial
 
 from wherry.api import Json
-from wherry.controllers.autoscaler.adapters import Reading
+from wherry.controllers.autoscaler.metrics_adapters import Reading
 from wherry.controllers.autoscaler.replica_calculator import (
     ReplicaProposal,
     UsageSample,

@@ -27,7 +27,7 @@ from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
 from wherry.controllers.autoscaler.views import MetricTarget, PodMetrics, ResourceMetric
 from wherry.controllers.views import to_dict
-from wherry.kinds.usage import add_usage, pod_total
+from wherry.kinds.quota_usage import add_usage, pod_total
 
 _NO_PODS = "no pods returned by selector while calculating replica count"
 Amounts = Mapping[str, int]

@@ -45,7 +45,7 @@ from wherry.controllers.daemon_set.pod import (
     compile_node_fit,
     target_node,
 )
-from wherry.controllers.live import confirm_before_delete
+from wherry.controllers.live_reads import confirm_before_delete
 from wherry.controllers.views import (
     ControllerRevision,
     DaemonSet,
@@ -59,7 +59,8 @@ from wherry.controllers.workload.availability import (
     resolve_int_or_percent,
 )
 from wherry.controllers.workload.dependents import INDICES, dependents_of
-from wherry.controllers.workload.history import (
+from wherry.controllers.workload.ownership import owner_or_adopter_keys
+from wherry.controllers.workload.revision_history import (
     POD_REVISION,
     RevisionHistory,
     ensure_current_revision,
@@ -67,7 +68,6 @@ from wherry.controllers.workload.history import (
     revision_name,
     split_revisions,
 )
-from wherry.controllers.workload.ownership import owner_or_adopter_keys
 
 BURST: Final = 250
 """Most pods created, and most deleted, in one pass."""

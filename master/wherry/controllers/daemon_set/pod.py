@@ -22,7 +22,7 @@ from wherry.api.objects import (
     Toleration,
 )
 from wherry.controllers.views import DaemonSet
-from wherry.controllers.workload.history import POD_REVISION
+from wherry.controllers.workload.revision_history import POD_REVISION
 from wherry.controllers.workload.template import new_pod
 
 NAME_FIELD: Final = "metadata.name"

@@ -24,7 +24,7 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import normal
-from wherry.controllers.live import BEHIND, cached_matches_live
+from wherry.controllers.live_reads import BEHIND, cached_matches_live
 from wherry.controllers.workload.nodes import NO_EXECUTE, TaintId, taint_id, tolerated_until
 from wherry.controllers.workload.pod_disruption import disruption_target_patch
 

@@ -46,7 +46,7 @@ from wherry.controllers.endpoints.topology_hints import (
     is_topology_mode_auto,
     zone_cpu_shares,
 )
-from wherry.controllers.live import BEHIND
+from wherry.controllers.live_reads import BEHIND
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
 from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
 

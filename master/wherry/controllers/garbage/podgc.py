@@ -20,7 +20,7 @@ from wherry.control.framework import (
     Result,
     Source,
 )
-from wherry.controllers.live import fetch_live_node
+from wherry.controllers.live_reads import fetch_live_node
 from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
 from wherry.controllers.workload.pod_disruption import disruption_target_patch
 

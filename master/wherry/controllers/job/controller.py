@@ -61,7 +61,7 @@ from wherry.controllers.job.tracking import (
     valid_index,
 )
 from wherry.controllers.job.views import Job, JobStatus
-from wherry.controllers.live import confirm_before_delete
+from wherry.controllers.live_reads import confirm_before_delete
 from wherry.controllers.workload.ownership import (
     adopt_and_release,
     owner_or_adopter_keys,

@@ -3,7 +3,7 @@
 The statuses are the only record. What one of them holds is taken until the status has given it up,
 so no two Services have the same address and port at any moment, whichever write fails.
 
-Services may share an address of the pool (`wishes.py`). If two that do so no longer fit, the younger
+Services may share an address of the pool (`service_requests.py`). If two that do so no longer fit, the younger
 one leaves. A port that one of them adds is refused while the other has it.
 """
 
@@ -21,8 +21,7 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Node, Service, cluster_ports
-from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, LoadBalancerSettings
-from wherry.controllers.load_balancer.wishes import (
+from wherry.controllers.load_balancer.service_requests import (
     ENABLE_LABEL,
     annotated_addresses,
     enabled_nodes,
@@ -30,6 +29,7 @@ from wherry.controllers.load_balancer.wishes import (
     sharing_key,
     why_not_shared,
 )
+from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, LoadBalancerSettings
 
 MAX_NODES: Final = 16
 """The most node addresses in one status: each address costs rules on every node."""

@@ -51,6 +51,11 @@ from wherry.controllers.load_balancer.allocation import (
     is_node_ready,
     service_ip_families,
 )
+from wherry.controllers.load_balancer.service_requests import (
+    ENABLE_LABEL,
+    POOL_LABEL,
+    metallb_classes,
+)
 from wherry.controllers.load_balancer.settings import (
     CONFIG_MAP_KEY,
     NODES,
@@ -58,7 +63,6 @@ from wherry.controllers.load_balancer.settings import (
     LoadBalancerSettings,
     parse_settings,
 )
-from wherry.controllers.load_balancer.wishes import ENABLE_LABEL, POOL_LABEL, metallb_classes
 from wherry.controllers.views import ConfigMap, Deployment, EndpointSlice, SliceEndpoint, to_dict
 
 _ALL: Final = "load-balancers"

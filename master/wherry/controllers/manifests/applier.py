@@ -15,7 +15,7 @@ a deletion. Namespaces, definitions, claims and volumes are never pruned.
 
 The record of a removed file is deleted: another file of that name must not inherit its objects.
 
-Each master has a directory of its own. While their files differ (`masters.py`), nothing is pruned,
+Each master has a directory of its own. While their files differ (`fingerprint_exchange.py`), nothing is pruned,
 and a file is applied only if it cannot be older than what was applied before (`versions.py`).
 """
 
@@ -42,7 +42,9 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.warnings import collected
 from wherry.control.framework import reference
-from wherry.controllers.manifests.file import (
+from wherry.controllers.manifests.fingerprint_exchange import FingerprintExchange
+from wherry.controllers.manifests.listing import DirectoryListing, Stamp, list_files
+from wherry.controllers.manifests.parsing import (
     CustomKinds,
     Manifest,
     ManifestError,
@@ -53,8 +55,6 @@ from wherry.controllers.manifests.file import (
     parse_applied_objects,
     parse_manifests,
 )
-from wherry.controllers.manifests.listing import DirectoryListing, Stamp, list_files
-from wherry.controllers.manifests.masters import FingerprintExchange
 from wherry.controllers.manifests.versions import (
     ALONE,
     ANNOTATION,

@@ -25,7 +25,7 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.live import BEHIND, fetch_live_node, has_delete_action
+from wherry.controllers.live_reads import BEHIND, fetch_live_node, has_delete_action
 from wherry.controllers.workload.nodes import (
     NO_EXECUTE,
     NODE_INDEX,

@@ -38,7 +38,7 @@ from wherry.control.framework import (
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, list_custom_kinds
 from wherry.controllers.views import ResourceQuota
 from wherry.kinds.catalogue import KINDS
-from wherry.kinds.usage import add_usage, in_scope, tracked_resource_names, usage_of
+from wherry.kinds.quota_usage import add_usage, in_scope, tracked_resource_names, usage_of
 
 RESYNC_S: Final = 300.0
 """When to count again without a reason (`--resource-quota-sync-period`)."""

@@ -38,7 +38,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.live import BEHIND, cached_matches_live, has_delete_action
+from wherry.controllers.live_reads import BEHIND, cached_matches_live, has_delete_action
 from wherry.controllers.stateful_set.pod import (
     DELETE,
     POD_NAME,
@@ -64,7 +64,8 @@ from wherry.controllers.workload.availability import (
     resolve_int_or_percent,
 )
 from wherry.controllers.workload.dependents import INDICES, dependents_of
-from wherry.controllers.workload.history import (
+from wherry.controllers.workload.ownership import owner_or_adopter_keys
+from wherry.controllers.workload.revision_history import (
     POD_REVISION,
     RevisionHistory,
     ensure_current_revision,
@@ -72,7 +73,6 @@ from wherry.controllers.workload.history import (
     revision_name,
     split_revisions,
 )
-from wherry.controllers.workload.ownership import owner_or_adopter_keys
 
 PARALLEL: Final = "Parallel"
 HASH_LABEL: Final = "controller.kubernetes.io/hash"

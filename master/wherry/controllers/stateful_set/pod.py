@@ -21,8 +21,8 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, OwnerReference, Pod
 from wherry.control.framework import Action, controller_reference
 from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
-from wherry.controllers.workload.history import POD_REVISION, revision_template
 from wherry.controllers.workload.ownership import set_owners_patch
+from wherry.controllers.workload.revision_history import POD_REVISION, revision_template
 from wherry.controllers.workload.template import new_pod
 
 POD_NAME: Final = "statefulset.kubernetes.io/pod-name"

@@ -34,7 +34,7 @@ from wherry.control.framework import (
     Source,
 )
 from wherry.control.guarded import normal, patch_status, warning
-from wherry.controllers.live import fetch_live_node
+from wherry.controllers.live_reads import fetch_live_node
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,

@@ -10,7 +10,7 @@ from wherry.api import Json
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import controller_reference
-from wherry.kinds.schema.problem import TypeCheckReport
+from wherry.kinds.schema.type_errors import TypeCheckReport
 
 T = TypeVar("T")
 _TEMPLATE: Final = "io.k8s.api.core.v1.PodTemplateSpec"

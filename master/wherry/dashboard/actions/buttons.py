@@ -27,9 +27,9 @@ from wherry.api.kinds import (
     STATEFUL_SET,
 )
 from wherry.api.selectors import format_selector
-from wherry.dashboard.actions import plans, writes
+from wherry.dashboard.actions import action_requests, writes
+from wherry.dashboard.actions.action_requests import DrainDecision
 from wherry.dashboard.actions.merge import yaml_diff_lines
-from wherry.dashboard.actions.plans import DrainDecision
 from wherry.dashboard.actions.prompt import confirmation_dialog
 from wherry.dashboard.controls import checkbox, dropdown, labelled_input, text_input
 from wherry.dashboard.extension import ObjectAction, ShownObject
@@ -46,8 +46,8 @@ _LOST: Final = {
     NODE: "Its pods are deleted without an eviction. Drain the node first.",
 }
 _FLAGS: Final = {
-    plans.FORCE: "Also evict pods without a controller; nothing replaces them",
-    plans.EMPTY_DIR: "Also evict pods with an emptyDir; its data is lost",
+    action_requests.FORCE: "Also evict pods without a controller; nothing replaces them",
+    action_requests.EMPTY_DIR: "Also evict pods with an emptyDir; its data is lost",
 }
 
 
@@ -60,8 +60,8 @@ async def _scale_dialog(session: ViewSession, subject: ShownObject) -> None:
     before = str(obj["spec"].get("replicas", 1))
     with confirmation_dialog(session, f"Scale {_kind_and_name(subject)}", "Scale") as asking:
 
-        def build_request() -> plans.ActionRequest:
-            return plans.scale_request(subject.kind, obj, replicas.value or "")
+        def build_request() -> action_requests.ActionRequest:
+            return action_requests.scale_request(subject.kind, obj, replicas.value or "")
 
         with labelled_input("Replicas", f"Now {before}. With 0, every pod is deleted."):
             replicas = text_input(
@@ -76,7 +76,7 @@ async def _restart_dialog(session: ViewSession, subject: ShownObject) -> None:
     with confirmation_dialog(session, f"Restart {_kind_and_name(subject)}?", "Restart") as asking:
         text("Every pod is replaced by a new one, as in an update.", "w-muted")
         await asking.send_when_confirmed(
-            lambda: plans.restart_request(subject.kind, obj, session.now),
+            lambda: action_requests.restart_request(subject.kind, obj, session.now),
             f"{_kind_and_name(subject)} is restarting.",
         )
 
@@ -85,7 +85,7 @@ async def _rollback_dialog(session: ViewSession, subject: ShownObject) -> None:
     obj = subject.obj
     holders = REPLICA_SET if subject.kind == DEPLOYMENT else CONTROLLER_REVISION
     labels = format_selector(obj["spec"]["selector"])
-    known = plans.rollout_revisions(
+    known = action_requests.rollout_revisions(
         obj, await session.list(holders, subject.namespace, labels=labels)
     )
     earlier = {str(each.number): each for each in known[1:]}
@@ -96,13 +96,15 @@ async def _rollback_dialog(session: ViewSession, subject: ShownObject) -> None:
         session, f"Roll back {_kind_and_name(subject)}?", "Roll back"
     ) as asking:
 
-        def build_request() -> plans.ActionRequest:
-            return plans.rollback_request(subject.kind, obj, earlier[str(chosen.value)])
+        def build_request() -> action_requests.ActionRequest:
+            return action_requests.rollback_request(subject.kind, obj, earlier[str(chosen.value)])
 
         def show_revision_diff(number: str) -> None:
             with changes.clear():
                 diff_view(
-                    yaml_diff_lines(*map(plans.revision_template, (known[0], earlier[number])))
+                    yaml_diff_lines(
+                        *map(action_requests.revision_template, (known[0], earlier[number]))
+                    )
                 )
             asking.preview_request(build_request)
 
@@ -120,7 +122,7 @@ async def _rollback_dialog(session: ViewSession, subject: ShownObject) -> None:
 
 
 async def _run_now_dialog(session: ViewSession, subject: ShownObject) -> None:
-    plan = plans.run_now_request(subject.obj, session.now)
+    plan = action_requests.run_now_request(subject.obj, session.now)
     with confirmation_dialog(session, f"Run {_kind_and_name(subject)} now?", "Run now") as asking:
         text("A Job starts at once, whatever the schedule and concurrencyPolicy say.", "w-muted")
         name = plan.body["metadata"]["name"]
@@ -134,7 +136,7 @@ async def _cordon_dialog(session: ViewSession, subject: ShownObject, *, closed: 
         effect = "no new pods; running pods are not affected" if closed else "new pods again"
         text(f"The scheduler gives the node {effect}.", "w-muted")
         await asking.send_when_confirmed(
-            lambda: plans.cordon_request(NODE, obj, closed=closed),
+            lambda: action_requests.cordon_request(NODE, obj, closed=closed),
             f"{_kind_and_name(subject)} is {verb.lower()}ed.",
         )
 
@@ -219,8 +221,10 @@ async def _delete_dialog(session: ViewSession, subject: ShownObject) -> None:
     ) as asking:
         orphan: ui.checkbox | None = None
 
-        def build_request() -> plans.ActionRequest:
-            return plans.delete_request(kind, obj, orphan=orphan is not None and bool(orphan.value))
+        def build_request() -> action_requests.ActionRequest:
+            return action_requests.delete_request(
+                kind, obj, orphan=orphan is not None and bool(orphan.value)
+            )
 
         where = f"It is in the namespace {subject.namespace}. " if kind.namespaced else ""
         lost = _LOST.get(kind, "What it owns is deleted with it.")

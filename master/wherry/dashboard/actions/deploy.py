@@ -8,8 +8,8 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import DEPLOYMENT
 from wherry.api.yaml_text import encode_all
 from wherry.dashboard.actions import writes
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.actions.manifests import DeployForm, objects_from_form, objects_from_yaml
-from wherry.dashboard.actions.plans import format_command_line
 from wherry.dashboard.actions.review import DryRunReview
 from wherry.dashboard.actions.writes import ObjectWriteResult
 from wherry.dashboard.controls import dropdown, labelled_input, text_input, yaml_editor

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from wherry.api.kinds import SECRET
-from wherry.dashboard.actions import plans, writes
+from wherry.dashboard.actions import action_requests, writes
 from wherry.dashboard.actions.merge import to_editor_yaml, without_server_fields
 from wherry.dashboard.actions.review import DryRunReview
 from wherry.dashboard.actions.writes import ObjectWriteResult
@@ -83,8 +83,8 @@ async def _run_editor(session: ViewSession, subject: ShownObject) -> None:
         review = DryRunReview(session, "Save", write, on_written, on_conflict)
     editor.map_key("Mod-s", review.start_dry_run)
     copyable_command(
-        plans.format_command_line(
-            session.cluster.flags, ("edit", *plans.kubectl_target(kind, read))
+        action_requests.format_command_line(
+            session.cluster.flags, ("edit", *action_requests.kubectl_target(kind, read))
         )
     )
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from nicegui import ui
 
 from wherry.api.errors import BadRequestError, UnavailableError, WherryError
-from wherry.dashboard.actions.plans import ActionRequest, format_command_line
+from wherry.dashboard.actions.action_requests import ActionRequest, format_command_line
 from wherry.dashboard.actions.writes import send_request
 from wherry.dashboard.controls import alert_box
 from wherry.dashboard.session import ViewSession

@@ -11,16 +11,16 @@ from wherry.api import Json
 from wherry.api.errors import WherryError
 from wherry.api.exchange import PatchType
 from wherry.control.explanation import Fix, Write
-from wherry.dashboard.actions import plans
+from wherry.dashboard.actions import action_requests
+from wherry.dashboard.actions.action_requests import ActionRequest
 from wherry.dashboard.actions.merge import without_server_fields, yaml_diff_lines
-from wherry.dashboard.actions.plans import ActionRequest
 from wherry.dashboard.actions.prompt import confirmation_dialog
 from wherry.dashboard.actions.writes import send_request
 from wherry.dashboard.controls import alert_box
 from wherry.dashboard.session import ViewSession
 from wherry.dashboard.widgets import button, copyable_command, diff_view, text, toast
 from wherry.explain import fix as commands
-from wherry.explain.text import fix_notes
+from wherry.explain.answer_format import fix_notes
 
 _MEDIA: Final = {"strategic": PatchType.STRATEGIC, "merge": PatchType.MERGE, "json": PatchType.JSON}
 _SENT: Final = ("patch", "create", "delete", "restart")
@@ -82,17 +82,17 @@ async def _dry_run_write(session: ViewSession, write: Write) -> tuple[ActionRequ
         plan = ActionRequest(
             (),
             "POST",
-            plans.api_path(about.kind, {"metadata": {"namespace": about.namespace}}),
+            action_requests.api_path(about.kind, {"metadata": {"namespace": about.namespace}}),
             write.body,
         )
         return plan, yaml_diff_lines(None, write.body)
-    path = plans.api_path(about.kind, place)
+    path = action_requests.api_path(about.kind, place)
     before: Json = orjson.loads(await session.api.request("GET", path))
     if write.verb == "delete":
-        return plans.delete_request(about.kind, before), ()
+        return action_requests.delete_request(about.kind, before), ()
     plan = ActionRequest((), "PATCH", path, write.body, _MEDIA[write.patch_type])
     if write.verb == "restart":
-        plan = plans.restart_request(about.kind, before, session.now)
+        plan = action_requests.restart_request(about.kind, before, session.now)
     after, _ = await send_request(session.api, plan, dryRun="All")
     return replace(plan, body=_with_preconditions(plan.body, before)), yaml_diff_lines(
         without_server_fields(before), without_server_fields(after)

@@ -20,7 +20,7 @@ from wherry.undo import report
 from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan
 from wherry.undo.read import read_undo_state
-from wherry.undo.situation import UndoPlan
+from wherry.undo.state import UndoPlan
 from wherry.undo.write import PlanWriter
 
 _MAX_STEPS: Final = 100

@@ -22,9 +22,9 @@ from wherry.api.errors import (
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import POD, SECRET, Kind
 from wherry.client.rest import RestApi
-from wherry.dashboard.actions import plans
+from wherry.dashboard.actions import action_requests
+from wherry.dashboard.actions.action_requests import ActionRequest, api_path
 from wherry.dashboard.actions.merge import merge_edit, without_server_fields, yaml_diff_lines
-from wherry.dashboard.actions.plans import ActionRequest, api_path
 from wherry.dashboard.secret import decode_values, hide_values
 
 MANAGER: Final = "wherry-dashboard"
@@ -232,10 +232,10 @@ async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:
     raise NotFoundError(f'no matches for kind "{obj["kind"]}" in version "{obj["apiVersion"]}"')
 
 
-async def list_pods_to_drain(api: RestApi, node: str) -> list[plans.DrainDecision]:
+async def list_pods_to_drain(api: RestApi, node: str) -> list[action_requests.DrainDecision]:
     """List the pods on `node`, each with the decision whether a drain evicts it."""
     found = await api.list(POD, fields=f"spec.nodeName={node}")
-    return [plans.decide_drain(orjson.loads(item)) for item in found.items]
+    return [action_requests.decide_drain(orjson.loads(item)) for item in found.items]
 
 
 async def drain_node(
@@ -254,7 +254,7 @@ async def drain_node(
     Raises:
         BadRequestError: a pod needs one of kubectl's flags that is not in `flags`; none is evicted.
     """
-    await send_request(api, plans.cordon_request(kind, node, closed=True))
+    await send_request(api, action_requests.cordon_request(kind, node, closed=True))
     name = node["metadata"]["name"]
     leaving = [each for each in await list_pods_to_drain(api, name) if not each.stays]
     for each in leaving:
@@ -267,7 +267,7 @@ async def drain_node(
         for uid in [uid for uid in left if uid not in evicted]:
             try:
                 with suppress(NotFoundError, ConflictError):  # gone, or replaced under its name
-                    await send_request(api, plans.eviction_request(left[uid]))
+                    await send_request(api, action_requests.eviction_request(left[uid]))
                 evicted.add(uid)
                 tell(left[uid], "terminating")
             except TooManyRequestsError as error:

@@ -19,8 +19,8 @@ from wherry.dashboard.inside.elections import (
     detect_raft_events,
     role_badge,
 )
+from wherry.dashboard.object_source import PASSING
 from wherry.dashboard.session import ViewSession
-from wherry.dashboard.source import PASSING
 from wherry.dashboard.widgets import (
     badge,
     box,

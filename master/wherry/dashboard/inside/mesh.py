@@ -15,7 +15,7 @@ from nicegui import ui
 from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import POD, POD_TEMPLATE
 from wherry.api.objects import ObjectMeta
-from wherry.dashboard.cluster import ClusterConnection
+from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.controls import alert_box
 from wherry.dashboard.extension import DashboardPage
 from wherry.dashboard.inside.call_graph import arrange_in_columns
@@ -23,7 +23,7 @@ from wherry.dashboard.session import ViewSession
 from wherry.dashboard.widgets import Tone, box, card, heading, placeholder, table, text
 
 if TYPE_CHECKING:
-    from wherry.addons.mesh.graph import MetricsScrape, TrafficEdge
+    from wherry.addons.mesh.service_graph import MetricsScrape, TrafficEdge
 
 PERIOD_S: Final = 5.0
 MAX_PODS: Final = 100
@@ -37,7 +37,7 @@ _WIDTH, _HEIGHT, _COLUMN, _ROW, _TRACK, _MARGIN = 150, 44, 270, 76, 20, 36
 
 
 async def _show_mesh_page(session: ViewSession) -> None:
-    from wherry.addons.mesh.graph import (
+    from wherry.addons.mesh.service_graph import (
         compute_traffic_edges,  # loaded only where the add-on is used
     )
 
@@ -80,7 +80,7 @@ async def _scrape_sidecars(
     session: ViewSession, pods: Sequence[ObjectMeta], readings: dict[str, "deque[MetricsScrape]"]
 ) -> list[str]:
     """Scrape each pod's sidecar metrics into `readings`; return a message for each failure."""
-    from wherry.addons.mesh.graph import metrics_path, parse_scrape
+    from wherry.addons.mesh.service_graph import metrics_path, parse_scrape
 
     problems: list[str] = []
     turns = asyncio.Semaphore(8)

@@ -9,11 +9,11 @@ from wherry.api import Json
 from wherry.api.errors import BadRequestError, WherryError
 from wherry.api.kinds import POD, SERVICE, Kind
 from wherry.control.explanation import Ref, Step
-from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.controls import dropdown, labelled_input
 from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.object_source import OBJECTS, ListQuery
 from wherry.dashboard.session import ViewSession
-from wherry.dashboard.source import OBJECTS, ListQuery
 from wherry.dashboard.widgets import (
     box,
     copyable_command,

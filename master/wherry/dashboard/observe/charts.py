@@ -10,7 +10,7 @@ from nicegui import ui
 
 from wherry.api.kinds import NODE, POD
 from wherry.api.quantity import parse_quantity
-from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.extension import ObjectTab, ShownObject
 from wherry.dashboard.observe.pods import has_pods, pod_selector
 from wherry.dashboard.observe.sampler import (

@@ -18,9 +18,9 @@ from wherry.api.times import format_time
 from wherry.client.interactive.pod_streams import read_log
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
+from wherry.dashboard.object_source import PASSING
 from wherry.dashboard.observe.log_lines import LogBuffer, ParsedLogLine, parse_line, sanitize_line
 from wherry.dashboard.observe.pods import ContainerInfo
-from wherry.dashboard.source import PASSING
 
 MAX_CONTAINERS: Final = 20
 TAIL_LINES: Final = 1000

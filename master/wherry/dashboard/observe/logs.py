@@ -14,7 +14,7 @@ from wherry.api.errors import WherryError
 from wherry.api.kinds import CRON_JOB, POD, SERVICE
 from wherry.api.log_search import SECOND, LogQuery
 from wherry.api.times import format_time
-from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.controls import alert_box, dropdown, text_input
 from wherry.dashboard.extension import DashboardPage, ObjectTab, ShownObject
 from wherry.dashboard.observe.log_lines import (

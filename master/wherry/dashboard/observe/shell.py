@@ -15,7 +15,7 @@ from nicegui import events, ui
 from wherry.api.errors import WherryError
 from wherry.api.kinds import POD, SERVICE
 from wherry.client.interactive.pod_streams import Terminal, terminal
-from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.controls import dropdown
 from wherry.dashboard.extension import ObjectTab, ShownObject
 from wherry.dashboard.observe.pods import ContainerInfo, containers_of, has_pods, pod_query

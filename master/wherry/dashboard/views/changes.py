@@ -11,9 +11,9 @@ from wherry.api.times import format_micro_time
 from wherry.client import history
 from wherry.dashboard.actions.undo import draw_undo_button
 from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.object_source import PASSING
 from wherry.dashboard.rows import Tone
 from wherry.dashboard.session import ViewSession
-from wherry.dashboard.source import PASSING
 from wherry.dashboard.widgets import (
     LocalTimeLabel,
     badge,

@@ -12,8 +12,8 @@ from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.dashboard import catalogue
 from wherry.dashboard.extension import ObjectAction, ObjectTab, ShownObject, filter_permitted
+from wherry.dashboard.object_source import escape_field_value
 from wherry.dashboard.session import ViewSession, run_with_error_display
-from wherry.dashboard.source import escape_field_value
 from wherry.dashboard.views.changes import show_changes
 from wherry.dashboard.views.events import show_events
 from wherry.dashboard.views.kinds import plural_title

@@ -11,14 +11,14 @@ from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import WherryError
 from wherry.dashboard.extension import ShownObject
+from wherry.dashboard.object_source import TABLE, ListQuery
 from wherry.dashboard.observe.pods import WORKLOADS
 from wherry.dashboard.rows import Tone, health_tone, parse_columns, parse_epoch_s, parse_rows
 from wherry.dashboard.secret import hide_values
 from wherry.dashboard.session import ViewSession
-from wherry.dashboard.source import TABLE, ListQuery
 from wherry.dashboard.views.data import show_data
+from wherry.dashboard.views.ownership_tree import show_tree
 from wherry.dashboard.views.table import show_table
-from wherry.dashboard.views.tree import show_tree
 from wherry.dashboard.views.why import show_why
 from wherry.dashboard.widgets import (
     AgeLabel,

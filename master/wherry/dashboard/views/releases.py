@@ -11,7 +11,7 @@ from wherry.addons.helm.release import ChartSummary, ReleaseRecord
 from wherry.addons.helm.views import BlockedError, DataObject
 from wherry.api import Json
 from wherry.api.kinds import SECRET
-from wherry.dashboard.actions.plans import format_command_line
+from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.extension import DashboardPage
 from wherry.dashboard.rows import Tone
 from wherry.dashboard.session import ViewSession

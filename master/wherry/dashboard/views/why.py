@@ -13,15 +13,15 @@ from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.session import ViewSession
 from wherry.dashboard.widgets import box, button, link, table, text, tone_icon
 from wherry.explain.answer import Answer, as_sentence, printable_line
-from wherry.explain.ask import explain_with_evidence
-from wherry.explain.references import HTTP_ROUTE
-from wherry.explain.text import (
+from wherry.explain.answer_format import (
     evidence_line,
     evidence_lines,
     headline,
     split_causes_and_effects,
     unchecked_lines,
 )
+from wherry.explain.dispatch import explain_with_evidence
+from wherry.explain.references import HTTP_ROUTE
 
 _MAX_ROWS: Final = 50
 

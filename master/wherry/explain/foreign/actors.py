@@ -14,7 +14,7 @@ from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Node, ObjectMeta
 from wherry.control.explanation import Ref
-from wherry.explain.custom import custom_objects, find_kind
+from wherry.explain.custom_resources import custom_objects, find_kind
 from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject, ManagedFieldsObject

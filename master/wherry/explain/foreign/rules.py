@@ -25,6 +25,7 @@ from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write, worst
 from wherry.explain.answer import Answer, event_table, walk_answers
 from wherry.explain.foreign import actors
+from wherry.explain.foreign.dependencies import queue_entries
 from wherry.explain.foreign.events import (
     RECENT_S,
     last_seen_time,
@@ -32,14 +33,13 @@ from wherry.explain.foreign.events import (
     sort_by_relevance,
     unresolved_warnings,
 )
-from wherry.explain.foreign.links import queue_entries
 from wherry.explain.foreign.status import (
     describe_bad_conditions,
     has_succeeded,
     is_queued,
     is_settled,
 )
-from wherry.explain.other import explain_any_kind
+from wherry.explain.other_kinds import explain_any_kind
 from wherry.explain.owners import meta_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject, Event

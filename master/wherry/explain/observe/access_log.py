@@ -14,7 +14,7 @@ from typing import Final
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import INGRESS_CLASS, POD
 from wherry.api.times import parse_time
-from wherry.explain.observe.rights import watcher_namespaces
+from wherry.explain.observe.rbac_denial import watcher_namespaces
 from wherry.explain.observe.sockets import pod_path
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod

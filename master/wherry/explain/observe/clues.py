@@ -19,12 +19,12 @@ from wherry.api.objects import ObjectMeta, Service
 from wherry.control.explanation import Fix, Ref, Write
 from wherry.explain import fix
 from wherry.explain.deletion import pods_using_pvc
-from wherry.explain.observe.rights import explain_rbac_denial
+from wherry.explain.observe.rbac_denial import explain_rbac_denial
 from wherry.explain.observe.variables import Variables, resolve_variables
 from wherry.explain.owners import owner_chain
 from wherry.explain.pods.manifest import ContainerManifest, MountedVolume
 from wherry.explain.reader import CachedReader
-from wherry.explain.workloads.strategy import recreate_strategy_remedy
+from wherry.explain.workloads.rollout_remedies import recreate_strategy_remedy
 
 _PATH: Final = re.compile(r"(?<![\w/:.])(/[\w.@+-]+(?:/[\w.@+-]+)*)")
 _VARIABLE: Final = re.compile(r"\b[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)+\b")

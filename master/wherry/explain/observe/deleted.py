@@ -8,7 +8,7 @@ from wherry.api import kinds as k
 from wherry.api.history import Change
 from wherry.control.explanation import Ref
 from wherry.explain import fix
-from wherry.explain.observe.recorded import changes_of, describe_change, is_deletion
+from wherry.explain.observe.change_history import changes_of, describe_change, is_deletion
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 
 _SPANS_S: Final = (3600.0, float("inf"))

@@ -13,13 +13,13 @@ from wherry.api.history import Change
 from wherry.api.objects import Service
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, Evidence
-from wherry.explain.observe.deleted import deletion_text, undo_command
-from wherry.explain.observe.recorded import (
+from wherry.explain.observe.change_history import (
     change_author,
     changes_of,
     describe_change,
     namespace_changes,
 )
+from wherry.explain.observe.deleted import deletion_text, undo_command
 from wherry.explain.owners import owner_chain
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.references import find_references

@@ -12,7 +12,7 @@ from wherry.api.objects import Service
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, walk_answers
 from wherry.explain.evidence import evidence_log_path
-from wherry.explain.observe import output, running, sockets
+from wherry.explain.observe import container_log, ready_workloads, sockets
 from wherry.explain.reader import CachedReader
 from wherry.explain.traffic.service import sampled_pods
 from wherry.explain.views import Pod
@@ -31,9 +31,9 @@ def prefetch_for_evidence(answers: Sequence[Answer], reader: CachedReader) -> No
 
 
 def _recent_log_paths(refs: Sequence[Ref], reader: CachedReader) -> Iterator[str]:
-    for ref in (each for each in refs if each.kind in running.KINDS):
-        for pod, container in running.watched_containers(ref, reader):
-            yield output.log_path(pod, container, recent=True)
+    for ref in (each for each in refs if each.kind in ready_workloads.KINDS):
+        for pod, container in ready_workloads.watched_containers(ref, reader):
+            yield container_log.log_path(pod, container, recent=True)
 
 
 def _socket_paths(refs: Sequence[Ref], reader: CachedReader) -> Iterator[str]:

@@ -46,16 +46,16 @@ from wherry.control.explanation import (
 from wherry.dns.address import parse_address
 from wherry.explain.answer import root_cause
 from wherry.explain.observe import sockets
-from wherry.explain.packet import attempt, link, overlay, policy
-from wherry.explain.packet.ends import (
+from wherry.explain.packet import cluster_link, connect_attempt, network_policy, overlay
+from wherry.explain.packet.connection_ends import (
     ConnectionEnd,
     address_of,
     find_connection_end,
     join_host_port,
 )
+from wherry.explain.packet.dns_lookup import DOMAIN, SHADOWED, host_alias_overrides, resolve_host
 from wherry.explain.packet.hooks import load_addon_hooks, make_hook_reader
-from wherry.explain.packet.name import DOMAIN, SHADOWED, host_alias_overrides, resolve_host
-from wherry.explain.packet.tracer import IptablesTracer, Packet
+from wherry.explain.packet.iptables_tracer import IptablesTracer, Packet
 from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.traffic.service import (
@@ -69,7 +69,7 @@ from wherry.explain.workloads.workload import pods_of, replica_sets_of
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables.render import render
 from wherry.proxy.policy.isolation import EGRESS, INGRESS
-from wherry.proxy.portal import build_service_ports
+from wherry.proxy.service_port import build_service_ports
 
 MAX_BRANCHES: Final = 5
 """With more endpoints than this, those with the same outcome are shown as one."""
@@ -243,9 +243,12 @@ class _ConnectionTracer:
         """Try a real connection to the host and port that the method `to` has resolved."""
         if isinstance(self._port, str):
             return Step(
-                attempt.STAGE, WAITING, "NotTried", "not tried: give a port, as in TARGET:80"
+                connect_attempt.STAGE,
+                WAITING,
+                "NotTried",
+                "not tried: give a port, as in TARGET:80",
             )
-        return attempt.attempt_connection(
+        return connect_attempt.attempt_connection(
             self._pod, self.host, self._port, self._protocol or "TCP", self._reader
         )
 
@@ -491,9 +494,11 @@ class _ConnectionTracer:
         if (
             server.pod is None
             and self._service
-            and link.is_link_gateway(self._service, server, reader)
+            and cluster_link.is_link_gateway(self._service, server, reader)
         ):
-            yield from link.trace_cluster_link(client, server.address, port, self._protocol, reader)
+            yield from cluster_link.trace_cluster_link(
+                client, server.address, port, self._protocol, reader
+            )
             return
 
         def policy_steps(direction: str) -> list[Step]:
@@ -504,7 +509,9 @@ class _ConnectionTracer:
                     pod,
                 )
             return [
-                policy.check_network_policies(direction, seen, server, self._protocol, port, reader)
+                network_policy.check_network_policies(
+                    direction, seen, server, self._protocol, port, reader
+                )
             ]
 
         stages: list[tuple[str, Callable[[], Sequence[Step]]]] = [

@@ -31,10 +31,10 @@ from wherry.explain.answer import Answer, DetailTable
 from wherry.explain.cluster.node import explain_node
 from wherry.explain.fix import Remedy
 from wherry.explain.owners import owner_chain
-from wherry.explain.pods.profile import ResponsibleScheduler, find_responsible_scheduler
+from wherry.explain.pods.scheduler_profile import ResponsibleScheduler, find_responsible_scheduler
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
-from wherry.explain.workloads.strategy import max_unavailable_remedy
+from wherry.explain.workloads.rollout_remedies import max_unavailable_remedy
 from wherry.scheduler import views
 from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo

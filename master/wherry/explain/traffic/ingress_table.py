@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster import IngressClusterView, ResolvedBackend
-from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.table import Rule
+from wherry.addons.ingress.cluster_view import IngressClusterView, ResolvedBackend
+from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.routing_table import Rule
 from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.objects import ObjectMeta, Service, View
@@ -149,7 +149,7 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
     """Return (reason, message) of each warning of Wherry's ingress controller on `ingress`.
 
     Return None if the Ingress belongs to another controller. Missing Services and Secrets are left
-    to `missing.py`, which says more about them.
+    to `missing_references.py`, which says more about them.
     """
     meta = ingress["metadata"]
     namespace, classes = meta["namespace"], _ingress_classes(reader)

@@ -19,8 +19,8 @@ from wherry.api.objects import LabelSelector, Meta, Service
 from wherry.control.explanation import BROKEN, HINT, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer
-from wherry.explain.packet import policy
-from wherry.explain.packet.ends import ConnectionEnd, address_of
+from wherry.explain.packet import network_policy
+from wherry.explain.packet.connection_ends import ConnectionEnd, address_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.traffic.service import ready_backends
 from wherry.explain.views import Pod
@@ -72,7 +72,7 @@ def policy_hints_for_pod(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     refs = {
         each.ref: None
         for way in (INGRESS, EGRESS)
-        for each in policy.find_isolating_policies(pod, way, reader)
+        for each in network_policy.find_isolating_policies(pod, way, reader)
     }
     for ref in refs:
         found = reader.memoize(("policy hints", ref), partial(_policy_hints, ref, reader))
@@ -164,12 +164,12 @@ def _explain_unmatched_peer(
 
 
 def _blocked_dns_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
-    from wherry.explain.packet.name import dns_server  # with the agent's code
+    from wherry.explain.packet.dns_lookup import dns_server  # with the agent's code
 
     if not address_of(pod):
         return
     ends = ConnectionEnd(address_of(pod), pod), ConnectionEnd(dns_server(reader))
-    step = policy.check_network_policies(EGRESS, *ends, "UDP", 53, reader, dns=True)
+    step = network_policy.check_network_policies(EGRESS, *ends, "UDP", 53, reader, dns=True)
     if step.state == BROKEN:
         cause = f"blocks DNS for pod/{pod.metadata.name}, so no name resolves there"
         yield Answer(step.objects[0], HINT, "DNSDenied", cause, step.helps, fix=step.fix)

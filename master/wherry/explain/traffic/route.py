@@ -1,6 +1,6 @@
 """Why requests do not pass an Ingress, a Gateway or a route. Pure.
 
-The Services behind them are explained like those of any object that calls one (`ask.py`).
+The Services behind them are explained like those of any object that calls one (`dispatch.py`).
 """
 
 from contextlib import suppress
@@ -18,9 +18,9 @@ from wherry.explain.answer import Answer
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.status import describe_bad_conditions, read_status
 from wherry.explain.observe.access_log import NGINX, WHERRY
-from wherry.explain.other import UNREPORTED, explain_any_kind
-from wherry.explain.packet import policy
-from wherry.explain.packet.ends import ConnectionEnd, address_of
+from wherry.explain.other_kinds import UNREPORTED, explain_any_kind
+from wherry.explain.packet import network_policy
+from wherry.explain.packet.connection_ends import ConnectionEnd, address_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import HTTP_ROUTE, find_references
 from wherry.explain.traffic.ingress_table import (
@@ -255,7 +255,9 @@ def _entry_point_problems(ingress: Json, address: str, reader: CachedReader) -> 
             )
             for _, pod, port in list(called)[:1]:
                 ends = ConnectionEnd(address_of(proxy), proxy), ConnectionEnd(address_of(pod), pod)
-                step = policy.check_network_policies(isolation.INGRESS, *ends, "TCP", port, reader)
+                step = network_policy.check_network_policies(
+                    isolation.INGRESS, *ends, "TCP", port, reader
+                )
                 if step.state == BROKEN:
                     cause = f"blocks the ingress controller: {step.text}"
                     denials[step.objects[0]] = Answer(

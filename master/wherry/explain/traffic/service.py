@@ -35,7 +35,7 @@ from wherry.explain.foreign.events import (
 from wherry.explain.foreign.rules import apply_evidence_rules
 from wherry.explain.observe import sockets
 from wherry.explain.owners import owner_chain
-from wherry.explain.packet import policy
+from wherry.explain.packet import network_policy
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.traffic import selector as selectors
 from wherry.explain.views import Pod, Workload
@@ -349,9 +349,9 @@ def _explain_no_backends(service: Service, reader: CachedReader) -> Answer:
     if service.metadata.key in _WITHOUT_PODS and not spec.selector:
         return Answer(about, FINE, "Ready", _WITHOUT_PODS[service.metadata.key])
     if IMPORT_LABEL in service.metadata.labels:
-        from wherry.explain.packet import link  # with the overlay's code
+        from wherry.explain.packet import cluster_link  # with the overlay's code
 
-        return Answer(about, BROKEN, "NoEndpoints", *link.why_no_endpoints(service, reader))
+        return Answer(about, BROKEN, "NoEndpoints", *cluster_link.why_no_endpoints(service, reader))
     if not spec.selector:
         return Answer(
             about,
@@ -596,9 +596,9 @@ def _explain_blocked_by_policy(
     about: Ref, found: Sequence[Backend], reader: CachedReader
 ) -> Answer | None:
     """Return an answer if NetworkPolicies block ingress to all of a Service's backends."""
-    isolating: list[policy.IsolatingPolicy] = []
+    isolating: list[network_policy.IsolatingPolicy] = []
     for port, pod, number in found:
-        isolating = policy.find_isolating_policies(pod, INGRESS, reader)
+        isolating = network_policy.find_isolating_policies(pod, INGRESS, reader)
         if not isolating or any(
             each.rules_allowing_port(port.protocol, number) for each in isolating
         ):

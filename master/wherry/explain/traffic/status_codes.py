@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import BadRequestError, ForbiddenError
@@ -23,9 +23,9 @@ from wherry.control.explanation import BROKEN, FINE, HINT, Fix, Ref, State, Writ
 from wherry.explain import fix
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.fix import Remedy
-from wherry.explain.observe import access_log, output
+from wherry.explain.observe import access_log, container_log
 from wherry.explain.observe.access_log import LoggedRequest
-from wherry.explain.observe.running import clue_for, last_write_time, logged_errors
+from wherry.explain.observe.ready_workloads import clue_for, last_write_time, logged_errors
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.references import find_references
 from wherry.explain.traffic.service import ready_backends
@@ -216,7 +216,7 @@ class _RouteDiagnoser:
         answer = Answer(self._ref, state, "RequestsFail", cause, remedy.text, fix=remedy.fix)
         for pod in backend.pods[:1] if backend and (last.by_pod or status == 502) else ():
             for container, lines in logged_errors(pod, self._reader):
-                printed = tuple(output.last_error_lines(lines))
+                printed = tuple(container_log.last_error_lines(lines))
                 answer = replace(answer, container=container, output=printed)
                 if remedy.fix:
                     return answer

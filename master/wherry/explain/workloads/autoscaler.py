@@ -16,7 +16,7 @@ from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, State
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
-from wherry.explain.other import condition_table
+from wherry.explain.other_kinds import condition_table
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader
 

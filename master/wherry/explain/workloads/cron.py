@@ -12,7 +12,7 @@ from wherry.controllers.job.views import CronJob, Job
 from wherry.explain import fix
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
-from wherry.explain.workloads.controller import dry_run_reconcile
+from wherry.explain.workloads.dry_reconcile import dry_run_reconcile
 from wherry.explain.workloads.workload import (
     build_workload_answer,
     explain_job,

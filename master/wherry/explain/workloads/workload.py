@@ -48,8 +48,8 @@ from wherry.explain.pods.pod import JOB_RETRIES, explain_pod, has_recovered_from
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
-from wherry.explain.workloads.controller import describe_next_step
-from wherry.explain.workloads.strategy import max_unavailable_remedy
+from wherry.explain.workloads.dry_reconcile import describe_next_step
+from wherry.explain.workloads.rollout_remedies import max_unavailable_remedy
 
 MAX_CAUSES: Final = 2
 """The most pods of a workload that are explained, each with a different cause."""
@@ -248,7 +248,7 @@ def _admission_refusal_remedy(
     if re.search(r"(maximum|minimum) \w+ usage per|limit to request ratio", refusal):
         return "change resources in the pod template, or the namespace's LimitRange", None
     if "error looking up service account" in refusal:
-        return "", None  # `missing.py` names it, with the remedy
+        return "", None  # `missing_references.py` names it, with the remedy
     return "change the pod template so that it meets the rule in the message", None
 
 

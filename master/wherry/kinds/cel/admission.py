@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from wherry.kinds.cel import later
+from wherry.kinds.cel import strict_checks
 from wherry.kinds.cel.checker import CheckedExpression, type_check
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.program import Program
@@ -103,7 +103,7 @@ class Compiler:
         checked = self._definitions[name] = self.check(text, ANYTHING)
         self._variables[name] = checked.result_type
         if self._strict:
-            later.check_like_kubernetes(checked)
+            strict_checks.check_like_kubernetes(checked)
 
     def check(self, text: str, purpose: ExpressionPurpose) -> CheckedExpression:
         """Type-check a CEL expression with the variables and the result type of its purpose.
@@ -129,5 +129,5 @@ class Compiler:
         checked = self.check(text, purpose)
         program = Program(checked, self._definitions)
         if self._strict:
-            later.check_like_kubernetes(checked)
+            strict_checks.check_like_kubernetes(checked)
         return program

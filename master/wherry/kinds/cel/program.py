@@ -8,7 +8,7 @@ from functools import cache, cached_property
 from itertools import product
 from typing import Any, Final
 
-from wherry.kinds.cel import cost, engine, library, tree, unordered
+from wherry.kinds.cel import cost, engine, library, tree, unordered_lists
 from wherry.kinds.cel.checker import CheckedExpression
 from wherry.kinds.cel.errors import (
     BudgetError,
@@ -179,7 +179,7 @@ def _apply_unordered_operator(operator: str, arguments: Sequence[Any]) -> Any:
     evaluation = _running.get()
     evaluation.charge_cost(_CROSSING + _argument_size_cost(arguments))
     number, left, right = arguments
-    return encode(unordered.apply_unordered(operator, evaluation.types[number], left, right))
+    return encode(unordered_lists.apply_unordered(operator, evaluation.types[number], left, right))
 
 
 def _argument_size_cost(arguments: Sequence[Any]) -> int:

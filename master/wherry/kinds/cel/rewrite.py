@@ -9,7 +9,7 @@
     Object{x: a}        {'x': a}
     variables.v         the expression of v, evaluated at its first use
     has(a.f), a.?f      see `presence.py`
-    int(a), a.split(b)  see `like_go.py`
+    int(a), a.split(b)  see `go_compatibility.py`
 
 Each operand is still evaluated once. The functions with `__` are in `program.py`; users cannot call
 them, because the checker does not know them.
@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from wherry.kinds.cel import cost, engine, like_go, presence, tree, unordered
+from wherry.kinds.cel import cost, engine, go_compatibility, presence, tree, unordered_lists
 from wherry.kinds.cel.checker import TESTED_VARIABLES, CheckedExpression
 from wherry.kinds.cel.library import EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED, TYPE_NAMES
 from wherry.kinds.cel.library.conversion import SPELLINGS, normalize_literal
@@ -98,7 +98,7 @@ class Rewriter:
             if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
         }
         root = copy_tree(checked.root)
-        traced = unordered.infer_list_types(checked)
+        traced = unordered_lists.infer_list_types(checked)
         tested = _tested_variables(root) if self._definitions else {}
         for node in tree.walk(root):
             if node.id in tested:
@@ -144,13 +144,13 @@ class Rewriter:
             return
         if function == "format":
             _prepare_format_arguments(operands[0], operands[1], checked)
-        if typ := unordered.unordered_operand_type(
+        if typ := unordered_lists.unordered_operand_type(
             function, [traced.get(o.id, DYN) for o in operands]
         ):
             text = self._unordered_call_text(function, typ, types)
         else:
             usual = _call_text(function, types)
-            text = like_go.call_template(function, types)
+            text = go_compatibility.call_template(function, types)
             text = usual if text == "USUAL" else text.replace("USUAL", f"({usual})")
         if sizes := _operand_sizes_text(function, operands, types):
             text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
@@ -259,13 +259,15 @@ def _prepare_format_arguments(text: Expr, arguments: Expr, checked: CheckedExpre
     """Turn the arguments of `format` that the engine prints otherwise into the texts of cel-go."""
     written = f"__call('@written', {_reject_optionals('[__0]')})"
     if not arguments.HasField("create_list"):
-        each = like_go.format_argument(None, DYN, written)
+        each = go_compatibility.format_argument(None, DYN, written)
         replace_with_template(arguments, f"A.map(__0, {each})", A=arguments)
         _charge_loop(arguments, 1)
         return
-    clauses = iter(like_go.format_clauses(text.constant.string_value))
+    clauses = iter(go_compatibility.format_clauses(text.constant.string_value))
     for element in arguments.create_list.elements:
-        each = like_go.format_argument(next(clauses, None), checked.type_of(element), written)
+        each = go_compatibility.format_argument(
+            next(clauses, None), checked.type_of(element), written
+        )
         if each != "__0":
             replace_with_template(element, f"cel.bind(__0, A, {each})", A=element)
 

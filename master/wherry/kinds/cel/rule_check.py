@@ -10,7 +10,7 @@ from typing import Final
 import orjson
 
 from wherry.api.errors import Cause
-from wherry.kinds.cel import cost, later
+from wherry.kinds.cel import cost, strict_checks
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.message import has_line_break
 from wherry.kinds.cel.rule import KEYWORD, ValidationRule
@@ -133,7 +133,7 @@ def _check_expressions(
         try:
             checked, _ = rule.compile(field)
             if orjson.dumps(checked.text) not in stored:
-                later.check_like_kubernetes(checked)
+                strict_checks.check_like_kubernetes(checked)
         except CompileError as error:
             detail = str(error) if field == "rule" else f"{field} {error}"
             yield fields.invalid(path, rule.source, detail)

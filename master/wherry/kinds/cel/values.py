@@ -15,7 +15,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
-from wherry.kinds.cel.times import duration_ns
+from wherry.kinds.cel.durations import duration_ns
 from wherry.kinds.cel.types import CelType, escape_property_name
 from wherry.kinds.custom.formats import parse_duration_s
 
@@ -138,7 +138,9 @@ def _object_encoder(typ: CelType) -> Encoder:
                 for word in words:
                     out[word] = value
                 if name in times and getattr(value, "nanos", 0) % 1000:
-                    out[f"!nanos {name}"] = value.nanos  # `unordered.py` gets only microseconds
+                    out[f"!nanos {name}"] = (
+                        value.nanos
+                    )  # `unordered_lists.py` gets only microseconds
             elif keeps_unknown:
                 # Equality compares them. The prefix keeps `a__dash__b` from passing for `a-b`.
                 out[f"?{_encode_map_key(name)}"] = encode(value)

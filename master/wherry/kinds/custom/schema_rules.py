@@ -32,7 +32,7 @@ from wherry.kinds.custom.structural import (
 )
 from wherry.kinds.custom.validation import ROOT, check_embedded, validate
 from wherry.kinds.rules import fields
-from wherry.kinds.schema.problem import TypeCheckReport
+from wherry.kinds.schema.type_errors import TypeCheckReport
 
 _CHOICES: Final = {
     "type": ("array", "boolean", "integer", "number", "object", "string"),

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import OBJECT_META
-from wherry.kinds.schema.problem import Path, TypeCheckReport, format_path
+from wherry.kinds.schema.type_errors import Path, TypeCheckReport, format_path
 
 Schema = dict[str, Any]
 PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"

@@ -20,7 +20,7 @@ from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, LIST_KEYS, L
 from wherry.kinds.rules import fields, names
 from wherry.kinds.schema import kubernetes_schema
 from wherry.kinds.schema.definitions import OBJECT_META
-from wherry.kinds.schema.problem import TypeCheckReport
+from wherry.kinds.schema.type_errors import TypeCheckReport
 
 ABSENT: Final[Any] = object()
 """Stands for a missing old value, because None is JSON's null."""

@@ -25,7 +25,7 @@ from wherry.kinds.pod.annotations import (
     validate_profiles,
 )
 from wherry.kinds.pod.columns import COLUMNS
-from wherry.kinds.pod.gated import drop_gated_fields, drop_gated_status
+from wherry.kinds.pod.feature_gates import drop_gated_fields, drop_gated_status
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.pod.scheduling import merge_match_label_keys
 from wherry.kinds.pod.warnings import pod_warnings

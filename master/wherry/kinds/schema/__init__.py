@@ -11,9 +11,9 @@ Every object is checked here before it is stored: one pod with `image: true` wou
 client's list of pods fail, because it cannot decode the answer.
 """
 
-from wherry.kinds.schema.check import Refuse, Schema, kubernetes_schema
 from wherry.kinds.schema.definitions import GVK, Definitions, gvk_of
-from wherry.kinds.schema.problem import TypeProblem
+from wherry.kinds.schema.type_check import Refuse, Schema, kubernetes_schema
+from wherry.kinds.schema.type_errors import TypeProblem
 
 __all__ = [
     "GVK",

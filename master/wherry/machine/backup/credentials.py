@@ -11,12 +11,12 @@ from wherry.machine.data_directory import CREDENTIALS
 from wherry.machine.join.token_files import JOIN, TOKENS
 from wherry.machine.rotation.files import RECORD
 from wherry.machine.rotation.records import PREFIX
-from wherry.machine.rotation.retired import held_fingerprints
+from wherry.machine.rotation.retired_credentials import held_fingerprints
 from wherry.machine.step_back.state import JOIN_TOKENS
-from wherry.store import retired
+from wherry.store import retired_keys
 from wherry.store.kv import DeleteRange, prefix_end
-from wherry.store.retired import Fingerprints
-from wherry.store.rpc.pin import pin_file, read_pin
+from wherry.store.retired_keys import Fingerprints
+from wherry.store.rpc.cluster_pin import pin_file, read_pin
 from wherry.system.text import decode
 
 _BESIDE_PKI: Final = (TOKENS, JOIN, "admin.kubeconfig")
@@ -29,7 +29,7 @@ def fingerprints_in(files: Mapping[str, bytes]) -> Fingerprints:
     tokens = ""
     with suppress(ValueError):  # the API server refuses such a file
         tokens = decode(files.get(TOKENS, b""))
-    return retired.fingerprints(
+    return retired_keys.fingerprints(
         authorities=files.get("pki/ca.crt", b""),
         signing_keys=files.get("pki/sa.key", b""),
         tokens=tokens,

@@ -10,9 +10,9 @@ from random import SystemRandom
 
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.step_back.state import StoreState
 from wherry.machine.step_back.stores import read_store
 from wherry.pki.tls import TlsFiles

@@ -11,6 +11,7 @@ from wherry.machine import lock
 from wherry.machine.backup import credentials, encryption
 from wherry.machine.backup.archive import LOG, SNAPSHOT, BackupArchive, open_archive
 from wherry.machine.backup.encryption import EncryptionConfigFile
+from wherry.machine.backup.etcd_restore import inspect_etcd, with_saved_files
 from wherry.machine.backup.old_masters import ask_old_masters, old_masters
 from wherry.machine.backup.restore_plan import (
     KeptFromPresent,
@@ -18,15 +19,14 @@ from wherry.machine.backup.restore_plan import (
     is_outside_data_directory,
     plan_restored_files,
 )
-from wherry.machine.backup.to_etcd import inspect_etcd, with_saved_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.init import parse_host
 from wherry.machine.join.master_files import ENCRYPTION_FILE
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.layout import ClusterHost
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.settings.values import Values, overlay_flags
-from wherry.machine.step_back import present, revoked, stores
+from wherry.machine.step_back import current_state, revocations, stores
 from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
 from wherry.machine.step_back.state import (
     ClusterState,
@@ -35,11 +35,11 @@ from wherry.machine.step_back.state import (
     StoreState,
     TargetEtcd,
 )
-from wherry.store.rpc.pin import pin_file, read_pin
-from wherry.store.tools import stopped
-from wherry.store.tools.archive import open_parent_directory
+from wherry.store.rpc.cluster_pin import pin_file, read_pin
+from wherry.store.tools import stopped_member
 from wherry.store.tools.inspection import load_snapshot
 from wherry.store.tools.rebuild import SourceState
+from wherry.store.tools.snapshot_file import open_parent_directory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +104,7 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
         origin, cluster = _load_objects(archive, request.snapshot)
     contents = archive.contents
     host = parse_host(f"{request.name or contents.name}={request.address or contents.address}")
-    now, own_keys = present.read_machine(directory)
+    now, own_keys = current_state.read_machine(directory)
     saved_keys = encryption.encryption_config_in_backup(archive)
     kept_keys = encryption.encryption_config_to_keep(
         own_keys,
@@ -130,13 +130,13 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
     etcd = _inspect_target_etcd(directory, target, origin, saved, readers)
     in_etcd = etcd.store if etcd else None
     witnesses = _read_current_stores(archive, directory, target, [in_etcd, *old.stores], readers)
-    store = present.choose_current_store(witnesses, saved)
+    store = current_state.choose_current_store(witnesses, saved)
     gone = {**now.retired, **credentials.retired_credentials(archive, cluster, directory)}
     gone |= {key: name for each in witnesses for key, name in each.retired.items()}
 
     base = in_etcd if in_etcd and request.keeps_objects else saved
     held = credentials.fingerprints_in(target.files)
-    edits = revoked.revocations(store, base, keeps_keys=now.credentials == held)
+    edits = revocations.revocations(store, base, keeps_keys=now.credentials == held)
     listed = {key: name for key, name in {**base.retired, **gone}.items() if key not in held}
     left, writes = stores.edit_store(base, edits, listed, keys.encryption)
     if (
@@ -147,7 +147,7 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
         store=left,
         flags=flags,
         credentials=held,
-        static_tokens=present.parse_static_tokens(target.files.get(TOKENS, b"")),
+        static_tokens=current_state.parse_static_tokens(target.files.get(TOKENS, b"")),
         encryption=keys.entries,
     )
     around = RestoreEnvironment(
@@ -156,7 +156,7 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
         etcd=etcd,
         etcd_objects=request.etcd_objects,
         key_file=str(own_keys.path or directory / ENCRYPTION_FILE),
-        revoked=revoked.keys_to_report(edits),
+        revoked=revocations.keys_to_report(edits),
     )
     return PreparedRestore(
         request=request,
@@ -179,7 +179,7 @@ def _load_objects(archive: BackupArchive, snapshot: Path | None) -> tuple[Source
         else load_snapshot(archive.store, SNAPSHOT)
     )
     if not snapshot and LOG in archive.store.file_names():
-        header = stopped.replay(state, header.cluster, archive.store, LOG)
+        header = stopped_member.replay(state, header.cluster, archive.store, LOG)
     return SourceState(state, header.index, header.term), header.cluster
 
 
@@ -228,7 +228,9 @@ def file_has_content(path: Path, data: bytes) -> bool:
 
 def _resulting_flags(directory: Path, target: RestoredFiles) -> Values:
     """Return the flags after the restore: an installation keeps those that the backup lacks."""
-    return overlay_flags(_without_datastore(present.read_installed_flags(directory)), target.flags)
+    return overlay_flags(
+        _without_datastore(current_state.read_installed_flags(directory)), target.flags
+    )
 
 
 def _without_datastore(flags: Values) -> Values:
@@ -267,15 +269,17 @@ def _read_current_stores(
         Datastore.from_flags(archive.contents.flags),
     )
     is_target = bool(own_etcd) and own_etcd == target.datastore
-    own = None if is_target else present.read_objects(directory, readers)
+    own = None if is_target else current_state.read_objects(directory, readers)
     found = [own, *remote]
     if own is None:
-        found.insert(0, present.read_member(directory / "store", readers) if own_etcd else None)
-        found.append(present.read_newest_store_copy(directory / "store", readers))
+        found.insert(
+            0, current_state.read_member(directory / "store", readers) if own_etcd else None
+        )
+        found.append(current_state.read_newest_store_copy(directory / "store", readers))
     if own is None and not own_etcd and saved_etcd and not target.datastore:
         files = {
             path: archive.files.get(name, b"") for path, name in archive.contents.named.items()
         }
         with with_saved_files(saved_etcd, directory, files) as datastore:
-            found.append(present.read_etcd(datastore, readers))
+            found.append(current_state.read_etcd(datastore, readers))
     return [each for each in found if each is not None]

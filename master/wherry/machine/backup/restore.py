@@ -27,27 +27,27 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup import credentials
+from wherry.machine.backup.etcd_restore import mark_etcd_abandoned, restore_etcd, take_over_etcd
 from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.backup.prepare import PreparedRestore, file_has_content
 from wherry.machine.backup.restore_plan import first_revision
-from wherry.machine.backup.to_etcd import mark_etcd_abandoned, restore_etcd, take_over_etcd
 from wherry.machine.data_directory import MOVE, REPLACED
 from wherry.machine.init import PRIVATE
 from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage, begin_stage, end_stage, is_in_stage
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import join_host_port
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.rotation.files import RECORD
 from wherry.machine.settings.files import adopt_machine_yaml, settings_file
 from wherry.machine.step_back.plan import PlanEffect, PlanTopic
 from wherry.machine.step_back.report import format_rotations, raise_refusal
 from wherry.machine.step_back.stores import apply_writes
 from wherry.process.files import atomic_write, sync_directory
-from wherry.store.etcd.record import ClusterRecord
+from wherry.store.etcd.cluster_record import ClusterRecord
 from wherry.store.members import membership
-from wherry.store.rpc.pin import pin_file, write_pin
+from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.tools import rebuild
-from wherry.store.tools.files import lock_directory
+from wherry.store.tools.read_only import lock_directory
 
 _CA: Final = "pki/ca.crt"
 _TAKEN_OVER: Final = "etcd keeps its objects: only keys and settings are those of the backup."

@@ -17,21 +17,21 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
 from wherry.machine.backup.contents import BackupContents
-from wherry.machine.backup.files import BackupFileCollection
+from wherry.machine.backup.file_collection import BackupFileCollection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start import cluster_id, has_store, read_move_order
-from wherry.machine.directory import service_of
+from wherry.machine.datastore.start_check import cluster_id, has_store, read_move_order
+from wherry.machine.default_directory import service_of
 from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
     ClusterFile,
     format_cluster,
     parse_cluster_file,
 )
-from wherry.machine.masters.lists import read_masters
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.remedy import StopMachine
 from wherry.machine.settings.last_start import last_known_start, last_settings, read_last_start
@@ -41,9 +41,9 @@ from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.tools import archive
-from wherry.store.tools.files import in_use
-from wherry.store.tools.stopped import StoppedMember
+from wherry.store.tools import snapshot_file
+from wherry.store.tools.read_only import in_use
+from wherry.store.tools.stopped_member import StoppedMember
 
 _Parts = dict[str, AsyncIterator[bytes]]
 _IDENTITY: Final = ("pki/ca.crt", "pki/sa.key")
@@ -278,9 +278,9 @@ async def _read_running_store(
         ) from error
     finally:
         await client.close()
-    if not await archive.is_current(endpoint, network, rng):
+    if not await snapshot_file.is_current(endpoint, network, rng):
         warn("the masters have no quorum: the backup may lack what others acknowledged")
-    pieces = archive.fetch_snapshot(endpoint, network)
+    pieces = snapshot_file.fetch_snapshot(endpoint, network)
     with suppress(FileNotFoundError):  # `write_archive` says so
         if file.parent.stat().st_dev == (directory / "store").stat().st_dev:
             pieces = _guard_disk_space(pieces, file)

@@ -10,7 +10,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.certificates.pairs import PRIVATE, KeyPairFiles
+from wherry.machine.certificates.key_pairs import PRIVATE, KeyPairFiles
 from wherry.pki.certificates import CA_BACKDATE_DAYS, CA_DAYS, create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.process.files import atomic_write

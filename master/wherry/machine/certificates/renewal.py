@@ -1,4 +1,4 @@
-"""Renews a node's certificates before they expire (a master's: `watch.py`).
+"""Renews a node's certificates before they expire (a master's: `validity_watch.py`).
 
 The node requests them with its present certificate, at a random time when 70 to 90 % of their life
 are over (the kubelet's numbers), so that nodes that joined together do not renew together. The
@@ -16,8 +16,8 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.machine.certificates.dates import validity_period
-from wherry.machine.certificates.obtain import CreateGetApi, obtain_certificate
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
+from wherry.machine.certificates.signing_request import CreateGetApi, obtain_certificate
 from wherry.pki.certificates import BACKDATE_S, certificate_hosts
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject

@@ -1,6 +1,6 @@
 """Wherry's own keys in etcd, and copying a cluster's keys into etcd and out of it.
 
-/wherry/cluster         whose objects these are (`store/etcd/record.py`)
+/wherry/cluster         whose objects these are (`store/etcd/cluster_record.py`)
 /wherry/masters/NAME    a master's address; it writes that at each start
 /wherry/left            if it is the newest key: a restore has taken the cluster to another store
 """
@@ -16,9 +16,9 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.layout import ClusterHost
 from wherry.pki.tls import TlsFiles
-from wherry.store import moving
+from wherry.store import move_keys
 from wherry.store.etcd.client import EtcdStore
-from wherry.store.etcd.record import KEY, ClusterRecord, parse_record
+from wherry.store.etcd.cluster_record import KEY, ClusterRecord, parse_record
 from wherry.store.kv import (
     Compare,
     CompareTarget,
@@ -37,7 +37,7 @@ MASTERS: Final = b"/wherry/masters/"
 LEFT: Final = b"/wherry/left"
 SERVING: Final = b"/registry/masterleases/"
 _ALL: Final = b"\0"
-_NOT_COPIED: Final = (KEY, LEFT, MASTERS, SERVING, moving.PREFIX, b"compact_rev_key")
+_NOT_COPIED: Final = (KEY, LEFT, MASTERS, SERVING, move_keys.PREFIX, b"compact_rev_key")
 _LEASE_S: Final = 3600
 """The life of a copied key that had a lease. Only Events have one, of an hour."""
 _MAX_OPS: Final = 100  # etcd's --max-txn-ops is 128

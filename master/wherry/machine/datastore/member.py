@@ -8,10 +8,10 @@ from typing import Final
 from wherry.api.errors import UnavailableError, WherryError
 from wherry.machine.datastore import keys
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import MachineConfig
-from wherry.store.etcd.record import KEY, ClusterRecord
+from wherry.machine.process_plan import MachineConfig
+from wherry.store.etcd.cluster_record import KEY, ClusterRecord
 from wherry.store.kv import Compare, CompareTarget, Put, Store
-from wherry.store.rpc.pin import pin_file, read_pin, write_pin
+from wherry.store.rpc.cluster_pin import pin_file, read_pin, write_pin
 
 log = logging.getLogger(__name__)
 LOOK_S: Final = 5.0

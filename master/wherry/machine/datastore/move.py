@@ -8,7 +8,7 @@
 The order and the answers have a lease that this command renews. If the command dies before step 4,
 they disappear, and the API servers go on with the old store. Step 4 is one write, which succeeds
 only if the order is still there: so no API server has run since step 2. After it, the masters
-finish the move by themselves (`follow.py`).
+finish the move by themselves (`move_follower.py`).
 """
 
 import asyncio
@@ -27,14 +27,14 @@ from wherry.machine import lock
 from wherry.machine.backup.restore_plan import first_revision
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start import MoveOrder, cluster_id, read_move_order
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.datastore.start_check import MoveOrder, cluster_id, read_move_order
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.rotation.records import STATE
-from wherry.machine.status.ask import probe_readiness
-from wherry.store import moving
-from wherry.store.etcd.record import ClusterRecord
+from wherry.machine.status.probes import probe_readiness
+from wherry.store import move_keys
+from wherry.store.etcd.cluster_record import ClusterRecord
 from wherry.store.kv import Compare, CompareTarget, Put, Range, Store, prefix_end
 from wherry.store.quota.space import ESSENTIAL
 from wherry.store.rpc.client import StoreClient
@@ -94,12 +94,12 @@ class _DatastoreMove:
         store, source = self._store, (await self._store.status()).cluster
         for _ in range(int(2 * LEASE_S / _LOOK_S)):  # the order of a command that was killed
             if (
-                not (await store.range(Range(moving.ORDER))).kvs
-                or (await store.range(Range(moving.DONE))).kvs
+                not (await store.range(Range(move_keys.ORDER))).kvs
+                or (await store.range(Range(move_keys.DONE))).kvs
             ):
                 break
             await asyncio.sleep(_LOOK_S)
-        if (await store.range(Range(moving.DONE))).kvs:
+        if (await store.range(Range(move_keys.DONE))).kvs:
             return
         if (await store.range(Range(STATE))).kvs:
             raise ConfigError(
@@ -149,7 +149,7 @@ class _DatastoreMove:
     async def _write_if_order_unchanged(self, put: Put, revision: int) -> int:
         """Write `put` if the order is still that of `revision`; return the new revision."""
         done = await self._store.txn(
-            [Compare(moving.ORDER, CompareTarget.MOD, "=", revision), ESSENTIAL], [put]
+            [Compare(move_keys.ORDER, CompareTarget.MOD, "=", revision), ESSENTIAL], [put]
         )
         if not done.succeeded:
             raise ConfigError("another move runs, or this one was too slow to renew its lease")
@@ -160,14 +160,16 @@ class _DatastoreMove:
     ) -> int:
         """Give the masters an order, and wait for all answers; return the order's revision."""
         revision = await self._write_if_order_unchanged(
-            Put(moving.ORDER, msgspec.json.encode(order), lease), revision
+            Put(move_keys.ORDER, msgspec.json.encode(order), lease), revision
         )
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         while True:
             names = {master.name for master in masters_of(await self._store.members())}
-            kvs = (await self._store.range(Range(moving.ANSWERS, prefix_end(moving.ANSWERS)))).kvs
+            kvs = (
+                await self._store.range(Range(move_keys.ANSWERS, prefix_end(move_keys.ANSWERS)))
+            ).kvs
             answers = {
-                kv.key.removeprefix(moving.ANSWERS).decode(): kv.value.decode()
+                kv.key.removeprefix(move_keys.ANSWERS).decode(): kv.value.decode()
                 for kv in kvs
                 if kv.mod_revision > revision
             }
@@ -185,7 +187,9 @@ class _DatastoreMove:
     async def _copy_keys(self, order: MoveOrder, revision: int, record: ClusterRecord) -> None:
         count = await keys.replace_all_keys(self._etcd, keys.cluster_key_pages(self._store), record)
         self._say(f"copied {count} keys")
-        await self._write_if_order_unchanged(Put(moving.DONE, msgspec.json.encode(order)), revision)
+        await self._write_if_order_unchanged(
+            Put(move_keys.DONE, msgspec.json.encode(order)), revision
+        )
 
 
 async def _wait_until_serving(

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.machine.data_directory import is_ours, is_used_data_directory
-from wherry.machine.install import packages, paths, provisioned
+from wherry.machine.install import legacy_provisioning, packages, paths
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 
 _GIB: Final = 1 << 30
@@ -186,7 +186,9 @@ def _check_runtime(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
 def _check_systemd_unit(_wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
     unit = facts.installed.unit
     move = f"move its flags to {paths.SETTINGS}"
-    ours = f"ExecStart={paths.LAUNCHER} " in unit or provisioned.unit_flags(unit) is not None
+    ours = (
+        f"ExecStart={paths.LAUNCHER} " in unit or legacy_provisioning.unit_flags(unit) is not None
+    )
     if paths.UNIT in facts.installed.files and not ours:
         yield (
             True,

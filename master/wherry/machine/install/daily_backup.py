@@ -7,9 +7,9 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 from wherry.machine.install.facts import DesiredInstallation, Installed
+from wherry.machine.install.file_templates import HEAD, quote_for_unit
 from wherry.machine.install.record import Record
 from wherry.machine.install.steps import RemovePath, RunCommand, Step, StopService
-from wherry.machine.install.texts import HEAD, quote_for_unit
 
 SERVICE: Final = paths.BACKUP_UNIT.name
 TIMER: Final = paths.BACKUP_TIMER.name

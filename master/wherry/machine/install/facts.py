@@ -7,10 +7,10 @@ from pathlib import Path
 
 from wherry.machine.data_directory import OF_REAL_NODES
 from wherry.machine.install import paths
+from wherry.machine.install.file_templates import PAUSE_IMAGE
 from wherry.machine.install.firewall import Firewall
 from wherry.machine.install.packages import Manager, missing_programs
 from wherry.machine.install.record import InstalledNode, Record
-from wherry.machine.install.texts import PAUSE_IMAGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

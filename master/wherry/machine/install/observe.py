@@ -12,17 +12,17 @@ from pathlib import Path
 from typing import Final
 
 from wherry.machine import lock, preflight
-from wherry.machine.install import packages, paths, texts
+from wherry.machine.file_ownership import other_files, own_files
+from wherry.machine.install import file_templates, packages, paths
 from wherry.machine.install.commands import find_program, output_or_none
 from wherry.machine.install.facts import DesiredInstallation, Installed, MachineFacts
+from wherry.machine.install.filter_rules import parse_nft_objects
 from wherry.machine.install.firewall import Firewall, FirewallRule, parse_ufw
 from wherry.machine.install.record import Record, digest, parse_record
-from wherry.machine.install.rules import parse_nft_objects
 from wherry.machine.install.services import has_systemd, services_of
 from wherry.machine.install.software import plan_software_copy, release_of
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.ownership import other_files, own_files
-from wherry.system.replaced import find_listener
+from wherry.machine.masters.address_files import read_masters
+from wherry.system.replaced_program import find_listener
 
 _CAP_SYS_RESOURCE: Final = 24
 _MAIN_TABLE: Final = 254
@@ -104,7 +104,7 @@ def observe_machine(wanted: DesiredInstallation, now: float) -> MachineFacts:
         no_memory_cgroup=preflight.why_no_memory_cgroup(),
         cgroup_v2=Path("/sys/fs/cgroup/cgroup.controllers").exists(),
         missing_modules=tuple(
-            name for name in texts.MODULES if not _has_kernel_module(name, modules)
+            name for name in file_templates.MODULES if not _has_kernel_module(name, modules)
         ),
         knows_modules=(modules / "modules.dep").exists(),
         may_lower_oom=bool(int(capabilities, 16) >> _CAP_SYS_RESOURCE & 1),

@@ -13,7 +13,7 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import BEFORE_UPGRADE
 from wherry.machine.datastore.flags import ENDPOINT
-from wherry.machine.install import paths, texts
+from wherry.machine.install import file_templates, paths
 from wherry.machine.install.facts import Installed, InstalledRelease
 from wherry.machine.install.record import digest
 from wherry.machine.step_back.plan import RefusalReason, plan_step_back
@@ -24,7 +24,9 @@ from wherry.machine.step_back.state import ClusterState
 def current_environment(installed: Installed) -> Path | None:
     """Return the virtual environment that the unit starts; None before the first installation."""
     for directory in installed.environments:
-        if installed.files.get(paths.LAUNCHER) == digest(texts.render_launcher(directory).encode()):
+        if installed.files.get(paths.LAUNCHER) == digest(
+            file_templates.render_launcher(directory).encode()
+        ):
             return directory
     return None
 

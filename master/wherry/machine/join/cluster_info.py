@@ -17,8 +17,8 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import CONFIG_MAP
-from wherry.machine.certificates.obtain import CreateGetApi
-from wherry.machine.join.server import ApiServerAddress
+from wherry.machine.certificates.signing_request import CreateGetApi
+from wherry.machine.join.rest_client import ApiServerAddress
 
 GRPC_PORT_KEY: Final = "wherry.io/grpc-port"
 _GRPC_PORT: Final = 6444
@@ -27,7 +27,7 @@ _GRPC_PORT: Final = 6444
 class JoinTarget(Protocol):
     """The API server that a machine joins, as a source of clients with different credentials.
 
-    `wherry.machine.join.server.RestClientFactory` implements it.
+    `wherry.machine.join.rest_client.RestClientFactory` implements it.
     """
 
     address: ApiServerAddress

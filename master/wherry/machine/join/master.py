@@ -34,10 +34,10 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import SECRET
 from wherry.machine import machine_file
-from wherry.machine.certificates.pairs import FileWriter
+from wherry.machine.certificates.key_pairs import FileWriter
 from wherry.machine.datastore import keys
 from wherry.machine.datastore.flags import FILES
-from wherry.machine.datastore.start import cluster_id
+from wherry.machine.datastore.start_check import cluster_id
 from wherry.machine.init import PRIVATE, ClusterInitOptions, initialise_cluster
 from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
 from wherry.machine.join.join_token import JoinToken, find_pinned_ca
@@ -56,16 +56,16 @@ from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
 from wherry.machine.masters import cluster_file
+from wherry.machine.masters.address_files import read_or_empty
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.masters.lists import read_or_empty
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
 from wherry.machine.masters.stores import MasterStores
 from wherry.machine.shared.handover import parse_handover
 from wherry.pki.node import why_invalid_node_name
 from wherry.pki.tls import TlsFiles
 from wherry.process.files import atomic_write
-from wherry.store.raft.record import read_wal_meta
-from wherry.store.tools.files import ReadOnlyDirectory
+from wherry.store.raft.wal_format import read_wal_meta
+from wherry.store.tools.read_only import ReadOnlyDirectory
 
 OpenStores = Callable[[TlsFiles], MasterStores]
 

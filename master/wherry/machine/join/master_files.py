@@ -35,7 +35,7 @@ PUBLIC: Final = frozenset({"pki/ca.crt"})
 """The files that every user may read; all others are written for root alone."""
 CLUSTER: Final = "cluster.yaml"
 STORE_ID: Final = "store.sock.cluster"
-"""The store's cluster id (`wherry.store.rpc.pin`)."""
+"""The store's cluster id (`wherry.store.rpc.cluster_pin`)."""
 
 
 def encrypt_files(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) -> bytes:

@@ -8,7 +8,7 @@ import orjson
 
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnauthorizedError
 from wherry.api.kinds import NODE
-from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S, CreateGetApi
+from wherry.machine.certificates.signing_request import PASSING, TIMEOUT_S, CreateGetApi
 
 RETRY_S: Final = 1.0
 

@@ -28,7 +28,7 @@ from wherry.machine.join.master_files import (
     STORE_ID,
     encrypt_files,
 )
-from wherry.machine.join.server import ApiServerAddress, RestClientFactory
+from wherry.machine.join.rest_client import ApiServerAddress, RestClientFactory
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
 from wherry.machine.masters.stores import masters_to_ask
 from wherry.machine.rotation.files import RECORD

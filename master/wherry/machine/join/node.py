@@ -25,12 +25,12 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
-from wherry.machine.certificates.obtain import TIMEOUT_S, CreateGetApi, obtain_certificate
-from wherry.machine.certificates.pairs import FileWriter, KeyPairFiles
+from wherry.machine.certificates.key_pairs import FileWriter, KeyPairFiles
+from wherry.machine.certificates.signing_request import TIMEOUT_S, CreateGetApi, obtain_certificate
 from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
 from wherry.machine.join.join_token import JoinToken, find_pinned_ca
 from wherry.machine.join.name_check import refuse_taken_name
-from wherry.machine.join.server import resolve_reachable_ip
+from wherry.machine.join.rest_client import resolve_reachable_ip
 from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     FILE_NAME,
@@ -40,7 +40,7 @@ from wherry.machine.machine_file import (
     grpc_endpoints,
     parse_machine,
 )
-from wherry.machine.masters.lists import read_or_empty
+from wherry.machine.masters.address_files import read_or_empty
 from wherry.machine.ranges import ClusterRanges
 from wherry.pki.node import node_certificate_subjects, why_invalid_node_name
 from wherry.process.files import atomic_write

@@ -12,12 +12,12 @@ from typing import Any
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
-from wherry.machine.directory import service_of
+from wherry.machine.default_directory import service_of
 from wherry.machine.join.join_token import JoinToken, parse_token
 from wherry.machine.join.node import JoinNode
-from wherry.machine.join.server import RestClientFactory, parse_address
+from wherry.machine.join.rest_client import RestClientFactory, parse_address
 from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine
-from wherry.machine.masters.lists import read_masters, read_or_empty
+from wherry.machine.masters.address_files import read_masters, read_or_empty
 from wherry.machine.remedy import StartMachine
 from wherry.machine.settings.files import adopt_machine_yaml
 

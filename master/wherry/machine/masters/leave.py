@@ -13,17 +13,17 @@ from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.datastore import keys
-from wherry.machine.datastore.start import cluster_id
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.own_name import name_in_store
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin, pin_file, read_pin
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
 
 AGREE_S: Final = 15.0
 _HELP: Final = (

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from wherry.machine.layout import ClusterHost
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.store.members.membership import (
     TOO_MANY_LEARNERS,
     UNHEALTHY,

@@ -10,13 +10,13 @@ from wherry.api.errors import UnavailableError
 from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin, pin_file, read_pin
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.rpc.pin import ClusterPin, pin_file, read_pin
 from wherry.store.rpc.probe import ANSWER_S, ProbedStore, probe
 
 AGREE_S: Final = 10.0

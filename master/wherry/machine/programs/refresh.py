@@ -1,4 +1,4 @@
-"""Takes a new containerd and new CNI plug-ins into use; `watch.py` runs this module.
+"""Takes a new containerd and new CNI plug-ins into use; `package_watch.py` runs this module.
 
 It prints what it did, or why it failed. A containerd that does not start would make the node
 NotReady, and its pods would be evicted, while the old daemon keeps them running. So the new program
@@ -20,13 +20,13 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.machine.install import drop_ins, paths, pods, steps, texts
+from wherry.machine.install import containerd_drop_ins, file_templates, paths, pod_cleanup, steps
 from wherry.machine.install.commands import as_root, run
 from wherry.machine.install.observe import read_record, read_text_or_empty
-from wherry.machine.install.perform import StepRunner
 from wherry.machine.install.services import services_of
-from wherry.machine.programs.watch import BUSY
-from wherry.system.replaced import find_listener, find_replaced_program
+from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.programs.package_watch import BUSY
+from wherry.system.replaced_program import find_listener, find_replaced_program
 
 _TRIAL: Final = paths.RUN / "trial"
 _START_S: Final = 120.0
@@ -55,7 +55,7 @@ def refresh_programs() -> str:
             f"restarted, because the new program fails with {paths.CONTAINERD_CONFIG}: {error}"
         ) from error
     services, name = services_of(Path(record.data_dir)), paths.RUNTIME_SERVICE
-    services.restart(name, texts.runtime_command(str(program)))
+    services.restart(name, file_templates.runtime_command(str(program)))
     if not _await_cri(paths.OWN_ENDPOINT, lambda: services.has_failed(name)):
         raise ConfigError(f"{name} does not start with {version}: {services.log_tail(name)}")
     return f"restarted {name}, which is now {version}"
@@ -69,7 +69,7 @@ def try_containerd(program: Path) -> None:
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, _TRIAL, ignore_errors=True)
         settings = tomllib.loads(paths.CONTAINERD_CONFIG.read_text())
-        config.write_text(drop_ins.isolated_config(settings, _TRIAL))
+        config.write_text(containerd_drop_ins.isolated_config(settings, _TRIAL))
         output = stack.enter_context(log.open("wb"))
         command = [str(program), "--config", str(config)]
         trial = stack.enter_context(subprocess.Popen(command, stdout=output, stderr=output))  # noqa: S603  # no shell
@@ -85,7 +85,7 @@ def try_containerd(program: Path) -> None:
 
 def _await_cri(endpoint: str, has_failed: Callable[[], bool]) -> bool:
     deadline = SystemClock().monotonic() + _START_S
-    while not asyncio.run(pods.is_runtime_ready(endpoint)):
+    while not asyncio.run(pod_cleanup.is_runtime_ready(endpoint)):
         if has_failed() or SystemClock().monotonic() > deadline:
             return False
         time.sleep(_LOOK_S)

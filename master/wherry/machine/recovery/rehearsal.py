@@ -36,7 +36,7 @@ from wherry.store.mvcc.entry import NOBODY, Txn, encode_command
 from wherry.store.mvcc.operation import DeleteOp
 from wherry.store.mvcc.snapshot import new_cluster_snapshot_chunks
 from wherry.store.raft.snapshot import SnapshotEncoder
-from wherry.store.tools import stopped
+from wherry.store.tools import stopped_member
 from wherry.store.tools.inspection import load_snapshot
 
 _ADDONS: Final = ("backup", "ingress", "mesh")
@@ -92,7 +92,7 @@ def rewrite_for_rehearsal(file: Path, address: str) -> None:
         contents, files = archive.contents, dict(archive.files)
         header, state = load_snapshot(archive.store, SNAPSHOT)
         if LOG in archive.store.file_names():
-            header = stopped.replay(state, header.cluster, archive.store, LOG)
+            header = stopped_member.replay(state, header.cluster, archive.store, LOG)
     # Each prefix ends with a slash, and "0" is the next character.
     deletions = tuple(DeleteOp(key.encode(), f"{key[:-1]}0".encode()) for key in _DROPPED_KEYS)
     state.apply(encode_command(Txn(NOBODY, (), deletions)))

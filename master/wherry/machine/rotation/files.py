@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.certificates.pairs import PRIVATE, KeyPairFiles
+from wherry.machine.certificates.key_pairs import PRIVATE, KeyPairFiles
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import ca_fingerprint
 from wherry.machine.kubeconfig import CLUSTER, USER, Kubeconfig

@@ -19,16 +19,16 @@ from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, 
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine import remedy
-from wherry.machine.certificates.pairs import PRIVATE, KeyPairFiles
-from wherry.machine.directory import service_of
+from wherry.machine.certificates.key_pairs import PRIVATE, KeyPairFiles
+from wherry.machine.default_directory import service_of
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import parse_token
-from wherry.machine.join.server import ApiServerAddress, RestClientFactory
-from wherry.machine.plan import MachineConfig
+from wherry.machine.join.rest_client import ApiServerAddress, RestClientFactory
+from wherry.machine.process_plan import MachineConfig
 from wherry.machine.rotation.files import RECORD, apply_step_to_master
 from wherry.machine.rotation.processes import Restart, check_flags, restart_all
 from wherry.machine.rotation.records import RotationRecords
-from wherry.machine.rotation.retired import RetiredCredentialsWatcher, held_fingerprints
+from wherry.machine.rotation.retired_credentials import RetiredCredentialsWatcher, held_fingerprints
 from wherry.machine.rotation.sealing import create_private_key, unseal, x25519_public_key
 from wherry.machine.rotation.steps import (
     MasterReport,

@@ -18,9 +18,9 @@ from wherry.api.objects.node import Node
 from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
-from wherry.machine.certificates.obtain import obtain_certificate
-from wherry.machine.certificates.pairs import KeyPairFiles
-from wherry.machine.plan import MachineConfig, agent_identity
+from wherry.machine.certificates.key_pairs import KeyPairFiles
+from wherry.machine.certificates.signing_request import obtain_certificate
+from wherry.machine.process_plan import MachineConfig, agent_identity
 from wherry.machine.rotation.files import update_ca_bundle
 from wherry.machine.rotation.processes import Restart, check_flags
 from wherry.machine.rotation.sealing import verify_and_decode

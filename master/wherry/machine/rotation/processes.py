@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.directory import service_of
-from wherry.machine.plan import MachineConfig, plan_processes
+from wherry.machine.default_directory import service_of
+from wherry.machine.process_plan import MachineConfig, plan_processes
 from wherry.machine.remedy import DropFlag
 from wherry.machine.rotation.steps import RotatedCredential
 

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.rotation.sealing import sign, verify_and_decode
 from wherry.machine.rotation.steps import MasterReport, RotationState
-from wherry.store import retired
+from wherry.store import retired_keys
 from wherry.store.kv import Compare, CompareTarget, DeleteRange, Op, Put, Range, Store, prefix_end
 
 PREFIX: Final = b"/wherry/rotation/"
@@ -84,11 +84,13 @@ class RotationRecords:
 
     async def finish(self, found: RotationSnapshot) -> bool:
         """Delete the rotation as `delete` does, and add what it has replaced to the retired list."""
-        listed = await retired.read(self._store)
+        listed = await retired_keys.read(self._store)
         for report in found.reports.values():
             listed |= report.retired
         return await self._txn_if_unchanged(
-            found.revision, DeleteRange(PREFIX, prefix_end(PREFIX)), retired.build_put_op(listed)
+            found.revision,
+            DeleteRange(PREFIX, prefix_end(PREFIX)),
+            retired_keys.build_put_op(listed),
         )
 
     def encode_signed(self, value: RotationState | MasterReport) -> bytes:

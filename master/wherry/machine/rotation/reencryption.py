@@ -22,9 +22,9 @@ from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
 from wherry.apiserver.history.database import DiskError, read_provider_counts
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.backup.contents import BEFORE_UPGRADE
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import SocketNetwork

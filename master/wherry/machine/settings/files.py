@@ -9,12 +9,12 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.datastore.flags import ENDPOINT, FILES
-from wherry.machine.directory import default_up_directory, installed_directory
+from wherry.machine.default_directory import default_up_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.install.observe import observe_installed
 from wherry.machine.life_cycle import Stage, is_in_stage
 from wherry.machine.settings.flags import read_settings_file, with_absolute_paths
-from wherry.machine.settings.installed import settings_from_last_start
+from wherry.machine.settings.install_settings import settings_from_last_start
 from wherry.machine.settings.last_start import read_last_start
 from wherry.machine.settings.values import (
     AUTO,

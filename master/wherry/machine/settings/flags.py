@@ -12,9 +12,9 @@ from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.apiserver.history.flags import HistoryFlags
 from wherry.machine import addons
 from wherry.machine.datastore.flags import Datastore
+from wherry.machine.disabled_parts import PARTS, parse_parts
 from wherry.machine.init import SAN_HELP
-from wherry.machine.install.texts import PAUSE_IMAGE
-from wherry.machine.parts import PARTS, parse_parts
+from wherry.machine.install.file_templates import PAUSE_IMAGE
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP
 from wherry.machine.settings.values import Values, as_arguments
 from wherry.process.command import process_command, read_flags

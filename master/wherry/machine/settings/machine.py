@@ -9,8 +9,8 @@ from wherry.machine import addons, preflight
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.init import parse_host, parse_sans
 from wherry.machine.install import paths
-from wherry.machine.install.texts import PAUSE_IMAGE
-from wherry.machine.plan import PORTS, MachineConfig, ports_from
+from wherry.machine.install.file_templates import PAUSE_IMAGE
+from wherry.machine.process_plan import PORTS, MachineConfig, ports_from
 from wherry.machine.ranges import ClusterRanges
 from wherry.machine.settings.flags import MachineSettings
 from wherry.machine.settings.values import AUTO

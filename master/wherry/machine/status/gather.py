@@ -19,17 +19,20 @@ from wherry.machine.backup.contents import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.health import probe_etcd
-from wherry.machine.directory import is_installed, service_of
+from wherry.machine.default_directory import is_installed, service_of
 from wherry.machine.life_cycle import STAGES, Stage, is_in_stage, stage_of
-from wherry.machine.masters import lists
+from wherry.machine.masters import address_files
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.plan import join_host_port
+from wherry.machine.process_plan import join_host_port
 from wherry.machine.remedy import StartMachine
 from wherry.machine.settings.files import read_if_present, settings_file
 from wherry.machine.settings.flags import MachineSettings, build_settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.settings.values import as_arguments
-from wherry.machine.status.ask import (
+from wherry.machine.status.daily_backup import daily_backup_state
+from wherry.machine.status.etcd import EtcdStatus
+from wherry.machine.status.masters import EndpointProbe, MasterStatus
+from wherry.machine.status.probes import (
     fetch_settings_comparison,
     fetch_store_members,
     probe_api_servers,
@@ -37,9 +40,6 @@ from wherry.machine.status.ask import (
     probe_masters,
     probe_readiness,
 )
-from wherry.machine.status.daily_backup import daily_backup_state
-from wherry.machine.status.etcd import EtcdStatus
-from wherry.machine.status.masters import EndpointProbe, MasterStatus
 from wherry.machine.status.report import (
     NO_ANSWER,
     CertificateStatus,
@@ -77,7 +77,7 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
     certificates = (
         () if unfinished or never_ran else tuple(_certificates_in_use(pki, name, settings))
     )
-    cluster = lists.read_masters(directory)
+    cluster = address_files.read_masters(directory)
     needed = _NEEDED if cluster.masters and not unfinished else ()
     ports = holder.health_ports if holder else {}
     processes, (masters, cluster_id), api_address, api_servers, etcd = await asyncio.gather(

@@ -7,7 +7,7 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import WherryError
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.datastore import keys
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.rotation.records import RotationRecords

@@ -2,7 +2,7 @@
 
 The comparison does not know the command. A restore leaves other objects, keys and flags, a
 rollback another program, and a purge no volumes and perhaps no store. The result is taken as the
-command would really write it, after `revoked.py`: so a user whom that misses is still reported.
+command would really write it, after `revocations.py`: so a user whom that misses is still reported.
 
 Where the present objects cannot be read, or are another cluster's, nothing is known of what was
 revoked. The plan then lists everybody who will have access.

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from wherry.machine.datastore.start import has_store
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.datastore.start_check import has_store
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.step_back.current_state import read_machine, read_objects
 from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
-from wherry.machine.step_back.present import read_machine, read_objects
 from wherry.machine.step_back.state import ClusterState, StoreState
 
 

@@ -15,9 +15,10 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.objects import fence
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.machine.datastore.start import has_store
+from wherry.machine.datastore.start_check import has_store
 from wherry.machine.install.facts import InstalledRelease
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.step_back.current_state import read_installed_flags, read_machine, read_objects
 from wherry.machine.step_back.plan import (
     ENFORCE,
     PlanEffect,
@@ -25,7 +26,6 @@ from wherry.machine.step_back.plan import (
     StepBackPlan,
     plan_step_back,
 )
-from wherry.machine.step_back.present import read_installed_flags, read_machine, read_objects
 from wherry.machine.step_back.state import ClusterState, StoreState
 
 _PROBE: Final = {

@@ -15,15 +15,15 @@ from typing import Final
 
 import msgspec
 
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.step_back import revoked
-from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
-from wherry.machine.step_back.present import (
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.step_back import revocations
+from wherry.machine.step_back.current_state import (
     choose_current_store,
     read_machine,
     read_member,
     read_newest_store_copy,
 )
+from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
 from wherry.machine.step_back.state import ClusterState, RestoreEnvironment
 from wherry.machine.step_back.stores import Write, apply_writes, edit_store, summarize_state
 from wherry.store.tools.rebuild import SourceState
@@ -46,14 +46,14 @@ def prepare_snapshot(
     saved = summarize_state(origin.state, [encryption], cluster)
     found = read_member(store, [encryption]) or read_newest_store_copy(store, [encryption])
     present = choose_current_store([found], saved)
-    edits = revoked.revocations(present, saved, keeps_keys=True)
+    edits = revocations.revocations(present, saved, keeps_keys=True)
     gone = {**saved.retired, **(present.retired if present else {})}
     result, writes = edit_store(saved, edits, gone, encryption)
     apply_writes(origin.state, writes)
     around = RestoreEnvironment(
         majority=majority,
         fills_unused_store=store.name == "store" and bool(read_masters(store.parent).datastore),
-        revoked=revoked.keys_to_report(edits),
+        revoked=revocations.keys_to_report(edits),
     )
     plan = plan_step_back(ClusterState(store=present), ClusterState(store=result), around)
     return plan, replace(origin, index=origin.index + _raft_index_increment(writes))

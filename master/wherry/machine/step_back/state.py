@@ -186,7 +186,7 @@ class RestoreEnvironment:
         etcd_objects: The owner's choice between etcd's objects and the backup's.
         key_file: Where the owner can put the encryption keys that etcd's objects need.
         fills_unused_store: The command would write Wherry's own store for a master on etcd.
-        revoked: The keys that `revoked.py` has deleted from the result, or lowered there.
+        revoked: The keys that `revocations.py` has deleted from the result, or lowered there.
     """
 
     majority: str = ""

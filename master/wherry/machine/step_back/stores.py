@@ -10,16 +10,16 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
 from wherry.machine.datastore.keys import LEFT
-from wherry.machine.step_back.revoked import Edits
+from wherry.machine.step_back.revocations import Edits
 from wherry.machine.step_back.state import TRANSIENT, StoredObject, StoreState, summarize_object
-from wherry.store import retired
+from wherry.store import retired_keys
 from wherry.store.kv import DeleteRange, KeyValue, Put, Store
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.paging import iter_pages
 from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.archive import open_parent_directory
 from wherry.store.tools.inspection import inspect, load_snapshot, replay_to_state
+from wherry.store.tools.snapshot_file import open_parent_directory
 
 Write = Put | DeleteRange
 
@@ -50,8 +50,8 @@ def summarize_state(
 ) -> StoreState:
     """Return the summary of a state in memory, whose values any of `encryptions` may decrypt."""
     objects = dict(_summarize_keys(live_keys(state), encryptions))
-    listed = state.current_version(retired.KEY)
-    gone = retired.parse(listed.value) if listed else {}
+    listed = state.current_version(retired_keys.KEY)
+    gone = retired_keys.parse(listed.value) if listed else {}
     return StoreState(objects, source, cluster, state.revision, gone)
 
 
@@ -88,7 +88,7 @@ async def read_store(
         objects.update(_summarize_keys(page.kvs, encryptions))
         revision = page.revision
         newest = max([newest, *((kv.mod_revision, kv.key) for kv in page.kvs)])
-    gone = await retired.read(store, serializable=serializable)
+    gone = await retired_keys.read(store, serializable=serializable)
     return StoreState(objects, source, cluster, revision, gone, is_current=newest[1] != LEFT)
 
 
@@ -108,7 +108,7 @@ def edit_store(
         elif objects.pop(name, None):
             writes.append(DeleteRange(key))
     if gone != saved.retired:
-        writes.append(retired.build_put_op(dict(sorted(gone.items()))))
+        writes.append(retired_keys.build_put_op(dict(sorted(gone.items()))))
     return replace(saved, objects=objects, retired=gone), writes
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.masters.lists import read_masters
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.settings.last_start import last_settings
 from wherry.machine.settings.values import AUTO
 

@@ -10,9 +10,9 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.host.thread import HostError, HostThread
-from wherry.machine.masters.former import former_quorum_message
-from wherry.machine.masters.lists import read_masters
-from wherry.machine.plan import MachineConfig
+from wherry.machine.masters.address_files import read_masters
+from wherry.machine.masters.former_masters import former_quorum_message
+from wherry.machine.process_plan import MachineConfig
 from wherry.pki.certificates import certificate_hosts
 from wherry.process.health import probe_not_ready_reason
 from wherry.store.rpc.net import Network

@@ -6,12 +6,12 @@ The processes then share one copy (ADR 135). pyroute2 alone takes 9 MB in each o
 import importlib
 from typing import Final
 
-from wherry.machine.plan import MachineConfig
+from wherry.machine.process_plan import MachineConfig
 
 _OF_MASTERS: Final = (
     "wherry.apiserver.access.authentication.authenticator",
     "wherry.apiserver.encryption.config",
-    "wherry.machine.shared.keeper",
+    "wherry.machine.shared.publisher",
 )
 _OF_NODES: Final = ("pyroute2",)
 

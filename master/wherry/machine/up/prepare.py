@@ -13,32 +13,32 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
-from wherry.machine.certificates.pairs import KeyPairFiles
+from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.sockets import CertificateReloadingNetwork
-from wherry.machine.certificates.watch import issue_certificates
-from wherry.machine.datastore.start import check_store, cluster_id
+from wherry.machine.certificates.validity_watch import issue_certificates
+from wherry.machine.datastore.start_check import check_store, cluster_id
 from wherry.machine.disk import retry_until_writable
 from wherry.machine.init import ClusterInitOptions, parse_host
 from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
-from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.masters.former import former_quorum_message
-from wherry.machine.masters.lists import (
+from wherry.machine.masters.address_files import (
     read_api_servers,
     read_masters,
     write_address_files,
     write_masters,
 )
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.former_masters import former_quorum_message
 from wherry.machine.masters.membership import known_masters
 from wherry.machine.own_name import resolve_machine_name
-from wherry.machine.plan import (
+from wherry.machine.process_plan import (
     PORTS,
     MachineConfig,
 )
 from wherry.machine.ranges import ClusterRanges
-from wherry.machine.shared.start import refuse_harmful_start
+from wherry.machine.shared.start_check import refuse_harmful_start
 from wherry.machine.up.api_address import check_api_address, check_certificate
-from wherry.machine.up.node import finish_interrupted_renewal
+from wherry.machine.up.node_upkeep import finish_interrupted_renewal
 from wherry.pki.tls import TlsFiles
 
 log = logging.getLogger(__name__)

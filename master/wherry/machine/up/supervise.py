@@ -11,46 +11,50 @@ from typing import TYPE_CHECKING
 
 from wherry.machine import life_cycle, preflight
 from wherry.machine.certificates.sockets import CertificateReloadingNetwork
-from wherry.machine.certificates.watch import (
+from wherry.machine.certificates.validity_watch import (
     PeerClockChecker,
     keep_certificates_issued,
     why_not_valid,
 )
 from wherry.machine.data_directory import DIVERGED
-from wherry.machine.datastore.follow import MoveFollower
-from wherry.machine.directory import is_installed
+from wherry.machine.datastore.move_follower import MoveFollower
+from wherry.machine.default_directory import is_installed
 from wherry.machine.disk import RetriedWrite, is_disk_full_or_read_only, why_unwritable
 from wherry.machine.install.paths import OWN_ENDPOINT
 from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage
 from wherry.machine.lock import DataDirectoryLock, LockHolder
-from wherry.machine.masters.fellows import make_peer_checker
 from wherry.machine.masters.member import StoreMembership
-from wherry.machine.plan import (
+from wherry.machine.masters.peer_check import make_peer_checker
+from wherry.machine.problems import ProblemLogger
+from wherry.machine.process_plan import (
     MachineConfig,
     PlannedProcess,
     agent_identity,
     plan_processes,
 )
-from wherry.machine.problems import ProblemLogger
-from wherry.machine.programs.watch import ProgramWatcher
+from wherry.machine.programs.package_watch import ProgramWatcher
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
 from wherry.machine.settings.last_start import write_last_start
 from wherry.machine.settings.values import Values
 from wherry.machine.up.address import raise_on_address_change
 from wherry.machine.up.api_address import FloatingApiAddress
-from wherry.machine.up.node import connect_as_node, maintain_node, why_address_not_in_certificate
+from wherry.machine.up.node_upkeep import (
+    connect_as_node,
+    maintain_node,
+    why_address_not_in_certificate,
+)
 from wherry.machine.up.prepare import prepare_machine, remember_masters
 from wherry.pki.tls import TlsFiles
 from wherry.process.health import probe_not_ready_reason
+from wherry.process.prefork import SpareProcess
 from wherry.process.run import ProcessRuntime
-from wherry.process.spare import SpareProcess
 from wherry.process.supervisor import ChildSpec, Supervisor
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.cluster_pin import ClusterPin, pin_file
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.rpc.pin import ClusterPin, pin_file
 from wherry.system.write_probe import WriteProbe
 
 if TYPE_CHECKING:
@@ -118,7 +122,7 @@ async def supervise(
     retired = rotation.retired if isinstance(rotation, MasterRotation) else None
     shared = None
     if stores:
-        from wherry.machine.shared.keeper import (
+        from wherry.machine.shared.publisher import (
             SettingsPublisher,  # late: it imports every kind, 6 MB
         )
 

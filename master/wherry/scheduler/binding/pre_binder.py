@@ -17,7 +17,7 @@ from wherry.api.errors import ConflictError, NotFoundError, StatusError, Unavail
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.client.api import Api
-from wherry.scheduler.binding.reservation import PreBindError, PreBindStep
+from wherry.scheduler.binding.pre_bind_writes import PreBindError, PreBindStep
 from wherry.scheduler.cache.assumed import ClaimCaches
 
 _MAX_CALLS: Final = 32

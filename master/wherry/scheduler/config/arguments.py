@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Literal
 
 from wherry.api.objects import NodeAffinity as NodeAffinityView
-from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S
+from wherry.scheduler.binding.pre_bind_writes import BIND_TIMEOUT_S
 from wherry.scheduler.config.configuration import ConfigSection, invalid_value_message
 from wherry.scheduler.framework import DefaultPreemption
 from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity

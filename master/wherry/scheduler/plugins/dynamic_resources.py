@@ -17,13 +17,13 @@ from wherry.api.objects.resource_claim import (
     claim_name,
     resource_claim_keys,
 )
-from wherry.scheduler.binding.reservation import PreBindError, PreBindStep
+from wherry.scheduler.binding.pre_bind_writes import PreBindError, PreBindStep
 from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
+from wherry.scheduler.devices.allocation import allocation_of
 from wherry.scheduler.devices.allocator import Allocator, Picks, allocated_devices
+from wherry.scheduler.devices.claim_writes import ClaimWrites
 from wherry.scheduler.devices.inventory import Inventory
-from wherry.scheduler.devices.result import allocation_of
-from wherry.scheduler.devices.status import ClaimWrites
 from wherry.scheduler.framework import ClusterEvent, ClusterView, NodeFilter, Rejection
 from wherry.scheduler.plugins.node_affinity import compile_node_selector
 from wherry.scheduler.plugins.normalize import normalize_scores

@@ -27,7 +27,7 @@ from wherry.api.quantity import parse_whole_units
 from wherry.api.selectors import LabelSelector
 from wherry.api.volume_match import candidates, claim_ref_patch
 from wherry.api.volumes.claim_hold import why_held
-from wherry.scheduler.binding.reservation import (
+from wherry.scheduler.binding.pre_bind_writes import (
     BIND_TIMEOUT_S,
     PreBindError,
     PreBindStep,

@@ -29,7 +29,7 @@ from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.kv import Range, Store
 from wherry.store.quota.space import SpaceUsage, reserve_bytes
 from wherry.store.replica import Replica
-from wherry.store.tools import archive
+from wherry.store.tools import snapshot_file
 
 log = logging.getLogger(__name__)
 _LOOK_S: Final = 60.0
@@ -136,7 +136,7 @@ class ScheduledSnapshots:
             )
             first = await anext(pieces)  # no other task ran since: it is of that revision
             path = self._directory / format_name(saved)
-            await archive.save(path, _prepend_chunk(first, pieces))
+            await snapshot_file.save(path, _prepend_chunk(first, pieces))
         log.info("saved a snapshot", extra={"file": str(path), "revision": saved.revision})
         for old in snapshots_to_delete(
             self._list_saved_snapshots(), self._schedule.retention, saved

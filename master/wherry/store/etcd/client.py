@@ -8,7 +8,7 @@ surely was not proposed goes elsewhere, too. Reads, renewals and watches can be 
 A member that answers with another cluster id counts as one that does not answer.
 
 The content was replaced if all members show a new id, if the revision has gone back, or if the
-record (`record.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
+record (`cluster_record.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
 has, reads and writes wait: their answers would not fit the caches that the watches feed.
 
     frozen or cut off     noticed by                          after
@@ -30,9 +30,9 @@ from wherry.api.errors import TooLargeError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_failure import was_never_sent
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd import client_large as large
 from wherry.store.etcd import client_messages as wire
-from wherry.store.etcd import record
+from wherry.store.etcd import cluster_record
+from wherry.store.etcd import large_transaction as large
 from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
 from wherry.store.etcd.credentials import explain_connection_error
 from wherry.store.etcd.endpoints import EtcdEndpoint, EtcdEndpoints
@@ -51,7 +51,7 @@ from wherry.store.kv import (
     prefix_end,
 )
 from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction_command
-from wherry.store.rpc.pin import ClusterPin
+from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 _ATTEMPT_S: Final = 3.0  # of a read; the next one may take twice as long
@@ -143,11 +143,11 @@ class EtcdStore:
             UnavailableError: etcd does not answer, or does not hold the cluster `holds`.
         """
         if self._offset is None:
-            request = rpc_pb2.RangeRequest(key=record.KEY)
+            request = rpc_pb2.RangeRequest(key=cluster_record.KEY)
             reply = await self._read_with_failover(
                 lambda ch: rpc_pb2_grpc.KVStub(ch).Range(request), agreed=True
             )
-            found = record.parse_record(reply.kvs[0].value if reply.kvs else b"")
+            found = cluster_record.parse_record(reply.kvs[0].value if reply.kvs else b"")
             if self._holds not in ("", found.id):
                 raise UnavailableError(f"etcd does not hold the cluster {self._holds}")
             self._offset = found.offset
@@ -367,7 +367,9 @@ class EtcdStore:
                         _check_canceled(response, offset)
                         position = max(position, _revision_reached(response))
                         self._newest = max(self._newest, position if response.events else 0)
-                        if self._holds and any(e.kv.key == record.KEY for e in response.events):
+                        if self._holds and any(
+                            e.kv.key == cluster_record.KEY for e in response.events
+                        ):
                             self._raise_content_replaced()
                         events = [wire.parse_event(one, offset) for one in response.events]
                     yield WatchBatch(position + offset, events)

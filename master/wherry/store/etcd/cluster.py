@@ -20,7 +20,7 @@ from wherry.store.members.membership import (
     RemoveMember,
     UpdateMember,
 )
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc.net import split_host_port
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 

@@ -15,7 +15,7 @@ from wherry.store.members.membership import TRANSFER_TIMEOUT, MemberError
 from wherry.store.mvcc.entry import NOSPACE
 from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 log = logging.getLogger(__name__)

@@ -22,9 +22,9 @@ from wherry.store.etcd.maintenance import MaintenanceService
 from wherry.store.etcd.service import Context, EtcdBackend, EtcdOptions
 from wherry.store.etcd.watch import WatchSession
 from wherry.store.replica import Replica
+from wherry.store.rpc.certificate_reload import server_credentials
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import split_host_port
-from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.etcd import (
     auth_pb2,
     election_pb2_grpc,

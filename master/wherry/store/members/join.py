@@ -21,7 +21,7 @@ from random import Random
 from typing import Final
 
 from wherry.store.members.membership import MemberConfiguration, MemberInfo, encode
-from wherry.store.raft.machine import JoinResult
+from wherry.store.raft.state_machine import JoinResult
 from wherry.store.rpc.net import Network
 from wherry.store.rpc.peer import Welcome, ask_to_join
 

@@ -20,7 +20,7 @@ from wherry.store.quota.space import (
     quota_problem,
 )
 from wherry.store.raft.disk import DirectoryDisk
-from wherry.store.raft.served import FILE_NAME, ServedMarker, read_served
+from wherry.store.raft.served_marker import FILE_NAME, ServedMarker, read_served
 from wherry.store.replica import Replica
 from wherry.store.tools.diverged import diverged_directory_warning
 

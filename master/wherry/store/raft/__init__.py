@@ -3,11 +3,11 @@
     node.py      RaftNode: the one class that others use
     core.py      one member: elections, replication, changes of members, commands, reads
     syncobj.py     PySyncObj below it: the only module that imports it
-    match.py     pure: what a follower does with entries
+    log_matching.py     pure: what a follower does with entries
     divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)
-    wal.py       the log on disk, made of record.py; entry.py: what it holds
+    wal.py       the log on disk, made of wal_format.py; entry.py: what it holds
     snapshotter.py    when a snapshot is taken or installed; snapshot.py: what it is on disk
     disk.py      files, as far as these need them
 

@@ -40,7 +40,7 @@ replaced meanwhile, it also asks for a new one. Until a leader has reached it no
 two election timeouts after its start, or until it has caught up, a member's pre-vote counts as that
 of a new disk: the others get the time to elect one of themselves. `divergence.py` handles the rest.
 
-**Replication.** `match.py` decides what a follower does with entries. A follower acknowledges only
+**Replication.** `log_matching.py` decides what a follower does with entries. A follower acknowledges only
 what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
 message that did not compare logs commits nothing.
 
@@ -91,9 +91,14 @@ from wherry.store.raft.divergence import (
     lacks_membership_change,
 )
 from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
-from wherry.store.raft.machine import NoResult, RaftConfig
-from wherry.store.raft.match import AlreadyMatched, AppendMissing, RejectEntries, match_entries
+from wherry.store.raft.log_matching import (
+    AlreadyMatched,
+    AppendMissing,
+    RejectEntries,
+    match_entries,
+)
 from wherry.store.raft.snapshot import SnapshotHeader
+from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.raft.syncobj import CoreOwner, Member, SyncObjMember, loop_time
 from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from wherry.store.members.membership import MemberConfiguration
-from wherry.store.raft.machine import JoinResult
 from wherry.store.raft.message import Message
+from wherry.store.raft.state_machine import JoinResult
 
 
 class LinkReceiver(Protocol):

@@ -30,8 +30,8 @@ from wherry.store.raft.core import (
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import JoinResult, NoResult, RaftConfig, StateMachine
 from wherry.store.raft.snapshotter import Snapshotter
+from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
 from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
 

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
-from wherry.store.raft.record import data_lost_error
+from wherry.store.raft.wal_format import data_lost_error
 
 log = logging.getLogger(__name__)
 

@@ -16,10 +16,10 @@ from wherry.store.raft import snapshot
 from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import CorruptError, Disk
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import RaftConfig, StateMachine
-from wherry.store.raft.record import data_lost_error
 from wherry.store.raft.snapshot import SnapshotId
+from wherry.store.raft.state_machine import RaftConfig, StateMachine
 from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_format import data_lost_error
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")

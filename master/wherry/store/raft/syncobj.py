@@ -24,7 +24,7 @@ from pysyncobj.version import VERSION
 
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
-from wherry.store.raft.machine import R_co, RaftConfig
+from wherry.store.raft.state_machine import R_co, RaftConfig
 from wherry.store.raft.wal import Wal
 
 # Importing PySyncObj replaces this function by one that works on Windows only; pyroute2 needs it.

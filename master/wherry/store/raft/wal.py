@@ -1,4 +1,4 @@
-"""The write-ahead log on disk: checksummed records (`record.py`) in numbered segments.
+"""The write-ahead log on disk: checksummed records (`wal_format.py`) in numbered segments.
 
 Nothing is ever overwritten: truncation and compaction are records, and whole segments are
 deleted when every entry in them is obsolete. `sync()` (fdatasync) is the one barrier: a member
@@ -8,7 +8,7 @@ A torn tail (power loss) is cut off on opening. A bad record with valid ones beh
 corruption: the store does not start, for what was acknowledged may be gone. So is a segment
 that is missing: NEXT is written once the following one is durable, and before it is used. So is
 a last segment that is shorter than its reserved space, for no crash shortens a file; and a log that
-ends before the entry in the file SERVED (`served.py`).
+ends before the entry in the file SERVED (`served_marker.py`).
 
 `fresh` means that the disk is new or an older copy, so the member may have forgotten votes and acknowledgements. Until
 a leader has sent it everything, its vote counts only if all members vote (`core.py`).
@@ -23,7 +23,9 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile
 from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
-from wherry.store.raft.record import (
+from wherry.store.raft.served_marker import FILE_NAME as SERVED
+from wherry.store.raft.served_marker import read_served
+from wherry.store.raft.wal_format import (
     CUT,
     ENTRY,
     FIRST,
@@ -47,8 +49,6 @@ from wherry.store.raft.record import (
     segment_number,
     torn_bytes,
 )
-from wherry.store.raft.served import FILE_NAME as SERVED
-from wherry.store.raft.served import read_served
 
 log = logging.getLogger(__name__)
 

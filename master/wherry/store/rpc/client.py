@@ -8,7 +8,7 @@ tried again, so that it is applied once however often it arrives.
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
 store fails, the watch continues at another endpoint, after the last revision that it saw.
 
-Only stores of one cluster are used (`pin.py`).
+Only stores of one cluster are used (`cluster_pin.py`).
 """
 
 import asyncio
@@ -57,8 +57,8 @@ from wherry.store.mvcc.operation import RangeOp
 from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import StoreEndpoints, WatchStream
+from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.net import Network
-from wherry.store.rpc.pin import ClusterPin
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
 _PURGE_S: Final = 600.0

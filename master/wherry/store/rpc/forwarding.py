@@ -11,8 +11,8 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.store.mvcc.entry import Outcome
-from wherry.store.raft.machine import NoResult
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages
 
 _ANSWER_S: Final = 5.0  # the leader has so long

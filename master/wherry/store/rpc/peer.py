@@ -29,8 +29,8 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.machine import JoinResult
 from wherry.store.raft.message import Append, Message, SnapshotChunk, decode, encode
+from wherry.store.raft.state_machine import JoinResult
 from wherry.store.rpc.net import Connection, ConnectionHandler, Listener, Network, PeerIdentity
 
 log = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from wherry.store.members.membership import ReplaceMember
 from wherry.store.mvcc.watch import Watcher
 from wherry.store.paging import PAGE_BYTES
 from wherry.store.purge import purge_compacted
-from wherry.store.raft.machine import NoResult
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.forwarding import lease_answer

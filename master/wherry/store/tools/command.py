@@ -13,13 +13,13 @@ from wherry.process.flags import Command, Directory, File, Flag, Group, Output
 from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
 from wherry.store.rpc.net import SocketNetwork
-from wherry.store.tools import archive
-from wherry.store.tools.files import ReadOnlyDirectory, in_use
+from wherry.store.tools import snapshot_file
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 from wherry.store.tools.inspection import Inspection, inspect, load_snapshot
+from wherry.store.tools.read_only import ReadOnlyDirectory, in_use
+from wherry.store.tools.record_format import describe_members, describe_segment, usage_by_prefix
 from wherry.store.tools.recover_command import recover_command
 from wherry.store.tools.rejoin_command import rejoin_command
-from wherry.store.tools.words import describe_members, describe_segment, usage_by_prefix
 
 
 @click.command(cls=Command)
@@ -135,13 +135,13 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
 
     async def main() -> None:
         endpoint, network = f"unix://{socket}", SocketNetwork()
-        if not await archive.is_current(endpoint, network, SystemRandom()):
+        if not await snapshot_file.is_current(endpoint, network, SystemRandom()):
             click.echo(
                 "warning: there is no quorum: the snapshot holds what this member has applied, "
                 "and may lack what others acknowledged",
                 err=True,
             )
-        await archive.save(file, archive.fetch_snapshot(endpoint, network))
+        await snapshot_file.save(file, snapshot_file.fetch_snapshot(endpoint, network))
 
     asyncio.run(main())
     click.echo(f"Snapshot saved at {file}")
@@ -150,7 +150,7 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
 @snapshot.command()
 def status(*, file: File, write_out: WriteOut = "simple") -> None:
     """Print a summary of a snapshot file, as `etcdctl snapshot status` does."""
-    found = archive.status(file)
+    found = snapshot_file.status(file)
     if write_out == "json":
         about = {
             "hash": int(found.hash, 16),

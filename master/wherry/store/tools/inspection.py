@@ -20,7 +20,10 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
-from wherry.store.raft.record import (
+from wherry.store.raft.snapshot import SnapshotHeader, SnapshotId
+from wherry.store.raft.snapshotter import check_log_continuity
+from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_format import (
     CUT,
     ENTRY,
     FIRST,
@@ -37,10 +40,7 @@ from wherry.store.raft.record import (
     segment_names,
     torn_bytes,
 )
-from wherry.store.raft.snapshot import SnapshotHeader, SnapshotId
-from wherry.store.raft.snapshotter import check_log_continuity
-from wherry.store.raft.wal import Wal
-from wherry.store.tools.files import ReadOnlyDirectory
+from wherry.store.tools.read_only import ReadOnlyDirectory
 
 KINDS: Final = {
     META: "META",

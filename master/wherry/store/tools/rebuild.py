@@ -29,9 +29,9 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.archive import open_parent_directory
-from wherry.store.tools.files import in_use
 from wherry.store.tools.inspection import load_snapshot
+from wherry.store.tools.read_only import in_use
+from wherry.store.tools.snapshot_file import open_parent_directory
 
 DEFAULT_BUMP: Final = 1_000_000
 _FIRST_INDEX: Final = 2

@@ -16,7 +16,7 @@ from wherry.process.flags import DIRECTORY, FILE, Command, Flag, Output
 from wherry.process.text_table import format_columns
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import old_cluster, recovery
-from wherry.store.tools.files import in_use, lock_directory
+from wherry.store.tools.read_only import in_use, lock_directory
 from wherry.store.tools.rebuild import DEFAULT_BUMP
 from wherry.store.tools.recovery import Survivor, SurvivorChoice
 

@@ -26,8 +26,8 @@ from wherry.store.members import membership
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.files import ReadOnlyDirectory
 from wherry.store.tools.inspection import Inspection, inspect, replay_to_state
+from wherry.store.tools.read_only import ReadOnlyDirectory
 from wherry.store.tools.rebuild import (
     NewClusterConfig,
     SourceState,

@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError, StatusError
 from wherry.process.flags import FILE, Flag
 from wherry.testing.client import WaitError
 from wherry.testing.cluster import Cluster
-from wherry.testing.command import guard
+from wherry.testing.command import process_cleanup
 from wherry.testing.command.program import (
     Interrupted,
     NotStartedError,
@@ -149,7 +149,7 @@ class Harness:
         env = _environment(cluster, path)
         with closing(SessionServer(path, cluster, forks)):
             ended = run(command, env, lambda: self._operator_exit_message(cluster) or stop())
-        guard.kill_marked_processes(f"{VARIABLE}={path}")
+        process_cleanup.kill_marked_processes(f"{VARIABLE}={path}")
         return ended
 
     def _start_operator(self, cluster: Cluster) -> None:
@@ -207,11 +207,18 @@ def open_harness(setup: HarnessFlags) -> Iterator[Harness]:
 
 @contextmanager
 def _self_cleaning_directory() -> Iterator[Path]:
-    """Yield a private directory for sockets, which `guard.py` removes when this process ends."""
+    """Yield a private directory for sockets, which `process_cleanup.py` removes when this process ends."""
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_DIRECTORY_BYTES
     directory = Path(tempfile.mkdtemp(prefix="wherry-", dir=None if is_short else "/tmp"))  # noqa: S108
     with subprocess.Popen(  # noqa: S603
-        [sys.executable, "-I", "-S", guard.__file__, f"{VARIABLE}={directory}/", directory],
+        [
+            sys.executable,
+            "-I",
+            "-S",
+            process_cleanup.__file__,
+            f"{VARIABLE}={directory}/",
+            directory,
+        ],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -22,7 +22,7 @@ from wherry.system.text import read_text
 from wherry.testing.envtest.arguments import translate
 
 if TYPE_CHECKING:
-    from wherry.testing.beside import InProcessComponents
+    from wherry.testing.other_components import InProcessComponents
 
 log = logging.getLogger(__name__)
 _NAME: Final = "envtest"
@@ -89,8 +89,10 @@ async def _serve(flags: EnvtestApiServerFlags, runtime: ProcessRuntime) -> None:
 def _build_components(
     flags: EnvtestApiServerFlags, config: RegistryConfig
 ) -> "InProcessComponents":
-    from wherry.testing.beside import InProcessComponents  # only here: it loads every component
     from wherry.testing.credentials import Pki
+    from wherry.testing.other_components import (
+        InProcessComponents,  # only here: it loads every component
+    )
 
     certificate, everything = flags.apiserver.tls_cert_file, flags.wherry_controllers == "all"
     return InProcessComponents(

@@ -16,11 +16,11 @@ import orjson
 from wherry.api.errors import ConfigError
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.verbs import Verbs
+from wherry.testing.faults.end_state import NOT_COMPARED, classify_change
 from wherry.testing.faults.fault import Effect, Fault, WriteEffect
 from wherry.testing.faults.operators import FaultHost, OperatorSupervisor
-from wherry.testing.faults.rival import find_target
+from wherry.testing.faults.rival_client import find_target
 from wherry.testing.faults.schedule import FaultRule, FaultSchedule, RequestRecord, WatchHold
-from wherry.testing.faults.state import NOT_COMPARED, classify_change
 from wherry.testing.faults.verbs import FaultyVerbs
 
 Message = dict[str, Any]

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from wherry.api.errors import ConfigError
 from wherry.apiserver.registry.registry import Registry
-from wherry.testing.faults.rival import release_leases
+from wherry.testing.faults.rival_client import release_leases
 from wherry.testing.loop import REAL, ClusterLoop
 from wherry.testing.processes import OperatorProcess
 

@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from wherry.testing.faults.end_state import State
 from wherry.testing.faults.fault import AT_WATCHES, READS, ApiCall, Effect, Fault, WriteEffect
-from wherry.testing.faults.links import Values
-from wherry.testing.faults.state import State
+from wherry.testing.faults.shared_values import Values
 
 _LINGERING: Final = ("pods", "persistentvolumeclaims", "namespaces")
 """The resources whose deletion takes time in every real cluster, and so gets `slow-delete`."""

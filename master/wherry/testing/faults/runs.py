@@ -18,6 +18,12 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.testing.cluster import Cluster
 from wherry.testing.faults.controls import ClusterCaller, Injection, call_injector
+from wherry.testing.faults.end_state import (
+    deleted_object_keys,
+    end_state,
+    nondeterministic_fields,
+    raw_values,
+)
 from wherry.testing.faults.fault import ApiCall, Effect, Fault, parse_effect, parse_fault
 from wherry.testing.faults.plan import (
     RunOutcome,
@@ -25,12 +31,6 @@ from wherry.testing.faults.plan import (
     rebuild_targets,
     teardown_targets,
     untried_effect_lines,
-)
-from wherry.testing.faults.state import (
-    deleted_object_keys,
-    end_state,
-    nondeterministic_fields,
-    raw_values,
 )
 from wherry.testing.faults.verdict import find_regressions, find_warnings, never_idle_message
 

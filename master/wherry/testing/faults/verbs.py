@@ -24,7 +24,7 @@ from wherry.api.errors import (
     TooManyRequestsError,
 )
 from wherry.api.exchange import EventType, PatchType, WatchEvent
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
@@ -36,6 +36,7 @@ from wherry.apiserver.verbs import (
     WriteResult,
 )
 from wherry.http.connection import OUT_OF_TIME
+from wherry.testing.faults.end_state import classify_change, replaced_keys, rollout_cause
 from wherry.testing.faults.fault import (
     EDIT,
     FINALIZER,
@@ -47,14 +48,13 @@ from wherry.testing.faults.fault import (
     WriteEffect,
 )
 from wherry.testing.faults.operators import OperatorSupervisor
-from wherry.testing.faults.rival import TargetObject
+from wherry.testing.faults.rival_client import TargetObject
 from wherry.testing.faults.schedule import (
     FaultRule,
     FaultSchedule,
     WatchHold,
     parse_resource_version,
 )
-from wherry.testing.faults.state import classify_change, replaced_keys, rollout_cause
 from wherry.testing.faults.watch import TOO_OLD, FaultyWatch, initial_events
 
 BY_OPERATOR: Final = ContextVar("by_operator", default=False)
@@ -142,7 +142,7 @@ class FaultyVerbs:
             one = ListOptions(fields=f"metadata.name={name}", revision=revision)
             if (page := await self._list_at_stale_revision(request, one)) is not None:
                 if not page.items:
-                    raise refusal.not_found(request.resource, request.name)
+                    raise status_errors.not_found(request.resource, request.name)
                 return page.items[0]
         return await self._verbs.get(request, revision)
 

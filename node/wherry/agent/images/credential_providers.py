@@ -11,7 +11,12 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from wherry.agent.images.logins import Login, matching_credentials, registry_matches, split_image
+from wherry.agent.images.docker_config import (
+    Login,
+    matching_credentials,
+    registry_matches,
+    split_image,
+)
 from wherry.agent.runtime.interface import ImageAuth
 from wherry.agent.spec.views import EnvVar
 from wherry.api.clock import Clock

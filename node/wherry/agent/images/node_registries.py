@@ -18,7 +18,7 @@ from random import Random
 from typing import Annotated, Final
 
 from wherry.agent.images.credential_providers import load_providers
-from wherry.agent.images.logins import credentials_from_config
+from wherry.agent.images.docker_config import credentials_from_config
 from wherry.agent.images.registries import HEADER, HOSTS_FILE, TLS_PREFIX, Registries, render
 from wherry.agent.runtime.interface import ImageAuth, Runtime, RuntimeRefusedError
 from wherry.agent.spec.views import Secret

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from wherry.agent.images.logins import HUB, build_image_auth, split_image
+from wherry.agent.images.docker_config import HUB, build_image_auth, split_image
 from wherry.agent.runtime.interface import ImageAuth
 
 HEADER: Final = b"# Written by wherry agent from registries.yaml.\n"

@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.logs.description import PodLogMetadata, pod_log_metadata
+from wherry.agent.logs.pod_metadata import PodLogMetadata, pod_log_metadata
 from wherry.agent.logs.retention import ArchivedFile, files_to_remove
 from wherry.agent.logs.segments import list_directory, open_live, parse_archive_name
 from wherry.agent.runtime.config import log_directory, pod_ref

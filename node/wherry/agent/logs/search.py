@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.logs.archive import LogArchive
-from wherry.agent.logs.description import PodLogMetadata
+from wherry.agent.logs.pod_metadata import PodLogMetadata
 from wherry.agent.logs.records import Found, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.segments import (
     LiveFile,

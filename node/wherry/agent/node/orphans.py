@@ -12,7 +12,7 @@ from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.volumes import Volumes
 from wherry.api.errors import WherryError
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0

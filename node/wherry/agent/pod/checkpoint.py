@@ -25,8 +25,8 @@ from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, wanted_objects
 from wherry.agent.storage.threads import NamedLocks
 from wherry.api.objects import Service
+from wherry.process.failure_log import FailureLogger
 from wherry.process.files import atomic_write
-from wherry.process.trouble import FailureLogger
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 10.0

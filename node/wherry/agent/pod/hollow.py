@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from wherry.agent.pod.host import ContainerInputs, HollowPodHost
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.runtime.config import PodRef
-from wherry.agent.runtime.hollow.life import exits_with_error
+from wherry.agent.runtime.hollow.lifetime import exits_with_error
 from wherry.agent.runtime.hollow.rules import (
     CreatedObject,
     HollowRule,

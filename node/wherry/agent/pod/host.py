@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from wherry.agent.images.logins import credentials_from_secret
+from wherry.agent.images.docker_config import credentials_from_secret
 from wherry.agent.logs.archive import LogArchive
 from wherry.agent.pod.configure import (
     MESSAGE_POLICY,

@@ -19,7 +19,7 @@ from wherry.agent.runtime.logs import rotated_files
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.times import format_time
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 10.0

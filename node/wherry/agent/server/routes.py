@@ -64,7 +64,7 @@ from wherry.api.times import parse_time
 from wherry.client.api import Api
 from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
 from wherry.http.message import TEXT, QueryParameters, status_response
-from wherry.process.neighbours import with_neighbour_metrics
+from wherry.process.neighbour_metrics import with_neighbour_metrics
 
 log = logging.getLogger(__name__)
 LIMITS: Final = Limits(

@@ -28,7 +28,7 @@ from wherry.agent.stats.model import (
     SwapAndDiskIo,
     sum_disk_usage,
 )
-from wherry.agent.stats.written import is_empty, largest_written_dirs, writable_layer
+from wherry.agent.stats.writable_layer import is_empty, largest_written_dirs, writable_layer
 from wherry.agent.storage.tree import measure_tree
 from wherry.agent.storage.volumes import Volumes
 from wherry.api.clock import Clock

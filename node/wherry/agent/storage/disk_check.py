@@ -13,7 +13,7 @@ from typing import Final
 
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 from wherry.system.write_probe import WriteProbe
 
 log = logging.getLogger(__name__)

@@ -36,7 +36,7 @@ from wherry.agent.storage.interface import (
     VolumeRequest,
     VolumeUsage,
 )
-from wherry.agent.storage.lost import KnownMountPoints, refuse_lost_volume
+from wherry.agent.storage.lost_volumes import KnownMountPoints, refuse_lost_volume
 from wherry.agent.storage.metrics import plugin_name, time_operation
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, VolumeFile

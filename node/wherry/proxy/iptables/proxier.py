@@ -14,9 +14,9 @@ from wherry.host.iptables import BUILTIN_CHAINS, Iptables
 from wherry.host.ruleset import Chain, Jump, Rule, RuleSet, diff
 from wherry.host.thread import HostError
 from wherry.proxy.config import RuleSettings
-from wherry.proxy.iptables.frame import SHARED, UNORDERED, shared_chain_rules
+from wherry.proxy.iptables.base_rules import SHARED, UNORDERED, shared_chain_rules
 from wherry.proxy.iptables.render import OWNED_CHAINS, ServicePortRules, combine, render
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 log = logging.getLogger(__name__)
 MANY: Final = 500

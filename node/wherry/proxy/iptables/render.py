@@ -25,9 +25,9 @@ from collections.abc import Iterable, Sequence
 
 from wherry.host.ruleset import Chain, Rule, RuleSet
 from wherry.proxy.config import RuleSettings
-from wherry.proxy.iptables import frame
-from wherry.proxy.iptables.frame import MARK_MASQ, comment_match
-from wherry.proxy.portal import ServiceBackend, ServicePortal
+from wherry.proxy.iptables import base_rules
+from wherry.proxy.iptables.base_rules import MARK_MASQ, comment_match
+from wherry.proxy.service_port import ServiceBackend, ServicePortal
 
 OWNED_CHAINS = ("KUBE-SVC-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-SVL-", "KUBE-FW-")
 """Prefixes of the chains that come and go with Services."""
@@ -40,13 +40,13 @@ def render(portals: Iterable[ServicePortal], facts: RuleSettings) -> RuleSet:
 
 def combine(parts: Sequence["ServicePortRules"], facts: RuleSettings) -> RuleSet:
     """Return all iptables rules of the proxy, given the rules of each Service port."""
-    chains = frame.fixed_chains(facts)
+    chains = base_rules.fixed_chains(facts)
     for part in parts:
         chains.update(part.chains)
-    for chain in frame.SHARED:
+    for chain in base_rules.SHARED:
         entries = (rule for part in parts for rule in part.entries.get(chain, ()))
-        chains[chain] = frame.shared_chain_rules(chain, entries, facts)
-    return RuleSet(chains, frame.builtin_chain_jumps())
+        chains[chain] = base_rules.shared_chain_rules(chain, entries, facts)
+    return RuleSet(chains, base_rules.builtin_chain_jumps())
 
 
 class ServicePortRules:
@@ -77,7 +77,7 @@ class ServicePortRules:
         if portal.health_port:
             note = comment_match(f"{portal.name} health check node port")
             accept = f"-p tcp {note} -m tcp --dport {portal.health_port} -j ACCEPT"
-            self._add_to_shared_chain(frame.HEALTH_CHECKS, accept)
+            self._add_to_shared_chain(base_rules.HEALTH_CHECKS, accept)
         if portal.uses_cluster_endpoints:
             self._add_balancing_chain(self._svc, portal.cluster)
         if portal.uses_local_endpoints:
@@ -88,13 +88,14 @@ class ServicePortRules:
         if portal.internal_endpoints:
             chain = self._svl if portal.internal_local else self._svc
             self._add_to_shared_chain(
-                frame.SERVICES,
+                base_rules.SERVICES,
                 f"{self._destination_match(portal.cluster_ip, 'cluster IP')} -j {chain}",
             )
         else:
             why, verdict = self._no_endpoints_target()
             self._add_to_shared_chain(
-                frame.REFUSALS, f"{self._destination_match(portal.cluster_ip, why)} -j {verdict}"
+                base_rules.REFUSALS,
+                f"{self._destination_match(portal.cluster_ip, why)} -j {verdict}",
             )
 
     def _add_external_rules(self) -> None:
@@ -104,12 +105,12 @@ class ServicePortRules:
             self.chains[Chain("nat", self._ext)] = tuple(self._external_policy_rules())
             for address in portal.external_ips:
                 self._add_to_shared_chain(
-                    frame.SERVICES,
+                    base_rules.SERVICES,
                     f"{self._destination_match(address, 'external IP')} -j {self._ext}",
                 )
             if portal.node_port:
                 match = f"-p {proto} {comment_match(portal.name)} {node_port}"
-                self._add_to_shared_chain(frame.NODE_PORTS, f"{match} -j {self._ext}")
+                self._add_to_shared_chain(base_rules.NODE_PORTS, f"{match} -j {self._ext}")
         if not portal.external_endpoints:
             why, verdict = self._no_endpoints_target()
             matches = [
@@ -118,9 +119,9 @@ class ServicePortRules:
             if portal.node_port:
                 note = comment_match(f"{portal.name} {why}")
                 match = f"-p {proto} {note} -m addrtype --dst-type LOCAL {node_port}"
-                matches += [to + match for to in frame.node_port_destinations(self._facts)]
+                matches += [to + match for to in base_rules.node_port_destinations(self._facts)]
             self._add_to_shared_chain(
-                frame.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches)
+                base_rules.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches)
             )
 
     def _external_policy_rules(self) -> Iterable[Rule]:
@@ -147,11 +148,11 @@ class ServicePortRules:
             to = self._destination_match(address, "loadbalancer IP")
             if portal.cluster:
                 self._add_to_shared_chain(
-                    frame.SERVICES, f"{to} -j {self._ext if ranges is None else self._fw}"
+                    base_rules.SERVICES, f"{to} -j {self._ext if ranges is None else self._fw}"
                 )
             if ranges is not None:
                 allowed = (f"-s {cidr} {to} -j RETURN" for cidr in ranges)
-                self._add_to_shared_chain(frame.SOURCE_RANGES, *allowed, f"{to} -j DROP")
+                self._add_to_shared_chain(base_rules.SOURCE_RANGES, *allowed, f"{to} -j DROP")
 
     def _add_balancing_chain(self, name: str, backends: Sequence[ServiceBackend]) -> None:
         """Add a chain that chooses one of the endpoints, each with the same probability."""

@@ -37,7 +37,7 @@ from wherry.client.informer import Informer
 from wherry.host.file import DiskFile
 from wherry.host.nft import NftCommand, delete_table_script
 from wherry.host.thread import HostError, HostThread
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 from wherry.proxy.conntrack import PROTOCOLS, NetlinkConntrack
 from wherry.proxy.link import wireguard
 from wherry.proxy.link.render import (

@@ -21,8 +21,8 @@ from typing import Final, NamedTuple
 from wherry.api.families import IPV4
 from wherry.api.objects.cluster_link import FIRST_PORT, ClusterLink
 from wherry.proxy.address import parse_address
-from wherry.proxy.portal import ServiceBackend
-from wherry.proxy.stale import Flow
+from wherry.proxy.service_port import ServiceBackend
+from wherry.proxy.stale_conntrack import Flow
 
 TABLE: Final = "inet wherry-link"
 DEVICES: Final = "wherry-[0-9a-f]{8}"
@@ -174,7 +174,7 @@ def stale_link_flows(
 ) -> list[Flow]:
     """Return the conntrack `flows` to a link gateway's DNAT address whose target is gone.
 
-    `old` and `new` are the DNAT mappings; `wherry.proxy.stale` explains why such flows linger.
+    `old` and `new` are the DNAT mappings; `wherry.proxy.stale_conntrack` explains why such flows linger.
     """
     allowed = {front[1:]: new.get(front, DnatTargets(())).backends for front in (*old, *new)}
     return [

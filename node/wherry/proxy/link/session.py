@@ -35,7 +35,7 @@ from wherry.api.clock import Clock
 from wherry.api.objects import View
 from wherry.api.objects.cluster_link import Key, LinkSpec, Offer, Offers
 from wherry.host.thread import HostError, HostThread
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 from wherry.proxy.link import wireguard
 from wherry.proxy.link.render import EXCHANGE_PORT
 

@@ -8,7 +8,7 @@ from wherry.host.thread import HostError
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.nftables.render import SharedChains, render
 from wherry.proxy.nftables.table import NftTable, diff, parse
-from wherry.proxy.portal import ServicePortal
+from wherry.proxy.service_port import ServicePortal
 
 log = logging.getLogger(__name__)
 

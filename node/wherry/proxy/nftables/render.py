@@ -23,9 +23,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.proxy.config import RuleSettings
-from wherry.proxy.nftables.frame import MARK_MASQ, build_base_table, family_keywords, format_cidr
+from wherry.proxy.nftables.base_table import (
+    MARK_MASQ,
+    build_base_table,
+    family_keywords,
+    format_cidr,
+)
 from wherry.proxy.nftables.table import NftTable
-from wherry.proxy.portal import PROTOCOL_NUMBERS, ServiceBackend, ServicePortal
+from wherry.proxy.service_port import PROTOCOL_NUMBERS, ServiceBackend, ServicePortal
 
 _LONGEST_NAME: Final = 240
 

@@ -22,7 +22,7 @@ from wherry.host.file import AtomicFile
 from wherry.host.nft import Nft, delete_table_script
 from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
 from wherry.host.thread import HostError
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 from wherry.proxy.policy.isolation import isolated_groups
 from wherry.proxy.policy.render import TABLE, PolicyTable, diff, render
 from wherry.proxy.policy.source import PolicySource

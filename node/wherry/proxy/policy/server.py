@@ -12,7 +12,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.host.policy_request import SOCKET, PolicyRequest
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 _REQUEST_BYTES: Final = 4 << 20

@@ -2,9 +2,9 @@
 
 admission/builtin/fence.py     refuses what would reach other namespaces
 admission/pod_security         enforces at least `baseline`
-controllers/policy/fence.py    creates the ResourceQuota and the LimitRange
-addons/ingress/sharing.py      serves no host or backend of another namespace
-addons/acme/wishes.py          counts only the hosts that the namespace routes
+controllers/policy/fence.py          creates the ResourceQuota and the LimitRange
+addons/ingress/sharing.py            serves no host or backend of another namespace
+addons/acme/desired_certificates.py  counts only the hosts that the namespace routes
 """
 
 from collections.abc import Mapping

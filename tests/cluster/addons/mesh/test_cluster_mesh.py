@@ -23,7 +23,7 @@ from support import ROOT
 from support.clusters.jaeger import ZIPKIN_PORT, jaeger
 from support.clusters.lab import Kubectl, Lab, get, running_lab
 from support.waiting import until
-from wherry.addons.mesh.identity.root import ROOT_S, create_root
+from wherry.addons.mesh.identity.root_ca import ROOT_S, create_root
 from wherry.client.clock import SystemClock
 
 pytestmark = pytest.mark.release

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from support.clusters import helm
+from wherry.addons.helm.helm_cli import HelmError, sandboxed_helm
 from wherry.addons.helm.inputs import REGISTRY_CONFIG
-from wherry.addons.helm.program import HelmError, sandboxed_helm
 from wherry.addons.helm.views import BlockedError
 from wherry.system.confine import USER
 from wherry.system.jail import remove_leftovers
@@ -26,7 +26,7 @@ from wherry.system.jail import remove_leftovers
 PRIVATE = "only-the-master-knows"
 WITHOUT_ROOT = """
 import asyncio, sys
-from wherry.addons.helm.program import HelmError, sandboxed_helm
+from wherry.addons.helm.helm_cli import HelmError, sandboxed_helm
 with sandboxed_helm() as helm:
     helm.give({"chart.tgz": sys.stdin.buffer.read()})
     try:
@@ -83,7 +83,7 @@ def test_a_schema_cannot_read_a_file(public):
 def test_neither_on_a_master_without_root(public):
     shutil.copy(helm.program("helm"), public)
     (public / "helm").chmod(0o755)
-    become = "import os, wherry.addons.helm.program; os.setgid(65534); os.setuid(65534)"
+    become = "import os, wherry.addons.helm.helm_cli; os.setgid(65534); os.setuid(65534)"
     done = subprocess.run(
         [sys.executable, "-c", f"{become}\n{WITHOUT_ROOT}"],
         input=reading_chart(public),

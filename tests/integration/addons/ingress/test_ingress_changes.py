@@ -13,9 +13,9 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from support.network.ingress_rig import CLOCK, Rig, change_under_load, ingress_rig
 from support.waiting import eventually
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.archive import pack_config_archive
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.routing_table import (
     STANDARD_PORTS,
     Certificate,
     RequestMatch,

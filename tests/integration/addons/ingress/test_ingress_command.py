@@ -13,7 +13,7 @@ import pytest
 from support.clusters.hollow import hollow_cluster
 from support.ports import claim
 from support.waiting import until
-from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.api import kinds
 from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.machine.addons import write_manifests

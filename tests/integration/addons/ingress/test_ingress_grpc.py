@@ -7,7 +7,7 @@ import pytest
 
 from support.network.ingress_rig import CLOCK, ingress_rig
 from support.network.protocols import check_grpc, grpc_server
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 

@@ -11,9 +11,9 @@ import pytest
 from support.network.ingress_rig import ingress_rig
 from support.search import sized
 from wherry.addons.ingress import pattern
-from wherry.addons.ingress.foreign import PREFIX
-from wherry.addons.ingress.haproxy.text import bounded_regex
-from wherry.addons.ingress.table import RequestMatch, path_pattern
+from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.haproxy.escaping import bounded_regex
+from wherry.addons.ingress.routing_table import RequestMatch, path_pattern
 
 pytestmark = pytest.mark.needs("haproxy")
 PIECES = (

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from support.network.ingress_rig import CLOCK, Rig, ingress_rig
 from support.waiting import eventually
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.api import kinds
 from wherry.pki.certificates import create_ca, issue, sign
 from wherry.pki.subject import Subject

@@ -12,7 +12,7 @@ from wherry.addons.multicluster.token import InvitationToken, parse
 from wherry.addons.multicluster.views import SERVICE_EXPORT
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.api.objects.service import derived_name
-from wherry.cli.cluster import command
+from wherry.cli.cluster_link import command
 from wherry.machine.addons import write_manifests
 from wherry.testing.client import Client
 

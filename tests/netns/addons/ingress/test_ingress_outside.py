@@ -12,7 +12,7 @@ from dnslib import AAAA, QTYPE, RR, A, DNSRecord
 
 from support.network.ingress_rig import echo, ingress_rig
 from support.network.netns_lab import lab
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.foreign_annotations import PREFIX
 
 pytestmark = pytest.mark.needs("haproxy")
 ALLOWED = {"nas": "192.0.2.7", "nas6": "2001:db8::7"}

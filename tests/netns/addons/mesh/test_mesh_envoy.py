@@ -14,7 +14,7 @@ import yaml
 from support.network.mesh_rig import Pod, Rig, mesh_rig
 from support.objects.mesh import endpoints, obj, service, settings
 from support.waiting import eventually
-from wherry.addons.mesh import graph, why
+from wherry.addons.mesh import service_graph, why
 from wherry.api import mesh
 from wherry.api.objects import ObjectMeta
 from wherry.control.explanation import FINE, Connection
@@ -255,8 +255,11 @@ def test_routes(run):
 
         async def have_latencies():  # Envoy updates counters at once, and histograms every 5 s
             later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
-            pair = graph.parse_scrape(caller, metrics, 0), graph.parse_scrape(caller, later, 1)
-            edges[:] = [e for e in graph.compute_traffic_edges([pair]) if e.subset]
+            pair = (
+                service_graph.parse_scrape(caller, metrics, 0),
+                service_graph.parse_scrape(caller, later, 1),
+            )
+            edges[:] = [e for e in service_graph.compute_traffic_edges([pair]) if e.subset]
             return all(e.median_ms is not None for e in edges)
 
         await eventually(have_latencies, within_s=30, what=edges)

@@ -13,8 +13,7 @@ from wherry.addons.acme.decide import (
     failing_certificate_line,
     record_order_attempt,
 )
-from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
-from wherry.addons.acme.wishes import (
+from wherry.addons.acme.desired_certificates import (
     DesiredCertificate,
     HostClaim,
     Ingress,
@@ -23,6 +22,7 @@ from wherry.addons.acme.wishes import (
     find_rival_namespace,
     hosts_by_fenced_namespace,
 )
+from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
 from wherry.api.gateway import Gateway, HttpRoute
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.objects.acme import CertificateStatus, ManagedCertificate

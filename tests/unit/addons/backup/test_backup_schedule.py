@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.backup import jobs, places, schedule
+from wherry.addons.backup import jobs, schedule, task_queue
 from wherry.addons.backup.restore import choose_node
 from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, pods_by_claim
 from wherry.api import local_path
@@ -82,7 +82,7 @@ def made(of: BackupClusterView, now: float = NIGHT) -> list[str]:
 
 
 def startable(of: BackupClusterView, running: Any, blocked: Any) -> list[BackupTask]:
-    return [one for one, why in places.schedule_tasks(of, running, blocked) if not why]
+    return [one for one, why in task_queue.schedule_tasks(of, running, blocked) if not why]
 
 
 def changes(of: BackupClusterView) -> Json:
@@ -242,7 +242,7 @@ def test_settings() -> None:
 
 def test_one_namespace_cannot_take_every_place_and_a_waiting_task_says_why() -> None:
     def waiting(*tasks: BackupTask, running: str) -> dict[str, str]:
-        found = places.schedule_tasks(world(None, None, *tasks), set(running), ())
+        found = task_queue.schedule_tasks(world(None, None, *tasks), set(running), ())
         return {one.metadata.name: why for one, why in found}
 
     greedy = [task(name, claim=name, namespace="greedy") for name in "abcd"]

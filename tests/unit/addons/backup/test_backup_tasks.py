@@ -17,8 +17,8 @@ from wherry.addons.backup.pods import UNREADABLE, CopyStep, PodOutcome, ScriptRe
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
+from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError
-from wherry.addons.backup.work import TaskAttempt
 from wherry.api import local_path
 from wherry.api.kinds import NAMESPACE, NODE, POD, Kind
 from wherry.api.kinds import PERSISTENT_VOLUME as PV

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from wherry.addons.helm import server
-from wherry.addons.helm.program import HelmError
+from wherry.addons.helm import api_server_choice
+from wherry.addons.helm.helm_cli import HelmError
 from wherry.addons.helm.views import BlockedError
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
@@ -38,9 +38,9 @@ async def serving(*codes):
 def test_a_server_that_only_listens_is_passed_over():
     async def main():
         async with serving(500) as starting, serving(200) as ready:
-            assert await server.first_ready_server([starting, ready]) is ready
+            assert await api_server_choice.first_ready_server([starting, ready]) is ready
             with pytest.raises(BlockedError, match="/readyz answers 500"):
-                await server.first_ready_server([starting])
+                await api_server_choice.first_ready_server([starting])
 
     asyncio.run(main())
 
@@ -48,13 +48,13 @@ def test_a_server_that_only_listens_is_passed_over():
 def run_against(codes, run):
     async def main():
         async with serving(*codes) as config, RestApi(config) as api, asyncio.timeout(120):
-            await server.run_while_server_ready(api, run())
+            await api_server_choice.run_while_server_ready(api, run())
 
     asyncio.run(main())
 
 
 def test_a_run_that_waits_ends_with_its_server():
-    with pytest.raises(server.ServerLostError, match="/readyz answers 500"):
+    with pytest.raises(api_server_choice.ServerLostError, match="/readyz answers 500"):
         run_against([500], lambda: asyncio.Event().wait())
 
 
@@ -82,4 +82,4 @@ def test_a_failure_counts_only_beside_a_ready_server(code, reason):
     ],
 )
 def test_errors_of_a_server_that_is_back_already(error, blamed):
-    assert server.is_server_outage_error(error, URL) == blamed
+    assert api_server_choice.is_server_outage_error(error, URL) == blamed

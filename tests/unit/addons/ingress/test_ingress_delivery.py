@@ -8,10 +8,10 @@ from random import Random
 
 import msgspec
 
-from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.master import PARTS, SecretDelivery
-from wherry.addons.ingress.table import STANDARD_PORTS, Certificate, Port
+from wherry.addons.ingress.routing_table import STANDARD_PORTS, Certificate, Port
 from wherry.addons.ingress.views import Secret
 from wherry.api.kinds import DAEMON_SET
 from wherry.client.clock import SystemClock

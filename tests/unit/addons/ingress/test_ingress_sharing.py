@@ -7,14 +7,14 @@ import pytest
 
 from support.controllers.why_reader import MemoryReader
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster import IngressClusterView
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.cluster_view import IngressClusterView
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.plan import build_routing_plan
-from wherry.addons.ingress.table import HTTP, Certificate, Port, Rule
+from wherry.addons.ingress.routing_table import HTTP, Certificate, Port, Rule
 from wherry.api import gateway, kinds
 from wherry.api.objects import EndpointSlice, Service, fence
-from wherry.explain.ask import explain_state
+from wherry.explain.dispatch import explain_state
 from wherry.explain.reader import CachedReader
 
 WEB = {"service": {"name": "web", "port": {"number": 80}}}

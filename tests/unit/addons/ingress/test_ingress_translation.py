@@ -6,12 +6,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from wherry.addons.ingress import outside, views
-from wherry.addons.ingress.cluster import IngressClusterView
-from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress import external_hosts, views
+from wherry.addons.ingress.cluster_view import IngressClusterView
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
 from wherry.addons.ingress.plan import build_routing_plan
-from wherry.addons.ingress.table import Certificate
+from wherry.addons.ingress.routing_table import Certificate
 from wherry.api.objects import EndpointSlice, Service
 
 TRAEFIK = "traefik.ingress.kubernetes.io/"
@@ -154,7 +154,7 @@ def test_loopback_and_link_local_addresses_are_refused_in_every_spelling() -> No
         assert outcome({"auth-url": f"http://{f'[{name}]' if ':' in name else name}/"}) == "closed"
     usual = ["192.168.1.5", "fd00::1", "nas.lan"]
     assert [
-        outside.validate_host(each) for each in ("192.168.1.5", "FD00:0::1", "NAS.lan.")
+        external_hosts.validate_host(each) for each in ("192.168.1.5", "FD00:0::1", "NAS.lan.")
     ] == usual
 
 

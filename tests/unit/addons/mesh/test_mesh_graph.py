@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.addons.mesh import graph
+from wherry.addons.mesh import service_graph
 from wherry.api.objects import ObjectMeta
 
 FRONT = ObjectMeta(name="front-1", namespace="shop", labels={"app": "front"})
@@ -23,24 +23,24 @@ envoy_cluster_upstream_rq_time_bucket{{{REVIEWS},le="+Inf"}} {10 * n}
 
 
 def pair(before: int, after: int):
-    return graph.parse_scrape(FRONT, metrics(before), 0), graph.parse_scrape(
+    return service_graph.parse_scrape(FRONT, metrics(before), 0), service_graph.parse_scrape(
         FRONT, metrics(after), 10
     )
 
 
 def test_the_pods_of_an_application_are_summed_also_if_one_has_restarted():
-    assert graph.compute_traffic_edges([pair(100, 110), pair(500, 30)]) == [
-        graph.TrafficEdge("front.shop", "db.shop", "", 0, 4, 0, None, None),
-        graph.TrafficEdge("front.shop", "reviews.shop", "v2", 40, 0, 0.1, 16.25, 20),
+    assert service_graph.compute_traffic_edges([pair(100, 110), pair(500, 30)]) == [
+        service_graph.TrafficEdge("front.shop", "db.shop", "", 0, 4, 0, None, None),
+        service_graph.TrafficEdge("front.shop", "reviews.shop", "v2", 40, 0, 0.1, 16.25, 20),
     ]
 
 
 def test_an_idle_edge_has_no_latency():
-    assert [(e.requests_per_s, e.median_ms) for e in graph.compute_traffic_edges([pair(5, 5)])] == [
-        (0, None)
-    ] * 2
+    assert [
+        (e.requests_per_s, e.median_ms) for e in service_graph.compute_traffic_edges([pair(5, 5)])
+    ] == [(0, None)] * 2
 
 
 def test_garbage_is_refused():
     with pytest.raises(ValueError, match=r"\w"):
-        graph.parse_scrape(FRONT, "envoy_cluster_upstream_rq_xx{a=} b", 0)
+        service_graph.parse_scrape(FRONT, "envoy_cluster_upstream_rq_xx{a=} b", 0)

@@ -14,7 +14,7 @@ from support.agent.node_storage import FakeMounter, node_storage
 from support.apiserver.mesh_identity import create_pod, leader, prepare, reasons, running
 from support.apiserver.registry_world import in_world
 from support.controllers.default_rights import Rights, user_named
-from wherry.addons.mesh.identity import root as roots
+from wherry.addons.mesh.identity import root_ca as roots
 from wherry.addons.mesh.identity.signer import BUNDLE, NAME, REPLACE
 from wherry.agent.pod.checkpoint import NoCheckpoint
 from wherry.agent.pod.configure import NodePodSettings

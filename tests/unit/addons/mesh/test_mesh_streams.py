@@ -2,8 +2,8 @@
 
 import pytest
 
-from wherry.addons.mesh.feed import XdsFeed
 from wherry.addons.mesh.translate import TranslationOutput
+from wherry.addons.mesh.xds_feed import XdsFeed
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, Resource
 from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, ResourceKey
 from wherry.xds.session import DeltaSession

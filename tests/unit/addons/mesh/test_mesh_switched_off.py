@@ -7,9 +7,9 @@ import orjson
 from support.apiserver.mesh_identity import create_pod, running
 from support.apiserver.registry_world import in_world
 from support.objects.mesh import KINDS, obj
-from wherry.addons.mesh.definitions import build_crds
+from wherry.addons.mesh.crds import build_crds
 from wherry.api import kinds
-from wherry.controllers.manifests.mesh_off import MeshLeftoverReporter
+from wherry.controllers.manifests.mesh_leftovers import MeshLeftoverReporter
 from wherry.machine import addons
 
 KIND = KINDS["AuthorizationPolicy"]

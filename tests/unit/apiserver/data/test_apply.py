@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from wherry.api.errors import ConflictError
 from wherry.apiserver.apply import ManagedFieldsTracker, find_schema_errors
-from wherry.apiserver.apply.entries import ANCIENT, MAX_UPDATERS, decode
+from wherry.apiserver.apply.field_diff import configured_fields
 from wherry.apiserver.apply.fieldset import FieldSet, difference, iter_paths
+from wherry.apiserver.apply.managed_fields import ANCIENT, MAX_UPDATERS, decode
 from wherry.apiserver.apply.types import merge_type_of
-from wherry.apiserver.apply.walk import configured_fields
 from wherry.apiserver.rest.query import manager_from_user_agent
 
 DEPLOYMENT = ("apps", "v1", "Deployment")

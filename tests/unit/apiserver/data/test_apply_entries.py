@@ -2,7 +2,7 @@
 
 import orjson
 
-from wherry.apiserver.apply.entries import decode, encode
+from wherry.apiserver.apply.managed_fields import decode, encode
 
 
 def test_field_sets_are_written_with_sorted_keys() -> None:

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from wherry.apiserver.apply.field_diff import configured_fields, diff_fields
 from wherry.apiserver.apply.fieldset import (
     FieldSet,
     difference,
@@ -16,7 +17,6 @@ from wherry.apiserver.apply.fieldset import (
     union,
 )
 from wherry.apiserver.apply.types import merge_type_of
-from wherry.apiserver.apply.walk import configured_fields, diff_fields
 
 POD = ("", "v1", "Pod")
 DEPLOYMENT = ("apps", "v1", "Deployment")

@@ -11,8 +11,8 @@ from wherry.api.errors import ConflictError, InvalidError
 from wherry.api.kinds import Kind
 from wherry.apiserver.apply import ManagedFieldsTracker
 from wherry.apiserver.apply.fieldset import format_path, iter_paths, without_subtrees
-from wherry.apiserver.registry import intent
-from wherry.apiserver.registry.managed import with_review_managed_fields
+from wherry.apiserver.registry import sent_fields
+from wherry.apiserver.registry.field_management import with_review_managed_fields
 from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
@@ -94,8 +94,8 @@ def test_a_field_that_a_service_loses_with_its_type_keeps_its_owner() -> None:
 )
 def test_common_writes_take_no_copy(kind: Kind) -> None:
     obj = {"metadata": {}, "spec": {"containers": [C], "template": {"spec": {"containers": [C]}}}}
-    assert intent.copy_sent_for_create(BUILT_IN[kind], obj, generated=False) is None
-    assert intent.copy_sent_for_update(BUILT_IN[kind], obj) is None
+    assert sent_fields.copy_sent_for_create(BUILT_IN[kind], obj, generated=False) is None
+    assert sent_fields.copy_sent_for_update(BUILT_IN[kind], obj) is None
 
 
 def test_the_writer_of_a_status_owns_a_field_that_is_dropped() -> None:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, InvalidError, UnsupportedMediaError
 from wherry.apiserver.bodies.patch import json_equal
-from wherry.apiserver.bodies.strategic import strategic_merge_patch
+from wherry.apiserver.bodies.strategic_merge import strategic_merge_patch
 
 KEYS = ["a", "b", "c", "d", "e"]
 

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api import kinds
-from wherry.apiserver.bodies.strategic import strategic_merge_patch
+from wherry.apiserver.bodies.strategic_merge import strategic_merge_patch
 
 NAMES = "abcde"
 SOURCES = ("emptyDir", "hostPath", "configMap")

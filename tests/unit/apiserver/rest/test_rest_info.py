@@ -6,7 +6,12 @@ from hypothesis import strategies as st
 
 from support.apiserver.documents import CATALOGUE
 from support.apiserver.rest_world import World, answer, content, in_world
-from wherry.apiserver.rest.info import build_api_request, parse_route, request_info, split_path
+from wherry.apiserver.rest.request_info import (
+    build_api_request,
+    parse_route,
+    request_info,
+    split_path,
+)
 from wherry.apiserver.verbs import RequestAttributes
 from wherry.http.message import QueryParameters
 

@@ -10,8 +10,13 @@ from hypothesis import strategies as st
 from support.apiserver.documents import CATALOGUE
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, MethodNotAllowedError
-from wherry.apiserver.rest.info import build_api_request, is_long_running, parse_route, split_path
 from wherry.apiserver.rest.query import check_selectors
+from wherry.apiserver.rest.request_info import (
+    build_api_request,
+    is_long_running,
+    parse_route,
+    split_path,
+)
 from wherry.http.message import QueryParameters, RemoteClient, Request
 
 PATHS = [

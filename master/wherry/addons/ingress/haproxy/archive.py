@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from importlib.resources import files
 from typing import Final
 
+from wherry.addons.ingress.haproxy.escaping import short_hash
 from wherry.addons.ingress.haproxy.render import HaproxySettings, render
-from wherry.addons.ingress.haproxy.text import short_hash
-from wherry.addons.ingress.table import Table
+from wherry.addons.ingress.routing_table import Table
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 

@@ -4,16 +4,16 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from wherry.addons.ingress import outside
-from wherry.addons.ingress.haproxy import session
-from wherry.addons.ingress.haproxy.text import (
+from wherry.addons.ingress import external_hosts
+from wherry.addons.ingress.haproxy import session_persistence
+from wherry.addons.ingress.haproxy.escaping import (
     bounded_regex,
     escape_argument,
     escape_log_format,
     short_hash,
     translate_nginx_template,
 )
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.routing_table import (
     ACME_PATH,
     BasicAuth,
     Cors,
@@ -56,7 +56,7 @@ def render_backend(name: str, owner: str, action: RoutingAction) -> Iterator[str
     `owner` identifies the Ingress or HTTPRoute that the action comes from.
     """
     yield f"backend {name}"
-    steps = [session.save_token_lines(action.session)] if action.session else []
+    steps = [session_persistence.save_token_lines(action.session)] if action.session else []
     steps += [_access_control_lines(owner, action), _filter_lines(action)]
     steps += [] if action.status or action.redirect else [render_servers(action)]
     yield from (f"  {line}" for lines in steps for line in lines)
@@ -261,7 +261,7 @@ def render_servers(action: RoutingAction) -> Iterator[str]:
         yield from _external_server_lines(action.outside, options)
     names = [f"{address}:{port}" for address, port in action.endpoints]
     if action.session:
-        yield from session.sticky_routing_lines(action.session, names)
+        yield from session_persistence.sticky_routing_lines(action.session, names)
     for at in map(escape_argument, names):
         yield f"server {at} {at}{options}" + (f" cookie {short_hash(at)}" if action.cookie else "")
 
@@ -273,11 +273,11 @@ def _external_server_lines(endpoint: Endpoint, options: str) -> Iterator[str]:
     not check the address of a `server` that is given by name.
     """
     host, port = endpoint
-    if outside.is_ip_address(host):
+    if external_hosts.is_ip_address(host):
         yield f"server outside {escape_argument(host)}:{port}{options}"
         return
     yield f"http-request do-resolve(txn.address,dns,ipv4) str({escape_argument(host)})"
     yield "http-request deny status 503 unless { var(txn.address) -m found }"
-    yield f"http-request deny status 503 if {{ var(txn.address) -m ip {' '.join(outside.FORBIDDEN)} }}"
+    yield f"http-request deny status 503 if {{ var(txn.address) -m ip {' '.join(external_hosts.FORBIDDEN)} }}"
     yield "http-request set-dst var(txn.address)"
     yield f"server outside 0.0.0.0:{port}{options}"

@@ -6,7 +6,7 @@ A port is a frontend, a rule a line `use_backend`, and an action a backend:
     acl a1 var(txn.directory) -m beg -- /cart/
     use_backend Ingress_shop_web_0 if a0 a1
 
-Text of users appears only through `text.py`, and only where HAProxy expects a value. HAProxy starts
+Text of users appears only through `escaping.py`, and only where HAProxy expects a value. HAProxy starts
 in the directory that has its Unix sockets, with these files in `files/`.
 """
 
@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from wherry.addons.ingress.haproxy import session
+from wherry.addons.ingress.haproxy import session_persistence
 from wherry.addons.ingress.haproxy.backend import (
     AUTH_BACKEND,
     auth_backend_name,
@@ -25,8 +25,13 @@ from wherry.addons.ingress.haproxy.backend import (
     render_servers,
     render_userlist,
 )
-from wherry.addons.ingress.haproxy.text import MAX_STEPS, bounded_regex, escape_argument, short_hash
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.haproxy.escaping import (
+    MAX_STEPS,
+    bounded_regex,
+    escape_argument,
+    short_hash,
+)
+from wherry.addons.ingress.routing_table import (
     ALL,
     HTTPS,
     LONGEST_MS,
@@ -323,7 +328,7 @@ def _acl_tests(match: RequestMatch, steps: int) -> Iterator[str]:
     for each in match.query:
         yield _field_acl(f"url_param({escape_argument(each.name)}),url_dec(1)", each, steps)
     if match.session:
-        yield from session.valid_token_acls(match.session)
+        yield from session_persistence.valid_token_acls(match.session)
     if match.below < ALL:
         yield f"var(txn.random) -m int lt {match.below}"
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, syntax
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.routing_table import (
     HTTP,
     HTTPS,
     HeaderChange,

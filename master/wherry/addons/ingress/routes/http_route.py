@@ -15,11 +15,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.addons.ingress import pattern, syntax
-from wherry.addons.ingress.cluster import IngressClusterView, ResolvedBackend, oldest_first
+from wherry.addons.ingress.cluster_view import IngressClusterView, ResolvedBackend, oldest_first
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
 from wherry.addons.ingress.routes.filters import apply_filters
-from wherry.addons.ingress.routes.session import translate_session
-from wherry.addons.ingress.table import (
+from wherry.addons.ingress.routes.session_persistence import translate_session
+from wherry.addons.ingress.routing_table import (
     ALL,
     LONGEST_MS,
     MAX_RULES,

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from wherry.addons.mesh.identity import root as roots
-from wherry.addons.mesh.identity.root import RootCA
+from wherry.addons.mesh.identity import root_ca as roots
+from wherry.addons.mesh.identity.root_ca import RootCA
 from wherry.api import Json, mesh
 from wherry.api.kinds import CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST, SECRET
 from wherry.api.objects import ObjectMeta, View

@@ -10,9 +10,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from wherry.addons.mesh.objects import ObjectIndex, reference_key
-from wherry.addons.mesh.routes import parts
-from wherry.addons.mesh.routes.parts import RouteTarget, RouteTranslation
+from wherry.addons.mesh.object_index import ObjectIndex, reference_key
+from wherry.addons.mesh.routes import route_parts
+from wherry.addons.mesh.routes.route_parts import RouteTarget, RouteTranslation
 from wherry.addons.mesh.views import StrictView
 from wherry.api import Json
 from wherry.api.gateway import (
@@ -59,7 +59,7 @@ def translate(objects: ObjectIndex, route: HttpRoute) -> RouteTranslation:
             except ValueError as error:
                 found.invalid[index], what = str(error), _FAILURE
             if match:
-                name = parts.route_name(HTTP_ROUTE, route.metadata, index)
+                name = route_parts.route_name(HTTP_ROUTE, route.metadata, index)
                 found.routes.append({"name": name, "match": match, **what})
     return found
 
@@ -84,13 +84,13 @@ def _backend_cluster_name(
     if key := reference_key(ref, namespace):
         return found.resolve_cluster_name(objects, RouteTarget(key, ref.port), ref.name)
     found.unresolved.append(f"{ref.kind} {ref.name} is not a Service")
-    return parts.UNRESOLVED
+    return route_parts.UNRESOLVED
 
 
 def _translate_match(given: RouteMatch) -> Json:
-    path = parts.validate_single_line(given.path.value or "/")
+    path = route_parts.validate_single_line(given.path.value or "/")
     if given.path.type == "RegularExpression":
-        match: Json = {"safe_regex": parts.regex_matcher(path)}
+        match: Json = {"safe_regex": route_parts.regex_matcher(path)}
     elif not re.fullmatch("/[^?#]*", path):
         raise ValueError(f"{path[:80]!r} is not a path")
     elif given.path.type == "Exact":
@@ -112,8 +112,8 @@ def _translate_field_matches(given: Sequence[Value]) -> list[Json]:
     """Translate header or query parameter matches; of several with one name, the first counts."""
     return [
         {
-            "name": parts.validate_field_name(each.name),
-            "string_match": {"safe_regex": parts.regex_matcher(each.value)}
+            "name": route_parts.validate_field_name(each.name),
+            "string_match": {"safe_regex": route_parts.regex_matcher(each.value)}
             if each.type == "RegularExpression"
             else {"exact": each.value},
         }
@@ -137,27 +137,29 @@ def _translate_rule_action(rule: RouteRule, match: Json, clusters: list[str]) ->
     ]
     if not shares:
         return _FAILURE
-    action = parts.weighted_route_action(
+    action = route_parts.weighted_route_action(
         shares, missing="INTERNAL_SERVER_ERROR"
     ) | _timeouts_and_retries(rule)
     if rewrite := urls.get("URLRewrite"):
         action |= _translate_path_rewrite(rewrite.url_rewrite.path, match)
         if host := rewrite.url_rewrite.hostname:
-            action["host_rewrite_literal"] = parts.validate_single_line(host)
+            action["host_rewrite_literal"] = route_parts.validate_single_line(host)
     return {"route": action, **changes}
 
 
 def _timeouts_and_retries(rule: RouteRule) -> Json:
-    policy = parts.retry_policy(2, parts.SAFE_RETRIES)
+    policy = route_parts.retry_policy(2, route_parts.SAFE_RETRIES)
     if rule.retry is not None:
         retry = msgspec.convert(rule.retry, _Retry)  # a ValidationError is a ValueError
-        policy = parts.retry_policy(retry.attempts, f"{parts.SAFE_RETRIES},reset", retry.codes)
-        if float((pause := parts.to_protobuf_duration(retry.backoff))[:-1]):
+        policy = route_parts.retry_policy(
+            retry.attempts, f"{route_parts.SAFE_RETRIES},reset", retry.codes
+        )
+        if float((pause := route_parts.to_protobuf_duration(retry.backoff))[:-1]):
             policy["retry_back_off"] = {"base_interval": pause}
     if each_try := rule.timeouts.get("backendRequest"):
-        policy["per_try_timeout"] = parts.to_protobuf_duration(each_try)
+        policy["per_try_timeout"] = route_parts.to_protobuf_duration(each_try)
     return {
-        "timeout": parts.to_protobuf_duration(rule.timeouts.get("request", "0s")),
+        "timeout": route_parts.to_protobuf_duration(rule.timeouts.get("request", "0s")),
         "retry_policy": policy,
     }
 
@@ -176,9 +178,10 @@ def _translate_header_filters(filters: Sequence[Filter]) -> Json:
 
 def _translate_header_modifier(side: str, of: HeaderModifier) -> Json:
     set_, add = (
-        [(e.name, parts.escape_format_string(e.value)) for e in given] for given in (of.set, of.add)
+        [(e.name, route_parts.escape_format_string(e.value)) for e in given]
+        for given in (of.set, of.add)
     )
-    return parts.header_changes(side, set_, add, of.remove)
+    return route_parts.header_changes(side, set_, add, of.remove)
 
 
 def _translate_redirect(to: UrlModifier, match: Json) -> Json:
@@ -204,5 +207,7 @@ def _translate_path_rewrite(to: PathModifier | None, match: Json) -> Json:
         prefix = re.escape(match.get("path_separated_prefix", ""))
         new = to.replace_prefix_match.rstrip("/")
         old, new = (f"^{prefix}", new) if new else (f"^{prefix}/?", "/")
-    substitution = parts.validate_single_line(new).replace("\\", "\\\\")
-    return {"regex_rewrite": {"pattern": parts.regex_matcher(old), "substitution": substitution}}
+    substitution = route_parts.validate_single_line(new).replace("\\", "\\\\")
+    return {
+        "regex_rewrite": {"pattern": route_parts.regex_matcher(old), "substitution": substitution}
+    }

@@ -3,9 +3,9 @@
 import re
 from typing import Final
 
-from wherry.addons.mesh.objects import ObjectIndex, service_key
-from wherry.addons.mesh.routes import parts
-from wherry.addons.mesh.routes.parts import RouteTarget, RouteTranslation
+from wherry.addons.mesh.object_index import ObjectIndex, service_key
+from wherry.addons.mesh.routes import route_parts
+from wherry.addons.mesh.routes.route_parts import RouteTarget, RouteTranslation
 from wherry.addons.mesh.views import (
     VIRTUAL_SERVICE,
     Destination,
@@ -58,7 +58,7 @@ def translate(objects: ObjectIndex, config: IstioObject, port: int) -> RouteTran
         except ValueError as error:
             found.invalid[index] = str(error)
             what = {"direct_response": {"status": 500}}
-        name = parts.route_name(VIRTUAL_SERVICE, config.metadata, index)
+        name = route_parts.route_name(VIRTUAL_SERVICE, config.metadata, index)
         found.routes += [{"name": name, "match": each, **what} for each in matches]
     return found
 
@@ -69,7 +69,7 @@ def _resolve_destination(
     """Resolve a destination; its port defaults to the Service's only one, else the request's."""
     key = service_key(to.host, config.metadata.namespace)
     service = objects.get_service(key)
-    ports = parts.tcp_ports(service) if service else []
+    ports = route_parts.tcp_ports(service) if service else []
     number = to.port.number if to.port else ports[0] if len(ports) == 1 else port
     return RouteTarget(key, number, to.subset or "")
 
@@ -79,7 +79,7 @@ def _translate_match(given: HttpMatch) -> Json:
     own = {":method": given.method, ":authority": given.authority}
     headers = [_field_matcher(name, each) for name, each in own.items() if each]
     headers += [
-        _field_matcher(parts.validate_field_name(name).lower(), each)
+        _field_matcher(route_parts.validate_field_name(name).lower(), each)
         for name, each in given.headers.items()
     ]
     for name, each in given.without_headers.items():
@@ -87,13 +87,16 @@ def _translate_match(given: HttpMatch) -> Json:
             "invert_match": True,
             "treat_missing_header_as_empty": bool(_string_matcher(each)),
         }
-        headers.append(_field_matcher(parts.validate_field_name(name).lower(), each) | without)
+        headers.append(
+            _field_matcher(route_parts.validate_field_name(name).lower(), each) | without
+        )
     return {
         "path" if how == "exact" else how: value,
         "case_sensitive": not given.ignore_uri_case,
         "headers": headers,
         "query_parameters": [
-            _field_matcher(parts.validate_field_name(n), e) for n, e in given.query_params.items()
+            _field_matcher(route_parts.validate_field_name(n), e)
+            for n, e in given.query_params.items()
         ],
     }
 
@@ -107,7 +110,7 @@ def _string_matcher(given: StringMatch) -> Json:
     if [given.exact, given.prefix, given.regex].count(None) < 2:
         raise ValueError("a match has more than one of exact, prefix and regex")
     if given.regex is not None:
-        return {"safe_regex": parts.regex_matcher(given.regex)}
+        return {"safe_regex": route_parts.regex_matcher(given.regex)}
     if given.exact is not None:
         return {"exact": given.exact}
     return {"prefix": given.prefix} if given.prefix else {}
@@ -117,7 +120,9 @@ def _translate_rule_action(rule: HttpRule, clusters: list[str]) -> Json:
     rewrite = _host_rewrite(rule.headers)
     if rule.rewrite:
         new = {"prefix_rewrite": rule.rewrite.uri, "host_rewrite_literal": rule.rewrite.authority}
-        rewrite |= {key: parts.validate_single_line(value) for key, value in new.items() if value}
+        rewrite |= {
+            key: route_parts.validate_single_line(value) for key, value in new.items() if value
+        }
     # As in Istio, the rule's host comes before that of its only destination.
     own_host = len(clusters) > 1 or "host_rewrite_literal" not in rewrite
     shares = [
@@ -128,9 +133,9 @@ def _translate_rule_action(rule: HttpRule, clusters: list[str]) -> Json:
     ]
     if not shares:
         raise ValueError("all destinations have the weight 0")
-    action = parts.weighted_route_action(shares) | rewrite
+    action = route_parts.weighted_route_action(shares) | rewrite
     if rule.timeout:
-        action["timeout"] = parts.to_protobuf_duration(rule.timeout)
+        action["timeout"] = route_parts.to_protobuf_duration(rule.timeout)
     if rule.retries:
         action["retry_policy"] = _translate_retries(rule.retries)
     faults = (
@@ -151,39 +156,39 @@ def _translate_headers(given: Headers) -> Json:
             ]
             for each in (of.set, of.add)
         )
-        found |= parts.header_changes(side, set_, add, of.remove)
+        found |= route_parts.header_changes(side, set_, add, of.remove)
     return found
 
 
 def _header_format_string(value: str) -> str:
     """Return a header value as Envoy's format string; an invalid stored one is sent literally."""
-    return value if re.fullmatch(FORMAT, value) else parts.escape_format_string(value)
+    return value if re.fullmatch(FORMAT, value) else route_parts.escape_format_string(value)
 
 
 def _host_rewrite(given: Headers) -> Json:
     """Turn a change of the Host header into the host rewrite that Envoy needs; `set` wins."""
     changes = (*given.request.set.items(), *given.request.add.items())
     host = next((value for name, value in changes if name.lower() in AUTHORITY), "")
-    return {"host_rewrite_literal": parts.validate_single_line(host)} if host else {}
+    return {"host_rewrite_literal": route_parts.validate_single_line(host)} if host else {}
 
 
 def _translate_retries(given: Retries) -> Json | None:
     if not given.attempts:
         return None
     words = (given.retry_on or "unavailable,cancelled").replace(" ", "").split(",")
-    on = ",".join([parts.SAFE_RETRIES, *(each for each in words if not each.isdecimal())])
-    policy = parts.retry_policy(
+    on = ",".join([route_parts.SAFE_RETRIES, *(each for each in words if not each.isdecimal())])
+    policy = route_parts.retry_policy(
         given.attempts, on, (int(each) for each in words if each.isdecimal())
     )
     if given.per_try_timeout:
-        policy["per_try_timeout"] = parts.to_protobuf_duration(given.per_try_timeout)
+        policy["per_try_timeout"] = route_parts.to_protobuf_duration(given.per_try_timeout)
     return policy
 
 
 def _translate_fault(given: FaultInjection) -> Json:
     fault = typed_config("filters.http.fault.v3.HTTPFault")
     if given.delay:
-        delay = parts.to_protobuf_duration(given.delay.fixed_delay)
+        delay = route_parts.to_protobuf_duration(given.delay.fixed_delay)
         if not float(delay[:-1]):
             raise ValueError("fixedDelay is 0")
         fault["delay"] = {

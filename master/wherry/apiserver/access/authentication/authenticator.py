@@ -26,14 +26,14 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError
 from wherry.api.times import parse_time
-from wherry.apiserver.access.authentication.certified import (
+from wherry.apiserver.access.authentication.client_certificates import (
     AUTHENTICATED,
     CREDENTIAL,
     CertificateUser,
     ClientCertificateVerifier,
 )
+from wherry.apiserver.access.authentication.credential_cache import CredentialCache
 from wherry.apiserver.access.authentication.oidc import OidcVerifier
-from wherry.apiserver.access.authentication.recent import CredentialCache
 from wherry.apiserver.access.authentication.tokens import (
     InvalidTokenError,
     TokenConfig,
@@ -41,7 +41,7 @@ from wherry.apiserver.access.authentication.tokens import (
     TokenIssuer,
     unverified_issuer,
 )
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource

@@ -21,7 +21,7 @@ import msgspec
 
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError, WherryError
-from wherry.apiserver.access.authentication.certified import AUTHENTICATED, CREDENTIAL
+from wherry.apiserver.access.authentication.client_certificates import AUTHENTICATED, CREDENTIAL
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.bodies.unicode import repair_json_unicode
 from wherry.apiserver.verbs import User

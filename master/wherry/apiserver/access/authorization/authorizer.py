@@ -24,7 +24,7 @@ from wherry.apiserver.access.authorization.rule import PolicyRule
 from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, AuthorizationDecision
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.cursor import ChangeCursor
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource

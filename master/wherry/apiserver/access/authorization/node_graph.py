@@ -23,7 +23,7 @@ from wherry.apiserver.access.authorization.references import (
 )
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.cursor import ChangeCursor
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 

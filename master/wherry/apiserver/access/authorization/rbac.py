@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from wherry.api import Object
-from wherry.apiserver.access.authorization.memo import DecisionCache
+from wherry.apiserver.access.authorization.decision_cache import DecisionCache
 from wherry.apiserver.access.authorization.rule import PolicyRule, parse_role_rules
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import RequestAttributes, User

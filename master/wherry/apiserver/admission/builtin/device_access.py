@@ -5,7 +5,7 @@ from typing import Final
 import orjson
 
 from wherry.api import Object, kinds
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
@@ -61,4 +61,4 @@ class DeviceAdminAccess(AdmissionPlugin):
             needs = f"the `{_LABEL}: true` label on the containing namespace"
             cause = fields.forbidden(asked[0], f"admin access to devices requires {needs}")
             name = attempt.object["metadata"]["name"]
-            raise refusal.invalid(attempt.request.resource, name, [cause])
+            raise status_errors.invalid(attempt.request.resource, name, [cause])

@@ -12,7 +12,7 @@ from typing import Final
 import orjson
 
 from wherry.api import Object, kinds
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.access.authentication.tokens import format_go_strings
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
 from wherry.apiserver.access.authorization.rule import (
@@ -79,7 +79,7 @@ def _comparable_content(obj: Object) -> Object:
 async def _get_role(view: AdmissionView, kind: kinds.Kind, namespace: str, name: str) -> Object:
     found = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
     if found is None:
-        raise refusal.not_found(BUILT_IN[kind], name)
+        raise status_errors.not_found(BUILT_IN[kind], name)
     role: Object = orjson.loads(found.object)
     return role
 

@@ -15,16 +15,16 @@ from wherry.api.gateway import HTTP_ROUTE
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.api.quantity import format_bytes, parse_quantity
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.builtin.bounds import count_service_rules
 from wherry.apiserver.admission.builtin.external_ips import added_external_ips
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.classes import SYSTEM_CLASSES
+from wherry.kinds.pod_classes import SYSTEM_CLASSES
+from wherry.kinds.quota_usage import in_scope
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
-from wherry.kinds.usage import in_scope
 
 MAX_BYTES: Final = "wherry.io/fence-max-bytes"
 """The annotation of a namespace that replaces `_DEFAULT_BYTES`."""
@@ -77,7 +77,7 @@ def _check_namespace(attempt: AdmissionAttempt) -> None:
         path = f"metadata.annotations[{MAX_BYTES}]"
         wrong.append(fields.invalid(path, text, "must be a size such as 64Mi"))
     if wrong:
-        raise refusal.invalid(_NAMESPACE, meta["name"], wrong)
+        raise status_errors.invalid(_NAMESPACE, meta["name"], wrong)
 
 
 def _parse_size(text: str) -> int | None:

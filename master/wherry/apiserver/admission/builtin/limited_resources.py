@@ -10,8 +10,8 @@ import msgspec
 
 from wherry.api import Object
 from wherry.api.kinds import Kind
+from wherry.kinds.quota_usage import add_usage, in_scope, tracked_resource_names, usage_of
 from wherry.kinds.rules.formats import quantity_value
-from wherry.kinds.usage import add_usage, in_scope, tracked_resource_names, usage_of
 
 
 class ScopeRequirement(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):

@@ -16,8 +16,8 @@ from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperatio
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod.resources import qos_class
+from wherry.kinds.quota_usage import pod_total
 from wherry.kinds.rules.formats import quantity_value
-from wherry.kinds.usage import pod_total
 
 Amounts = Mapping[str, str]
 ANNOTATION: Final = "kubernetes.io/limit-ranger"

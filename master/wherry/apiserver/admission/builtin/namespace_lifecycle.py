@@ -3,10 +3,10 @@
 from wherry.api import kinds
 from wherry.api.errors import Cause, ForbiddenError
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
-from wherry.apiserver.plan import TxnGuard
+from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, CompareTarget, Put
 
@@ -34,7 +34,7 @@ class NamespaceLifecycle(AdmissionPlugin):
             await view.wait_for_cache_sync()
             found = view.get_cached(_NAMESPACE, "", name)
         if found is None:
-            raise refusal.not_found(_NAMESPACE, name)
+            raise status_errors.not_found(_NAMESPACE, name)
         if found.index.metadata.deletion_timestamp:
             raise _terminating_error(attempt)
         same = Compare(found.key, CompareTarget.MOD, "=", found.revision)

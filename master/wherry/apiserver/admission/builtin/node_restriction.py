@@ -10,7 +10,7 @@ from typing import Final
 import orjson
 
 from wherry.api import Object, kinds
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_name_of_user
 from wherry.apiserver.access.authorization.references import used_resources, values_at_path
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
@@ -100,7 +100,7 @@ async def _why_write_denied(node: str, attempt: AdmissionAttempt, view: Admissio
             why = _why_registration_denied(node, attempt.object)
             if why and await view.find(request.resource, "", node) is not None:
                 # An agent registers at each start, also with labels that its Node has had for long.
-                raise refusal.already_exists(request.resource, node)
+                raise status_errors.already_exists(request.resource, node)
             return why
         case kinds.NODE if attempt.operation is AdmissionOperation.UPDATE:
             return _why_node_update_denied(node, attempt.object, attempt.old or {})
@@ -137,7 +137,7 @@ async def _why_pod_write_denied(node: str, attempt: AdmissionAttempt, view: Admi
     if old is None and request.subresource == "eviction":
         found = await view.find(request.resource, request.namespace, request.name, fresh=True)
         if found is None:
-            raise refusal.not_found(request.resource, request.name)
+            raise status_errors.not_found(request.resource, request.name)
         old = orjson.loads(found.object)
     does = {"status": "update pod status for", "eviction": "evict"}.get(request.subresource)
     if old is None or not (does or attempt.operation is AdmissionOperation.DELETE):

@@ -10,7 +10,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.classes import SYSTEM_CLASSES
+from wherry.kinds.pod_classes import SYSTEM_CLASSES
 
 _PRIORITY_CLASS = BUILT_IN[kinds.PRIORITY_CLASS]
 _IS_DEFAULT = b'"globalDefault":true'  # inside of a string its quotes would be escaped

@@ -27,25 +27,25 @@ from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.builtin.limited_resources import (
     ResourceQuotaConfiguration,
     missing_quota_message,
 )
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
-from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import TxnGuard
+from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.verbs import ApiRequest
+from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.rules.formats import quantity_value
-from wherry.kinds.usage import (
+from wherry.kinds.quota_usage import (
     add_usage,
     in_scope,
     missing_resources_error,
     tracked_resource_names,
     usage_of,
 )
+from wherry.kinds.rules.formats import quantity_value
 from wherry.process.config_file import convert
 from wherry.store.kv import Compare, CompareTarget, Put
 
@@ -147,7 +147,7 @@ class ResourceQuota(AdmissionPlugin):
             try:
                 new = quota_with_usage_added(kind, attempt.object, attempt.old, quota, now)
             except QuotaExceededError as error:
-                raise refusal.forbidden(request.resource, request.name, str(error)) from error
+                raise status_errors.forbidden(request.resource, request.name, str(error)) from error
             if new is not None:
                 compare = Compare(entry.key, CompareTarget.MOD, "=", entry.revision)
                 guards.append(TxnGuard(compare, put=Put(entry.key, encode(new))))

@@ -9,7 +9,7 @@ from wherry.api import Object, kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.pod_security.levels import (
     PREFIX,
@@ -91,7 +91,9 @@ class PodSecurity(AdmissionPlugin):
                 f"{PREFIX}audit-violations", f"would violate {found[policy.audit]}"
             )
         if resource is _POD and policy.enforce in found:
-            raise refusal.forbidden(_POD, object_name(attempt), f"violates {found[policy.enforce]}")
+            raise status_errors.forbidden(
+                _POD, object_name(attempt), f"violates {found[policy.enforce]}"
+            )
         if policy.warn in found:
             attempt.request.add_advisory_warning(f"would violate {found[policy.warn]}")
 
@@ -120,7 +122,7 @@ class PodSecurity(AdmissionPlugin):
             for obj in (attempt.object, attempt.old)
         )
         if wrong and wrong != wrong_before:
-            raise refusal.invalid(_NAMESPACE, name, wrong)
+            raise status_errors.invalid(_NAMESPACE, name, wrong)
         now, before = new.enforce, old.enforce
         if not now.strictness or (
             now.version == before.version and now.strictness <= before.strictness

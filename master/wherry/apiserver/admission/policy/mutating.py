@@ -13,7 +13,7 @@ from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation,
 from wherry.apiserver.admission.review import admission_request, replace_object
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.apply.merge import merge
-from wherry.apiserver.apply.typed import find_schema_errors
+from wherry.apiserver.apply.type_check import find_schema_errors
 from wherry.apiserver.apply.types import DEDUCED, MergeShape, MergeType, merge_type_of
 from wherry.apiserver.bodies.patch import FailedTestError, copy_json, json_patch
 from wherry.kinds.catalogue import BUILT_IN

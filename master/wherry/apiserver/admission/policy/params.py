@@ -7,7 +7,7 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes
@@ -121,6 +121,6 @@ class ParamAccess(AdmissionPlugin):
         )
         if not view.authorizer.authorize(attempt.user, reading).allowed:
             why = f'user {attempt.user.name} must have "{verb}" permission on {what}'
-            raise refusal.invalid(
+            raise status_errors.invalid(
                 resource, attempt.request.name, [fields.forbidden(f"spec.{field}", why)]
             )

@@ -19,7 +19,7 @@ import orjson
 
 from wherry.api import Object
 from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt
 from wherry.apiserver.admission.expressions import match_conditions
 from wherry.apiserver.admission.matching import RequestMatcher
@@ -98,7 +98,7 @@ class Webhook:
         if attempt.request.dry_run and self.spec.get("sideEffects") not in ("None", "NoneOnDryRun"):
             raise BadRequestError(f'admission webhook "{self.name}" does not support dry run')
         if attempt.old is not None and not attempt.fresh:
-            raise _StaleObjectError(refusal.MODIFIED)
+            raise _StaleObjectError(status_errors.MODIFIED)
         return WebhookInvocation(self, version, asked)
 
 
@@ -143,7 +143,7 @@ class WebhookCaller:
                 why = f'failed calling webhook "{hook.name}": {error}'
                 hook.log_failure(why, asyncio.get_running_loop().time())
                 if not hook.fails_open:
-                    raise refusal.internal_error(why) from error
+                    raise status_errors.internal_error(why) from error
                 attempt.memory[question] = None
         response: AdmissionResponse | None = attempt.memory[question]
         if response is not None:

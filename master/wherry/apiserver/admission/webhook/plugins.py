@@ -12,7 +12,7 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.errors import StatusError
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, DynamicPlugin
 from wherry.apiserver.admission.review import replace_object
 from wherry.apiserver.admission.view import AdmissionView
@@ -75,15 +75,19 @@ async def _apply_webhook_patch(
     webhook = f'admission webhook "{invocation.hook.name}"'
     if attempt.settle is None:
         why = "attempted to modify the object, which is not supported for this operation"
-        raise refusal.internal_error(f"{webhook} {why}")
+        raise status_errors.internal_error(f"{webhook} {why}")
     try:
         patched = json_patch(invocation.asked["object"], operations)
     except StatusError as error:
-        raise refusal.internal_error(f"{webhook} returned a patch that does not apply") from error
+        raise status_errors.internal_error(
+            f"{webhook} returned a patch that does not apply"
+        ) from error
     try:
         return await replace_object(attempt, patched, invocation.version, view)
     except StatusError as error:
-        raise refusal.internal_error(f"{webhook} returned an unusable object: {error}") from error
+        raise status_errors.internal_error(
+            f"{webhook} returned an unusable object: {error}"
+        ) from error
 
 
 class ValidatingAdmissionWebhook(_WebhookPlugin):

@@ -7,7 +7,7 @@ Nothing is generated: the types of fields are those of the OpenAPI definitions, 
     runtime.Unknown  1 TypeMeta{1 apiVersion, 2 kind}  2 raw  3 contentEncoding  4 contentType
 
 Go writes plain values even when they are zero, JSON's `omitempty` would not: such zeros are
-dropped here too (`kinds/schema/zeros.py`).
+dropped here too (`kinds/schema/zero_values.py`).
 """
 
 import math
@@ -38,7 +38,7 @@ from wherry.kinds.schema.definitions import (
     TIME,
     Definitions,
 )
-from wherry.kinds.schema.zeros import get_zero_table
+from wherry.kinds.schema.zero_values import get_zero_table
 
 MAGIC = b"k8s\x00"
 _META = "io.k8s.apimachinery.pkg."

@@ -25,7 +25,7 @@ from wherry.apiserver.documents.openapi.operations import OpenApiOperation, list
 from wherry.kinds.catalogue import Catalogue, get_schema
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import Definitions
-from wherry.kinds.schema.prose import with_descriptions
+from wherry.kinds.schema.descriptions import with_descriptions
 
 Rows = Sequence[Resource]
 V2_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import Any
 
-from wherry.apiserver.documents.openapi.closure import reachable_definitions
 from wherry.apiserver.documents.openapi.operations import (
     JSON_TYPES,
     TEXT,
     UNAUTHORIZED,
     OpenApiOperation,
 )
+from wherry.apiserver.documents.openapi.references import reachable_definitions
 from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
 
 _PREFIX = "#/components/schemas/"

@@ -24,8 +24,8 @@ from wherry.apiserver.grpc.calls import (
     metadata_and_token,
 )
 from wherry.apiserver.grpc.errors import abort_call
+from wherry.apiserver.grpc.malformed_messages import UNREADABLE, Handler
 from wherry.apiserver.grpc.public.relay import ConnectionRelay
-from wherry.apiserver.grpc.unreadable import UNREADABLE, Handler
 
 
 class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs

@@ -105,7 +105,7 @@ class ConnectionRelay:
         waited_s = self._http.now - self._unauthenticated_since
         return not self.is_authenticated and waited_s > self._http.limits.header_s
 
-    # Memory, as a `wherry.http.bounds.BufferHolder`
+    # Memory, as a `wherry.http.client_limits.BufferHolder`
 
     def holding_since(self) -> float:
         return self._holding_since

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from wherry.api import Object
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
-from wherry.apiserver.cache.storage import CacheEntry
-from wherry.apiserver.plan import CurrentObject, TxnGuard, WritePlan
-from wherry.apiserver.registry import change
-from wherry.apiserver.registry.custom.definitions import RETRY_S, CrdTracker, TrackedCrd
+from wherry.apiserver.cache.entry_codec import CacheEntry
+from wherry.apiserver.registry import update
+from wherry.apiserver.registry.custom.crd_tracker import RETRY_S, CrdTracker, TrackedCrd
 from wherry.apiserver.registry.custom.storage import DEFINITIONS
-from wherry.apiserver.registry.parts import RegistryDependencies
-from wherry.apiserver.registry.remove import plan_deletion
+from wherry.apiserver.registry.delete import plan_deletion
+from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
+from wherry.apiserver.write_plan import CurrentObject, TxnGuard, WritePlan
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
@@ -142,7 +142,7 @@ class CrdController:
             _SELF,
             field_manager="kube-apiserver",
         )
-        await change.update(self._parts, request, crd)
+        await update.update(self._parts, request, crd)
 
 
 def _crd_changed_error() -> ConflictError:

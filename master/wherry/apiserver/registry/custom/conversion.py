@@ -17,13 +17,13 @@ import orjson
 
 from wherry.api import Object
 from wherry.api.errors import UnavailableError
-from wherry.apiserver import refusal
-from wherry.apiserver.cache.storage import decode, encode, with_revision
-from wherry.apiserver.long_work import split_into_batches
+from wherry.apiserver import status_errors
+from wherry.apiserver.cache.entry_codec import decode, encode, with_revision
+from wherry.apiserver.offload import split_into_batches
 from wherry.apiserver.registry.custom import review
 from wherry.apiserver.tunnel.outbound import OutboundClient
 from wherry.kinds.custom.version import CustomVersion
-from wherry.kinds.schema.problem import TypeCheckReport
+from wherry.kinds.schema.type_errors import TypeCheckReport
 from wherry.system.name import new_uid
 
 _TIMEOUT_S: Final = 30
@@ -102,9 +102,9 @@ class CustomResourceConverter:
             )
             return review.read_converted_objects(asked, answer)
         except UnavailableError as error:
-            raise refusal.internal_error(f"{who} failed: {error}") from error
+            raise status_errors.internal_error(f"{who} failed: {error}") from error
         except ValueError as error:
-            raise refusal.internal_error(f"{who} {error}") from error
+            raise status_errors.internal_error(f"{who} {error}") from error
 
     def _cache_conversion(self, version: CustomVersion, raw: bytes, shown: bytes) -> None:
         if (version, raw) not in self._shown:

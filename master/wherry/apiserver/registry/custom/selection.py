@@ -13,7 +13,7 @@ import orjson
 from wherry.api.errors import BadRequestError, InvalidSelectorError
 from wherry.api.objects import Decoder, Meta
 from wherry.api.selectors import FieldTerm, parse_fields
-from wherry.apiserver.cache.storage import replace_revision
+from wherry.apiserver.cache.entry_codec import replace_revision
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import Resource

@@ -13,9 +13,8 @@ import orjson
 from msgspec import structs
 
 from wherry.api import kinds
-from wherry.apiserver import refusal
-from wherry.apiserver.cache.storage import decode, with_revision, without_revision
-from wherry.apiserver.plan import CurrentObject, Transform, TxnGuard, WritePlan
+from wherry.apiserver import status_errors
+from wherry.apiserver.cache.entry_codec import decode, with_revision, without_revision
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
 from wherry.apiserver.registry.custom.selection import (
     FieldFilteredWatch,
@@ -25,6 +24,7 @@ from wherry.apiserver.registry.custom.selection import (
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.registry.write import StoreWriter, WriteOutcome
 from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, Push, WatchOptions
+from wherry.apiserver.write_plan import CurrentObject, Transform, TxnGuard, WritePlan
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.custom.validation import json_equal
@@ -182,10 +182,10 @@ class ConvertingWriter(StoreWriter):
             DEFINITIONS.storage_key("", request.resource.kind.qualified)
         )
         if entry is None or entry.index.metadata.uid != version.uid:
-            raise refusal.resource_not_served()
+            raise status_errors.resource_not_served()
         if entry.index.metadata.deletion_timestamp:
             why = "create not allowed while custom resource definition is terminating"
-            raise refusal.forbidden(request.resource, request.name, why)
+            raise status_errors.forbidden(request.resource, request.name, why)
         return TxnGuard(Compare(entry.key, CompareTarget.MOD, "=", entry.revision))
 
     async def _to_served_version(

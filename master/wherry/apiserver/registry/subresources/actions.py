@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from wherry.api import Object, kinds
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
-from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.plan import CurrentObject, TxnGuard, WritePlan
-from wherry.apiserver.registry.parts import RegistryDependencies
-from wherry.apiserver.registry.remove import plan_deletion
+from wherry.apiserver.cache.entry_codec import encode
+from wherry.apiserver.registry.delete import plan_deletion
+from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.registry.request import eviction_options, not_served_error
 from wherry.apiserver.registry.subresources import eviction
 from wherry.apiserver.registry.subresources.binding import bind_pod_to_node
 from wherry.apiserver.verbs import ApiRequest, WriteResult
+from wherry.apiserver.write_plan import CurrentObject, TxnGuard, WritePlan
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.schema import GVK
 from wherry.store.kv import Compare, CompareTarget, Op, Put

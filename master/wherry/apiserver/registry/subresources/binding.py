@@ -3,7 +3,7 @@
 from wherry.api import Object
 from wherry.api.errors import BadRequestError
 from wherry.api.times import format_time
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.registry.prepare import check_uid, failed_precondition
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.rules import fields
@@ -26,13 +26,13 @@ def bind_pod_to_node(request: ApiRequest, pod: Object, binding: Object, *, now: 
     if not to.get("name"):
         causes.append(fields.required("target.name"))
     if causes:
-        raise refusal.invalid(request.resource, name, causes)
+        raise status_errors.invalid(request.resource, name, causes)
     check_uid(request, binding, pod["metadata"]["uid"])
     stated, actual = meta.get("resourceVersion"), pod["metadata"]["resourceVersion"]
     if stated and stated != actual:
         raise failed_precondition(request, "ResourceVersion", stated, actual)
     if why := _why_unbindable(name, pod):
-        raise refusal.conflict(request.resource, name, why, "binding")
+        raise status_errors.conflict(request.resource, name, why, "binding")
     annotations = {**pod["metadata"].get("annotations", {}), **meta.get("annotations", {})}
     metadata = {**pod["metadata"], **({"annotations": annotations} if annotations else {})}
     status = pod.get("status", {})

@@ -11,7 +11,7 @@ from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod import MIRROR
-from wherry.kinds.pod.gated import drop_gated_fields
+from wherry.kinds.pod.feature_gates import drop_gated_fields
 from wherry.kinds.rules import fields
 
 _PATH = "spec.ephemeralContainers"

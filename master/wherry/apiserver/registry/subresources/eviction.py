@@ -25,8 +25,8 @@ from wherry.api.errors import (
 from wherry.api.kinds import POD_DISRUPTION_BUDGET
 from wherry.api.objects import LabelSelector, View
 from wherry.api.times import format_time
-from wherry.apiserver import refusal
-from wherry.apiserver.cache.storage import CacheEntry
+from wherry.apiserver import status_errors
+from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.kinds.catalogue import BUILT_IN
 
 BUDGETS = BUILT_IN[POD_DISRUPTION_BUDGET]
@@ -172,7 +172,7 @@ def _eviction_refused_error(why: str, *, retry_after_s: int = 0) -> StatusError:
 
 
 def _pdb_forbidden_error(name: str, why: str) -> StatusError:
-    return refusal.forbidden(BUDGETS, name, why)
+    return status_errors.forbidden(BUDGETS, name, why)
 
 
 def with_disruption_target(pod: Object, *, now: float) -> Object:

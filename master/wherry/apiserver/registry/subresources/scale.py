@@ -2,7 +2,7 @@
 
 from wherry.api import Object
 from wherry.api.selectors import format_selector
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.registry.prepare import check_name_and_namespace
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.custom.version import value_at, with_value
@@ -58,9 +58,9 @@ def apply_scale(request: ApiRequest, old: Object, scale: Object) -> Object:
     replicas = spec.get("replicas", 0)
     if replicas < 0:
         cause = fields.invalid("spec.replicas", replicas, "must be greater than or equal to 0")
-        raise refusal.invalid_kind("Scale", "autoscaling", request.name, [cause])
+        raise status_errors.invalid_kind("Scale", "autoscaling", request.name, [cause])
     if stated and stated != old["metadata"]["resourceVersion"]:
-        raise refusal.conflict(request.resource, request.name)
+        raise status_errors.conflict(request.resource, request.name)
     # A copy: an update carries metadata over in place, and managers are told by what was.
     metadata = dict(old["metadata"])
     return with_replicas(request.resource, {**old, "metadata": metadata}, replicas)
@@ -71,7 +71,7 @@ def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
     uid, actual = (scale.get("metadata") or {}).get("uid"), old["metadata"]["uid"]
     if uid and uid != actual:
         why = f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}"
-        raise refusal.conflict(request.resource, request.name, why, "scale")
+        raise status_errors.conflict(request.resource, request.name, why, "scale")
 
 
 def _format_selector(selector: Object) -> str:

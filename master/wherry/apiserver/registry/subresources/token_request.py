@@ -20,7 +20,7 @@ from wherry.api.errors import (
     ServiceUnavailableError,
 )
 from wherry.api.times import format_time
-from wherry.apiserver import refusal
+from wherry.apiserver import status_errors
 from wherry.apiserver.access.authentication.authenticator import ObjectLookup
 from wherry.apiserver.access.authentication.tokens import (
     EXTENDED_S,
@@ -137,7 +137,7 @@ async def _resolve_bound_object(
     where = meta["namespace"] if resource.kind.namespaced else ""
     found = await lookup.find(resource, where, name, fresh=True)
     if found is None:
-        raise refusal.not_found(resource, name)
+        raise status_errors.not_found(resource, name)
     node = None
     if resource is _POD:
         spec = orjson.loads(found.object)["spec"]
@@ -188,14 +188,14 @@ async def _check_node_may_request(
     else:
         pod = await lookup.find(_POD, meta["namespace"], ref["name"], fresh=True)
         if pod is None:
-            raise refusal.not_found(_POD, ref["name"])
+            raise status_errors.not_found(_POD, ref["name"])
         if pod.index.metadata.uid != ref["uid"]:
             why = _uid_mismatch_message(ref["uid"])
         else:
             audiences = spec.get("audiences") or [""]
             why = await _why_not_mounted(user, orjson.loads(pod.object), audiences, lookup)
     if why:
-        raise refusal.forbidden(_ACCOUNT, meta["name"], why)
+        raise status_errors.forbidden(_ACCOUNT, meta["name"], why)
 
 
 async def _csi_audiences(pod: Object, lookup: ObjectLookup) -> list[str]:
@@ -246,4 +246,4 @@ def _uid_mismatch_message(uid: str) -> str:
 
 
 def _invalid_request_error(name: str, cause: Cause) -> InvalidError:
-    return refusal.invalid_kind("TokenRequest", "authentication.k8s.io", name, [cause])
+    return status_errors.invalid_kind("TokenRequest", "authentication.k8s.io", name, [cause])

@@ -5,8 +5,8 @@ from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any, Final
 
+from wherry.kinds.cel.durations import INT64, duration_ns, duration_text
 from wherry.kinds.cel.library.function import Table
-from wherry.kinds.cel.times import INT64, duration_ns, duration_text
 
 _SUMMABLE: Final = ("int", "uint", "double", "duration")
 _ORDERED: Final = (*_SUMMABLE, "bool", "timestamp", "string", "bytes")

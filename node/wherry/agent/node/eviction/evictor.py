@@ -33,7 +33,7 @@ from wherry.agent.stats.inspector import Placed, StatsInspector
 from wherry.agent.stats.model import PodStats
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 CLEANUP_S: Final = 30.0

@@ -24,7 +24,7 @@ from wherry.agent.runtime.interface import Image, RuntimeRefusedError, has_exite
 from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0

@@ -13,7 +13,7 @@ from wherry.api.kinds import POD
 from wherry.api.objects.view import null_free
 from wherry.kinds.pod import PodStrategy
 from wherry.kinds.rules import names
-from wherry.kinds.schema.check import Schema
+from wherry.kinds.schema.type_check import Schema
 from wherry.process.config_file import Warn, single_document, warn_duplicate_keys
 from wherry.system.text import decode
 

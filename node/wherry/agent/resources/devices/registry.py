@@ -20,7 +20,7 @@ import grpc.aio
 
 from wherry.agent.resources.allocatable import is_extended
 from wherry.client.plugin import PluginError, connect
-from wherry.process.trouble import FailureLogger
+from wherry.process.failure_log import FailureLogger
 from wherry.wire.deviceplugin import deviceplugin_pb2 as pb
 from wherry.wire.deviceplugin import deviceplugin_pb2_grpc as rpc
 

@@ -55,7 +55,7 @@ from wherry.agent.runtime.interface import (
 from wherry.api.errors import UnavailableError
 from wherry.client.grpc_failure import NO_RETRIES
 from wherry.host.program import run_program
-from wherry.system.replaced import find_listener, find_replaced_program
+from wherry.system.replaced_program import find_listener, find_replaced_program
 from wherry.wire.containerd import events_pb2, events_pb2_grpc
 from wherry.wire.cri import runtime_pb2 as pb
 from wherry.wire.cri import runtime_pb2_grpc as rpc

@@ -7,7 +7,7 @@
       readyAfter: 30
 
 Every rule that matches a container applies. A later rule wins field by field, `creates` adds up,
-and the pod's annotations (`life.py`) win over all rules.
+and the pod's annotations (`lifetime.py`) win over all rules.
 """
 
 import re
@@ -19,7 +19,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
+from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.runtime.hollow.load import LOAD, annotated_cpu_load
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.agent.spec.views import Container, Pod

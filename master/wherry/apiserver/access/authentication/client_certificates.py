@@ -1,0 +1,121 @@
+"""Caches the users of client certificates until a certificate or its authority expires. Pure.
+
+TLS verifies a certificate only when the connection is made. The connection may outlive the
+certificate, and the authority may be removed from `--client-ca-file` meanwhile. As kube-apiserver
+(`x509.Verify`), the API server therefore checks both with each request. The result of the
+verification is cached, so a request costs one comparison of times (see `CertificateUser`).
+"""
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final
+from weakref import WeakSet
+
+from wherry.api.clock import Clock
+from wherry.api.errors import UnauthorizedError
+from wherry.apiserver.access.authentication.credential_cache import CredentialCache
+from wherry.apiserver.verbs import User
+from wherry.pki.certificates import fingerprint, identity
+from wherry.pki.trust import (
+    Certificate,
+    ClientCaBundle,
+    is_valid_at,
+    not_after_s,
+    parse_certificates,
+)
+
+AUTHENTICATED: Final = "system:authenticated"
+CREDENTIAL: Final = "authentication.kubernetes.io/credential-id"
+
+
+@dataclass(slots=True, eq=False, weakref_slot=True)
+class CertificateUser:
+    """The user of a client certificate, valid until the Unix time `until_s`.
+
+    After `until_s` the certificate must be verified again. A change of the trusted CAs moves
+    `until_s` into the past.
+    """
+
+    user: User
+    until_s: float
+
+
+class ClientCertificateVerifier:
+    """Verifies client certificates, and caches their users.
+
+    Args:
+        clock: Tells which certificates are expired.
+        authorities: The trusted CAs; None accepts any issuer that the TLS handshake accepted.
+    """
+
+    def __init__(self, clock: Clock, authorities: ClientCaBundle | None = None) -> None:
+        self._clock = clock
+        self._authorities = authorities
+        self._known: CredentialCache[CertificateUser] = CredentialCache(clock.monotonic)
+        self._given: WeakSet[CertificateUser] = WeakSet()
+
+    def set_trusted_cas(self, authorities: ClientCaBundle) -> None:
+        """Replace the trusted authorities; cached certificates are verified again."""
+        self._authorities = authorities
+        for certified in self._given:
+            certified.until_s = float("-inf")
+
+    def certificate_user(self, presented: bytes) -> CertificateUser | None:
+        """Return the user of a certificate, None if it names no user.
+
+        Args:
+            presented: The client certificate and its intermediates in PEM, or it alone in DER.
+
+        Raises:
+            UnauthorizedError: the certificate is not valid now, or its authority is not trusted.
+        """
+        digest = hashlib.sha256(presented).digest()
+        now_s = self._clock.now()
+        known = self._known.get(digest)
+        if known is None or now_s > known.until_s:
+            self._known.evict(digest)
+            known = self._verify_certificate(presented, now_s)
+            if known is not None:
+                self._known.put(digest, known)
+                self._given.add(known)
+        return known
+
+    def _verify_certificate(self, presented: bytes, now_s: float) -> CertificateUser | None:
+        try:
+            chain = parse_certificates(presented)
+            name, groups = identity(presented)
+        except ValueError as error:
+            raise UnauthorizedError(f"cannot read the certificate: {error}") from error
+        until_s = self._chain_valid_until(chain, now_s)
+        if not name:
+            return None
+        extra = {CREDENTIAL: [f"X509SHA256={fingerprint(presented)}"]}
+        return CertificateUser(User(name, (*groups, AUTHENTICATED), extra=extra), until_s)
+
+    def _chain_valid_until(self, chain: Sequence[Certificate], now_s: float) -> float:
+        own, authorities = chain[0], self._authorities
+        if not is_valid_at(own, now_s):
+            raise _invalid_certificate_error(
+                own,
+                f"certificate has expired or is not yet valid: {_describe_validity_violation(own, now_s)}",
+            )
+        until_s = (
+            not_after_s(own) if authorities is None else authorities.trusted_until(chain, now_s)
+        )
+        if until_s is None:
+            raise _invalid_certificate_error(own, "certificate signed by unknown authority")
+        return until_s
+
+
+def _invalid_certificate_error(certificate: Certificate, why: str) -> UnauthorizedError:
+    """Return the error for an invalid certificate, in upstream's words."""
+    number = certificate.serial_number
+    return UnauthorizedError(f"verifying certificate SN={number} failed: x509: {why}")
+
+
+def _describe_validity_violation(certificate: Certificate, now_s: float) -> str:
+    now, end = datetime.fromtimestamp(now_s, UTC), certificate.not_valid_after_utc
+    side, bound = ("after", end) if now > end else ("before", certificate.not_valid_before_utc)
+    return f"current time {now:%Y-%m-%dT%H:%M:%SZ} is {side} {bound:%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,456 @@
+"""From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from difflib import get_close_matches
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api import Json
+from wherry.api.errors import (
+    ConfigError,
+    ForbiddenError,
+    InternalError,
+    NotFoundError,
+    StatusError,
+)
+from wherry.api.kinds import (
+    API_SERVICE,
+    CERTIFICATE_SIGNING_REQUEST,
+    CRON_JOB,
+    DAEMON_SET,
+    DEPLOYMENT,
+    HORIZONTAL_POD_AUTOSCALER,
+    INGRESS,
+    JOB,
+    KINDS,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    POD_DISRUPTION_BUDGET,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    RESOURCE_QUOTA,
+    SECRET,
+    SERVICE,
+    STATEFUL_SET,
+    Kind,
+)
+from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
+from wherry.api.objects.acme import MANAGED_CERTIFICATE, ManagedCertificate
+from wherry.api.objects.storage import PersistentVolumeClaim
+from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, Ref
+from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
+from wherry.controllers.job.views import CronJob, Job
+from wherry.controllers.views import (
+    DaemonSet,
+    Deployment,
+    DisruptionBudget,
+    Namespace,
+    ReplicaSet,
+    ReplicationController,
+    ResourceQuota,
+    StatefulSet,
+)
+from wherry.explain.acme import explain_certificate
+from wherry.explain.answer import Answer, walk_answers
+from wherry.explain.checks import run_checks
+from wherry.explain.claim import explain_claim
+from wherry.explain.cluster import node_plugin, webhooks
+from wherry.explain.cluster.drain import explain_budget, explain_node_and_drain, with_drain_blockers
+from wherry.explain.custom_resources import list_owned_objects
+from wherry.explain.deletion import blocking_dependents, explain_finalizers
+from wherry.explain.evidence import with_evidence
+from wherry.explain.foreign import actors, dependencies
+from wherry.explain.foreign.rules import apply_evidence_rules, drop_conflicting_fixes
+from wherry.explain.foreign.status import describe_bad_conditions
+from wherry.explain.intended import apply_intended_annotation
+from wherry.explain.mesh import with_stale_sidecar_finding
+from wherry.explain.missing_references import explain_missing_references
+from wherry.explain.observe.deleted import not_found_hint
+from wherry.explain.other_kinds import (
+    IDLE,
+    UNREPORTED,
+    explain_any_kind,
+    explain_namespace,
+    explain_quota,
+    explain_signing_request,
+    undiscoverable_api_services,
+)
+from wherry.explain.pods.pod import explain_pod
+from wherry.explain.reader import CachedReader
+from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
+from wherry.explain.traffic.failing_backends import failing_backends
+from wherry.explain.traffic.route import controller_of, explain_ingress, explain_route
+from wherry.explain.traffic.service import explain_service
+from wherry.explain.traffic.status_codes import with_request_findings
+from wherry.explain.views import AnyObject, Pod
+from wherry.explain.workloads.autoscaler import explain_autoscaler
+from wherry.explain.workloads.cron import explain_cron_job
+from wherry.explain.workloads.workload import (
+    explain_daemon_set,
+    explain_deployment,
+    explain_job,
+    explain_replicas,
+    explain_stateful_set,
+)
+
+_KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, CachedReader], Answer]]]] = {
+    POD: (Pod, explain_pod),
+    DEPLOYMENT: (Deployment, explain_deployment),
+    REPLICA_SET: (ReplicaSet, partial(explain_replicas, REPLICA_SET)),
+    REPLICATION_CONTROLLER: (
+        ReplicationController,
+        partial(explain_replicas, REPLICATION_CONTROLLER),
+    ),
+    STATEFUL_SET: (StatefulSet, explain_stateful_set),
+    DAEMON_SET: (DaemonSet, explain_daemon_set),
+    JOB: (Job, explain_job),
+    CRON_JOB: (CronJob, explain_cron_job),
+    SERVICE: (Service, explain_service),
+    PERSISTENT_VOLUME_CLAIM: (PersistentVolumeClaim, explain_claim),
+    POD_DISRUPTION_BUDGET: (DisruptionBudget, explain_budget),
+    NODE: (Node, explain_node_and_drain),
+    CERTIFICATE_SIGNING_REQUEST: (AnyObject, explain_signing_request),
+    RESOURCE_QUOTA: (ResourceQuota, explain_quota),
+    NAMESPACE: (Namespace, explain_namespace),
+    HORIZONTAL_POD_AUTOSCALER: (HorizontalPodAutoscaler, explain_autoscaler),
+    MANAGED_CERTIFICATE: (ManagedCertificate, explain_certificate),
+    INGRESS: (AnyObject, explain_ingress),
+    **{
+        kind: (AnyObject, partial(explain_route, kind))
+        for kind in (GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
+    },
+}
+_CALLERS: Final = (INGRESS, HTTP_ROUTE, GRPC_ROUTE, API_SERVICE, *webhooks.KINDS)
+_HAS_OWN_DELETION: Final = (POD, NAMESPACE)
+_HALTED: Final = ("ScaledToZero", "Suspended", "Completed", "NoMatchingNode", IDLE)
+"""Reasons of a workload that starts no pods, so that its missing references do no harm now."""
+_OF_MAKER: Final = ("NotFound", "KeyNotFound", "CertificateExpired", "CertificateExpiring")
+_MAX_CAUSES: Final = 2
+MAX_LINKS: Final = 5
+"""How many owned or referenced objects are followed in a row: from an Ingress, cert-manager's
+Challenge is the fourth."""
+Chain = tuple[Ref, ...]
+"""The objects from the one that was asked about to the present one, without their uids."""
+
+
+def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
+    """Parse the command-line arguments `pod/web` or `pod web` into (type, name).
+
+    Raises:
+        ConfigError: the arguments have neither form.
+    """
+    parts = words[0].split("/") if len(words) == 1 else list(words)
+    if len(parts) != 2 or not all(parts) or "/" in "".join(parts):
+        raise ConfigError(f"cannot read {' '.join(words)!r}: expected TYPE/NAME, such as pod/web")
+    return parts[0], parts[1]
+
+
+def parse_objects(words: Sequence[str]) -> tuple[list[str], list[tuple[str, str]]]:
+    """Parse arguments as `kubectl get` does; return (types without a name, (type, name) pairs).
+
+    They are `pod/web svc/web`, `pod web db`, or `pods,svc`.
+
+    Raises:
+        ConfigError: the arguments have none of these forms.
+    """
+    if any("/" in word for word in words):
+        if len(words) > 1 and not all("/" in word for word in words):
+            raise ConfigError(
+                f"cannot read {' '.join(words)!r}: expected TYPE/NAME, such as pod/web"
+            )
+        return [], [parse_object((word,)) for word in words]
+    types = words[0].split(",") if words else []
+    if not all((*types, *words)):
+        raise ConfigError(f"cannot read {' '.join(words)!r}: expected TYPE/NAME, such as pod/web")
+    return (
+        ([], [(each, name) for each in types for name in words[1:]]) if words[1:] else (types, [])
+    )
+
+
+def explain_with_evidence(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
+    """Return the full `wherry why` answer for one object, with logs and history as evidence.
+
+    Raises:
+        NotFoundError: there is none of that name.
+    """
+    try:
+        answer = _with_autoscalers(explain_state(kind, name, namespace, reader), reader)
+        answer = with_evidence(answer, reader)
+    except msgspec.ValidationError as error:
+        raise InternalError(
+            f"cannot read {kind.qualified} {name}, or what it uses: {error}"
+        ) from error
+    except NotFoundError as error:
+        raise NotFoundError(f"{error}{not_found_hint(kind, name, namespace, reader)}") from error
+    return replace(
+        answer, unchecked=(*answer.unchecked, *reader.unchecked_notes, *reader.forbidden_notes())
+    )
+
+
+def _with_autoscalers(answer: Answer, reader: CachedReader) -> Answer:
+    """Add hints on the failing autoscalers of a workload that runs; a survey has them anyway."""
+    about = answer.about
+    if about.kind not in (DEPLOYMENT, STATEFUL_SET) or answer.reason != "Ready":
+        return answer
+    scalers = [
+        *actors.custom_autoscalers(about, reader),
+        *actors.horizontal_autoscalers(about, reader),
+    ]
+    found = (explain_state(each.kind, each.name, each.namespace, reader) for each in scalers)
+    hints = [
+        replace(each, state=HINT, because=(), helps=each.helps or f"ask about {each.about}")
+        for each in found
+        if each.state == BROKEN
+    ]
+    return replace(answer, because=(*answer.because, *hints[:1]))
+
+
+def explain_state(kind: Kind, name: str, namespace: str, reader: CachedReader) -> Answer:
+    """Explain one object's state and causes, without fetching evidence such as logs.
+
+    `with_evidence` can add that later, and changes neither the state nor the causes.
+    """
+    return drop_conflicting_fixes(
+        apply_intended_annotation(_explain_object(kind, name, namespace, reader, ()), reader),
+        reader,
+    )
+
+
+def _explain_object(
+    kind: Kind, name: str, namespace: str, reader: CachedReader, above: Chain
+) -> Answer:
+    """Explain one object, to which the question has led through the objects `above`."""
+    view, explain = _KNOWN.get(kind, (AnyObject, partial(explain_any_kind, kind)))
+    obj: Any = reader.get_object(kind, view, name, namespace)
+    if obj is None:
+        raise NotFoundError(
+            f'{kind.qualified} "{name}" not found{_other_namespace_hint(kind, name, namespace, reader)}'
+        )
+    chain = (*above, Ref(kind, name, obj.metadata.namespace))
+    if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
+        held = _explain_finalizer_block(kind, obj.metadata, reader, chain)
+        told = describe_bad_conditions(obj.conditions) if view is AnyObject else []
+        return apply_evidence_rules(replace(held, cause="; ".join([held.cause, *told])), reader)
+    answer = apply_evidence_rules(explain(obj, reader), reader)
+    if kind == POD:
+        answer = with_stale_sidecar_finding(answer, obj, reader)
+    if not obj.metadata.deleting and (whole := reader.get_json(kind, name, namespace)) is not None:
+        if kind not in KINDS and kind not in _KNOWN and answer.reason != IDLE:
+            answer = _with_reference_problems(
+                _with_dependents(answer, reader, chain), whole, reader, chain
+            )
+        answer = _with_related_problems(answer, kind, whole, reader)
+        answer = _with_dependency_problems(answer, whole, reader, chain)
+    return _follow_causes(answer, reader, chain)
+
+
+def _explain_dependency(ref: Ref, reader: CachedReader, chain: Chain) -> Answer | None:
+    """Explain an object that the last of `chain` depends on; None if that leads nowhere new."""
+    place = replace(ref, uid="")
+    if place in chain or len(chain) > MAX_LINKS:
+        return None
+    with suppress(StatusError):
+        if reader.get_object(ref.kind, Meta, ref.name, ref.namespace) is not None:
+            explain = partial(_explain_object, ref.kind, ref.name, ref.namespace, reader, chain)
+            return reader.memoize(("link", place, len(chain)), explain)
+    return None
+
+
+def _worst_failing_answers(refs: Iterable[Ref], reader: CachedReader, chain: Chain) -> list[Answer]:
+    """Return the answers for the worst few of `refs` that are not fine."""
+    found = (_explain_dependency(ref, reader, chain) for ref in refs)
+    bad = [each for each in found if each is not None and each.state != FINE]
+    return sorted(bad, key=lambda each: -SEVERITY.index(each.state))[:_MAX_CAUSES]
+
+
+def _with_dependents(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Add the problems of what a custom object owns; a finished Job or pod is its operator's matter."""
+    owned = list_owned_objects(answer.about, reader) if len(chain) <= MAX_LINKS else []
+    if answer.reason == "Ready":
+        owned = [each for each in owned if each.kind not in (JOB, POD)]
+    found = _worst_failing_answers(owned, reader, chain)
+    return _with_causes(answer, found, "DependentNotReady", "owns objects that have problems")
+
+
+def _with_reference_problems(
+    answer: Answer, whole: Json, reader: CachedReader, chain: Chain
+) -> Answer:
+    """Add the problems of what a custom object that is not ready refers to."""
+    if answer.state in (FINE, HINT):
+        return answer
+    above = {(each["kind"], each["name"]) for each in whole["metadata"].get("ownerReferences", ())}
+    known = {replace(each.about, uid="") for each in walk_answers(answer)}
+    refs = [
+        ref
+        for ref in dependencies.referenced_objects(answer.about.kind, whole, reader)
+        if (ref.kind.kind, ref.name) not in above and ref not in known
+    ]
+    found = [each for each in _worst_failing_answers(refs, reader, chain) if each.state != HINT]
+    found += dependencies.explain_missing_refs(refs, answer, reader)
+    return _with_causes(answer, found, "BrokenReference", UNREPORTED)
+
+
+def _with_dependency_problems(
+    answer: Answer, whole: Json, reader: CachedReader, chain: Chain
+) -> Answer:
+    """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics API."""
+    kind, refs = answer.about.kind, list[Ref]()
+    if answer.state != FINE or kind in (HTTP_ROUTE, GRPC_ROUTE):
+        refs += dependencies.well_known_references(kind, whole)
+    if kind == HORIZONTAL_POD_AUTOSCALER and answer.reason == "NoMetrics":
+        refs += dependencies.metrics_apis(whole, reader)
+    if answer.reason in ("Suspended", "SchedulingGated") and kind != CRON_JOB:
+        refs += dependencies.queue_entries(answer.about, reader)
+    known = {replace(each.about, uid="") for each in walk_answers(answer)}
+    found = _worst_failing_answers((each for each in refs if each not in known), reader, chain)
+    # A Gateway's other listeners and references are not the fault of a route that it has accepted.
+    found = [
+        each
+        for each in found
+        if each.state != HINT and (each.about.kind != GATEWAY or each.reason == "ConditionFailed")
+    ]
+    if found and answer.reason == "NoMetrics":
+        answer = replace(answer, helps="")
+    return _with_causes(answer, found, "BrokenReference", "depends on an object that is not ready")
+
+
+def _follow_causes(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Follow each cause in a tree to what it names: a webhook, an APIService, a Secret's maker."""
+    if answer.state == FINE and answer.reason != "Running":
+        return answer
+    if answer.because:
+        below = tuple(_follow_causes(each, reader, chain) for each in answer.because)
+        answer = replace(answer, because=below)
+    if answer.is_followed:
+        return answer
+    answer = replace(answer, is_followed=True)
+    if answer.reason == "FinalizerPending":  # as the cause of a namespace's, it is not weighed yet
+        return apply_evidence_rules(answer, reader)
+    if answer.about.kind == SECRET and answer.reason in _OF_MAKER:
+        return _with_secret_producer(answer, reader, chain)
+    if answer.about.kind == POD and answer.reason in node_plugin.REASONS and not answer.because:
+        return node_plugin.with_node_plugin(answer, reader)
+    if answer.reason == "DiscoveryFailed":
+        # With a leftover APIService to delete, the answer's own remedy is the whole story.
+        apis = () if answer.fix else undiscoverable_api_services(answer.cause)
+        return replace(answer, because=tuple(_worst_failing_answers(apis, reader, chain)))
+    return _with_webhooks(answer, reader, chain)
+
+
+def _with_secret_producer(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Point from a missing or outdated Secret to the custom object that writes it."""
+    if (maker := dependencies.find_secret_writer(answer.about, reader)) is None:
+        return answer
+    answer = replace(answer, helps=f"{maker} manages it, so check there", fix=None)
+    if found := _worst_failing_answers([maker], reader, chain):
+        return replace(answer, helps="", because=tuple(found))
+    return answer
+
+
+def _with_related_problems(answer: Answer, kind: Kind, whole: Json, reader: CachedReader) -> Answer:
+    """Add causes from the object's dangling references, backend Services and extra checks.
+
+    `whole` is the object's full JSON.
+    """
+    known = set(_cause_identities(answer))
+    lacking = [
+        each
+        for each in explain_missing_references(kind, whole, reader)
+        if (each.about, each.reason) not in known
+    ]
+    if any(
+        each.reason == "ErrImagePull" for each in walk_answers(answer)
+    ):  # a missing login matters
+        lacking = [replace(a, state=BROKEN) if a.about.kind == SECRET else a for a in lacking]
+    if answer.reason in _HALTED or (
+        kind in webhooks.KINDS and webhooks.are_webhooks_optional(whole)
+    ):
+        lacking = [replace(each, state=HINT) for each in lacking]
+    answer = _with_causes(
+        answer, lacking, "BrokenReference", "refers to an object that does not exist"
+    )
+    if kind in _CALLERS:
+        failing = failing_backends(kind, whole, reader)
+        answer = _with_causes(
+            answer, failing, "BackendNotReady", "calls a Service that does not answer"
+        )
+    if kind in (INGRESS, HTTP_ROUTE) and answer.state in (FINE, HINT):
+        answer = with_request_findings(answer, whole, controller_of(kind, whole, reader), reader)
+    for found in run_checks(kind, whole, reader):
+        if (replace(found.about, uid=""), found.reason) not in known:
+            answer = _with_causes(answer, [found], found.reason, UNREPORTED)
+    return answer
+
+
+def _with_causes(answer: Answer, causes: Sequence[Answer], reason: str, cause: str) -> Answer:
+    """Append `causes` to `answer.because`.
+
+    `reason` replaces the answer's own if the answer was fine, and `cause` replaces the default text
+    for an object on which nothing is reported.
+    """
+    if not causes:
+        return answer
+    return replace(
+        answer,
+        reason=reason if answer.state == FINE else answer.reason,
+        cause=cause if answer.cause == UNREPORTED else answer.cause,
+        because=(*answer.because, *causes),
+    )
+
+
+def _cause_identities(answer: Answer) -> Iterator[tuple[Ref, str]]:
+    for each in answer.because:
+        yield replace(each.about, uid=""), each.reason
+        yield from _cause_identities(each)
+
+
+def _with_webhooks(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Add the problems of the admission webhook that refuses a controller's writes."""
+    if (ref := answer.culprit) is not None and ref.kind in webhooks.KINDS:
+        found = _explain_dependency(ref, reader, chain)
+        # The answer itself already says how the call fails.
+        more = [each for each in found.because if each.reason != "WebhookFails"] if found else []
+        return replace(answer, because=(*answer.because, *more))
+    if not answer.because and (required := webhooks.webhooks_blocking_workload(answer, reader)):
+        broken = [
+            each for each in _worst_failing_answers(required, reader, chain) if each.state == BROKEN
+        ]
+        if broken:
+            cause = f"{answer.cause}; its controller's writes must pass a webhook that fails"
+            return replace(answer, cause=cause, next="", because=tuple(broken))
+    return answer
+
+
+def _explain_finalizer_block(
+    kind: Kind, meta: ObjectMeta, reader: CachedReader, chain: Chain
+) -> Answer:
+    """Explain which finalizer keeps a deleted object, and follow its first dependent."""
+    answer = explain_finalizers(kind, meta, reader)
+    for other, below in blocking_dependents(kind, meta, reader)[:1]:
+        if found := _explain_dependency(Ref.of(other, below), reader, chain):
+            return replace(answer, because=(found,))
+    return with_drain_blockers(answer, reader) if kind == NODE else answer
+
+
+def _other_namespace_hint(kind: Kind, name: str, namespace: str, reader: CachedReader) -> str:
+    """Return a suffix for the not-found message that names a namespace with such an object.
+
+    Users easily forget `-n`. If no other namespace has one, the suffix suggests a similar name.
+    """
+    if not kind.namespaced:
+        return ""
+    suggestion = ""
+    try:
+        names = [each.metadata.name for each in reader.list_objects(kind, Meta, namespace)]
+        for close in get_close_matches(name, names, 1, 0.65):
+            suggestion = f"; did you mean {close}?"
+        found = reader.list_objects(kind, Meta, fields=f"metadata.name={name}")
+    except ForbiddenError:
+        return suggestion
+    return f"; there is one in namespace {found[0].metadata.namespace}" if found else suggestion

@@ -1,0 +1,318 @@
+"""Explains each reference of an object to something that does not exist. Pure."""
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import Any, Final
+
+from wherry.api import Json
+from wherry.api import kinds as k
+from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
+from wherry.api.kinds import Kind
+from wherry.api.objects import Meta
+from wherry.api.objects.acme import MANAGED_CERTIFICATE
+from wherry.api.objects.storage import PersistentVolume
+from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, Ref, State, Write
+from wherry.explain import fix
+from wherry.explain.answer import Answer
+from wherry.explain.claim import missing_class_remedy
+from wherry.explain.fix import Remedy
+from wherry.explain.foreign.dependencies import find_secret_writer
+from wherry.explain.reader import CachedReader
+from wherry.explain.references import HARMLESS, NO_TLS, OPTIONAL, FieldReference, find_references
+from wherry.explain.traffic.route import controller_of
+
+_NO_CLASS: Final = "StorageClassNotFound"
+_BUILT_IN_BINDINGS: Final = ("system:", "wherry:", "kubeadm:", "eks:")
+"""Name prefixes of built-in bindings, which also name the accounts of controllers that do not
+run."""
+_MAX_NAMES: Final = 3
+_WEBHOOKS: Final = (k.MUTATING_WEBHOOK_CONFIGURATION, k.VALIDATING_WEBHOOK_CONFIGURATION)
+_IMMUTABLE: Final = ("roleRef", "spec.serviceName", "spec.volume", "spec.dataSource", "annotation")
+_GUARDED: Final = {
+    k.SERVICE_ACCOUNT: "that ServiceAccount's permissions then apply",
+    k.SECRET: "check that this Secret is the one that was meant",
+    k.PERSISTENT_VOLUME_CLAIM: "the pod then writes to that PVC's data",
+}
+
+
+def explain_missing_references(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
+    """Return an answer for each object, data key or port that `obj` names but does not exist.
+
+    References that the user may not read are skipped, and optional ones unless they look misspelt.
+    """
+    found: dict[tuple[Ref, str], Answer] = {}
+    meta = obj["metadata"]
+    if meta["name"].startswith(_BUILT_IN_BINDINGS):
+        return ()
+    holder = Ref(kind, meta["name"], meta.get("namespace", ""), meta.get("uid", ""))
+    named = list(find_references(kind, obj, optional=True))
+    for each in named:
+        with suppress(ForbiddenError, BadRequestError):
+            if _is_controller_account(each) or (
+                each.effect == OPTIONAL and not _is_misspelt(each, named, reader)
+            ):
+                continue
+            for reason, lack, remedy in _find_missing_target(holder, each, reader):
+                about = Ref(each.kind, each.name, each.namespace if each.kind.namespaced else "")
+                answer = Answer(
+                    about,
+                    _severity(each, obj, reader),
+                    reason,
+                    f"{lack}, but {_field_to_correct(each, reason)} refers to it: {each.effect}",
+                    remedy.text,
+                    culprit=_storage_class_ref(each, reader) if reason == _NO_CLASS else None,
+                    fix=remedy.fix,
+                )
+                found.setdefault((about, lack), answer)
+    return tuple(found.values())
+
+
+def _is_controller_account(subject: FieldReference) -> bool:
+    """Tell whether a binding names the account of one of Kubernetes' own controllers.
+
+    These exist only where the controller manager runs each controller with its own credentials.
+    """
+    is_own = subject.name.endswith(
+        ("-controller", "horizontal-pod-autoscaler", "garbage-collector")
+    )
+    return subject.field.startswith("subjects[") and subject.namespace == "kube-system" and is_own
+
+
+def _is_misspelt(
+    optional: FieldReference, named: Sequence[FieldReference], reader: CachedReader
+) -> bool:
+    """Tell whether an optional reference misses a ConfigMap that nothing in `named` uses."""
+    if optional.kind != k.CONFIG_MAP or reader.get_json(
+        optional.kind, optional.name, optional.namespace
+    ):
+        return False
+    names = {
+        each.metadata.name for each in reader.list_objects(optional.kind, Meta, optional.namespace)
+    }
+    return bool(_closest_spelling(optional.name, sorted(names - {each.name for each in named})))
+
+
+def _field_to_correct(reference: FieldReference, reason: str) -> str:
+    """Return the path of the field to correct: the name, or its sibling for a key or port."""
+    holder = reference.field.rpartition(".")[0]
+    if reason == "PortNotFound":
+        return f"{holder}.port"
+    if reason == "KeyNotFound":
+        return f"{holder}.key" if holder.endswith("KeyRef") else f"{holder}.items"
+    return reference.field
+
+
+def _severity(reference: FieldReference, obj: Json, reader: CachedReader) -> State:
+    """Rate a dangling reference: it is a fault unless it does no harm, or another sees to it."""
+    if _is_harmless(reference, obj, reader) or _is_served_anyway(reference, obj, reader):
+        return HINT
+    if reference.field == "roleRef.name" and not reader.is_wherry:
+        return HINT  # providers bind roles of features that are off
+    if reference.kind == k.STORAGE_CLASS and _has_pv_of_class(reference.name, reader):
+        return HINT
+    secret = Ref(reference.kind, reference.name, reference.namespace)
+    # The maker's own answer becomes the cause, and tells whether it fails.
+    return WAITING if reference.kind == k.SECRET and find_secret_writer(secret, reader) else BROKEN
+
+
+def _is_served_anyway(reference: FieldReference, obj: Json, reader: CachedReader) -> bool:
+    """Tell whether a controller that we do not know serves an Ingress despite this reference.
+
+    It may need no IngressClass, and take its certificates from a cloud.
+    """
+    if obj.get("kind") != k.INGRESS.kind or not obj.get("status", {}).get("loadBalancer"):
+        return False
+    if reference.kind == k.INGRESS_CLASS:
+        return not reader.is_wherry
+    return (
+        reference.effect == NO_TLS
+        and not reader.is_wherry
+        and not controller_of(k.INGRESS, obj, reader)
+    )
+
+
+def _is_harmless(reference: FieldReference, obj: Json, reader: CachedReader) -> bool:
+    """Tell whether a dangling reference, such as to a pull Secret, deserves only a hint.
+
+    A binding's missing subject is not harmless if the binding's own namespace has a ServiceAccount
+    of that name.
+    """
+    if reference.kind == k.SERVICE_ACCOUNT and reference.effect in HARMLESS:
+        here = obj["metadata"].get("namespace")
+        return not (here and reader.get_if_permitted(k.SERVICE_ACCOUNT, Meta, reference.name, here))
+    return reference.effect in HARMLESS
+
+
+def _storage_class_ref(claim: FieldReference, reader: CachedReader) -> Ref:
+    found = reader.get_json(claim.kind, claim.name, claim.namespace) or {}
+    return Ref(k.STORAGE_CLASS, found["spec"]["storageClassName"])
+
+
+def _find_missing_target(
+    holder: Ref, reference: FieldReference, reader: CachedReader
+) -> Iterator[tuple[str, str, Remedy]]:
+    """Yield (reason, what is missing, remedy) if the target of `holder`'s reference is lacking.
+
+    The object itself may be missing, or its data key, its port or a claim's StorageClass.
+    """
+    kind = reference.kind
+    target = reader.get_json(kind, reference.name, reference.namespace)
+    if target is None and kind == k.SECRET and _has_managed_certificate(reference, reader):
+        return  # `acme.py` says how far the order is
+    if target is None:
+        where = f" in namespace {reference.namespace}" if kind.namespaced else ""
+        yield (
+            "NotFound",
+            f"does not exist{where}",
+            _missing_reference_remedy(holder, reference, reader),
+        )
+    elif reference.key:
+        keys = [*target.get("data", ()), *target.get("binaryData", ())]
+        if reference.key not in keys:
+            remedy = Remedy(f"add it, or use one of its keys{_format_value_list(keys)}")
+            if close := _closest_spelling(reference.key, keys):
+                found = _fix_reference(holder, reference, "KeyNotFound", close, reader)
+                remedy = Remedy(f"add it, or use its key {close}", found)
+            yield "KeyNotFound", f"has no key {reference.key}", remedy
+    elif kind == k.PERSISTENT_VOLUME_CLAIM and not target["spec"].get("volumeName"):
+        name = target["spec"].get("storageClassName")
+        if (
+            name
+            and reader.get_json(k.STORAGE_CLASS, name) is None
+            and not _has_pv_of_class(name, reader)
+        ):
+            remedy = missing_class_remedy(Ref(kind, reference.name, reference.namespace), reader)
+            yield _NO_CLASS, f"needs StorageClass {name}, which does not exist", remedy
+    elif reference.port and kind == k.SERVICE and target["spec"].get("type") != "ExternalName":
+        ports = target["spec"].get("ports", ())
+        known = [port[field] for port in ports for field in ("port", "name") if port.get(field)]
+        if reference.port not in known:
+            remedy = Remedy(f"use one of its ports{_format_value_list(known)}")
+            meant = [each for each in ports if each.get("targetPort") == reference.port] or ports
+            if len(meant) == 1:
+                port = meant[0]["port"]
+                value = {"number": port} if holder.kind == k.INGRESS else port
+                found = _fix_reference(holder, reference, "PortNotFound", value, reader)
+                remedy = Remedy(f"use the Service's port, {port}", found)
+            yield "PortNotFound", f"has no port {reference.port}", remedy
+
+
+def _has_pv_of_class(class_name: str, reader: CachedReader) -> bool:
+    """Tell whether a PersistentVolume has this class, which then needs no StorageClass."""
+    volumes = reader.list_objects(k.PERSISTENT_VOLUME, PersistentVolume)
+    return any(each.class_name == class_name for each in volumes)
+
+
+def _has_managed_certificate(secret: FieldReference, reader: CachedReader) -> bool:
+    return (
+        reader.get_if_permitted(MANAGED_CERTIFICATE, Meta, secret.name, secret.namespace)
+        is not None
+    )
+
+
+def _format_value_list(values: list[Any]) -> str:
+    return f" ({', '.join(map(str, values))})" if values else ""
+
+
+def _closest_spelling(word: str, others: Sequence[str]) -> str:
+    """Return the only one of `others` that `word` may be a misspelling of, or ""."""
+    plain = {each.lower().replace("_", "-"): each for each in others}
+    word = word.lower().replace("_", "-")
+    found = get_close_matches(word, plain, 2, 0.8)
+    if len(found) != 1 or (
+        found[0] != word and re.sub(r"\d", "", found[0]) == re.sub(r"\d", "", word)
+    ):
+        return ""  # db-1 is no misspelling of db-0
+    return plain[found[0]]
+
+
+def _fix_reference(
+    holder: Ref, wrong: FieldReference, reason: str, value: object, reader: CachedReader
+) -> Fix | None:
+    """Return the fix that sets `value` wherever `holder`, or its workload, has the `wrong` reference."""
+    if (found := fix.workload_of(holder, reader)) is None or wrong.field.startswith(_IMMUTABLE):
+        return None
+    owner, whole = found
+    same = (
+        each
+        for each in find_references(owner.kind, whole, optional=True)
+        if (each.kind, each.name) == (wrong.kind, wrong.name)
+        and (reason == "NotFound" or (each.key, each.port) == (wrong.key, wrong.port))
+    )
+    values = {_field_to_correct(each, reason): value for each in same}
+    if not values or any(field.endswith(".items") for field in values):
+        return None
+    caution = _GUARDED.get(wrong.kind, "") if reason == "NotFound" else ""
+    return fix.set_fields_fix(owner, values, reader, caution)
+
+
+def _missing_reference_remedy(
+    holder: Ref, reference: FieldReference, reader: CachedReader
+) -> Remedy:
+    kind, name = reference.kind, reference.name
+    usual = "create it, or correct the name"
+    if kind == k.RUNTIME_CLASS:
+        usual = "create the RuntimeClass, and give containerd a handler of that name"
+    elif kind == k.INGRESS_CLASS and reader.is_wherry:
+        usual = (
+            "use a class that exists, or create this one with spec.controller: wherry.io/ingress"
+        )
+    elif holder.kind in _WEBHOOKS:
+        helps = f"install the webhook's server again; if it was removed on purpose, delete {holder}"
+        caution = (
+            "its webhooks then no longer check or change requests, which may disable a "
+            "security policy"
+        )
+        return Remedy(helps, fix.delete_fix(holder, caution, reader))
+    try:
+        names = [
+            each.metadata.name for each in reader.list_objects(kind, Meta, reference.namespace)
+        ]
+        only = names[0] if kind == k.INGRESS_CLASS and len(names) == 1 else ""
+        if close := _closest_spelling(name, names) or only:
+            found = _fix_reference(holder, reference, "NotFound", close, reader)
+            return Remedy(f"create it, or use {kind.kind.lower()}/{close}", found)
+        for other in reader.list_objects(kind, Meta, fields=f"metadata.name={name}"):
+            return _other_namespace_remedy(holder, reference, other.metadata.namespace, reader)
+        if reference.field.endswith("serviceAccountName"):
+            account = {"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": name}}
+            ref, arguments = (
+                Ref(kind, name, reference.namespace),
+                ("create", "serviceaccount", name),
+            )
+            return Remedy(
+                usual, fix.make_fix(reader, Write("create", ref, account, arguments=arguments))
+            )
+        own = [each for each in names if each not in ("default", "kube-root-ca.crt")]
+        if kind.namespaced and 0 < len(own) <= _MAX_NAMES:
+            return Remedy(f"{usual}; the namespace has {', '.join(own)}")
+    except NotFoundError:
+        return Remedy(
+            f"install the CRD or API server for {kind.qualified}: the cluster has no such kind"
+        )
+    except ForbiddenError:
+        pass
+    return Remedy(usual)
+
+
+def _other_namespace_remedy(
+    holder: Ref, reference: FieldReference, namespace: str, reader: CachedReader
+) -> Remedy:
+    if not reference.field.startswith("subjects["):
+        return Remedy(
+            f"create it here: there is one in namespace {namespace}, which cannot be used from another"
+        )
+    field = f"{reference.field.removesuffix('name')}namespace"
+    if holder.namespace and reader.get_if_permitted(
+        reference.kind, Meta, reference.name, holder.namespace
+    ):
+        namespace = holder.namespace
+    caution = f"serviceaccount/{reference.name} of namespace {namespace} then gets the role"
+    found = (
+        fix.set_fields_fix(holder, {field: namespace}, reader, caution)
+        if namespace == holder.namespace
+        else None
+    )
+    return Remedy(f"set {field} to {namespace}, which has that ServiceAccount", found)

@@ -1,0 +1,450 @@
+"""What may be wrong with a workload whose pods are ready. Pure but for its reader.
+
+Its pods may report errors, be older than their settings, or be replaced again and again. None of
+that proves a fault, so each is a hint.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+from wherry.api import Json
+from wherry.api import kinds as k
+from wherry.api.errors import ForbiddenError, StatusError
+from wherry.api.history import Change
+from wherry.api.objects import Meta, ObjectMeta, Service
+from wherry.api.quantity import parse_quantity
+from wherry.api.times import format_time, parse_time
+from wherry.control.explanation import HINT, Ref, Write
+from wherry.explain import fix
+from wherry.explain.answer import Answer, Evidence
+from wherry.explain.fix import Remedy
+from wherry.explain.observe import container_log, unused_volumes
+from wherry.explain.observe.change_history import (
+    change_author,
+    changes_of,
+    describe_change,
+    namespace_changes,
+)
+from wherry.explain.observe.clues import Clue, find_clue, find_suspicious_setting
+from wherry.explain.observe.last_change import is_config_reference, modifies_fields
+from wherry.explain.observe.outbound_calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.owners import meta_of, owner_chain
+from wherry.explain.pods.container import is_crash_looping, strip_runtime_prefixes
+from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.probe import Probe
+from wherry.explain.reader import CachedReader, UnavailableEvidence
+from wherry.explain.references import find_references
+from wherry.explain.traffic import policy_check
+from wherry.explain.traffic.service import ready_backends
+from wherry.explain.views import Pod
+from wherry.explain.workloads.workload import pods_of, replica_sets_of
+
+KINDS: Final = (k.POD, k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.REPLICA_SET, k.JOB)
+_POD_METRICS: Final = k.Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
+_CHURN_S: Final = 600.0
+_OFTEN: Final = 3
+_LATELY: Final = 5
+_MAX_CONTAINERS: Final = 3
+_RELOAD_S: Final = 86_400.0
+"""For this long after a mounted file has changed, its program is suspected of not having read it
+again."""
+
+
+def _pod_owners(ref: Ref, meta: ObjectMeta, reader: CachedReader) -> list[ObjectMeta]:
+    if ref.kind == k.DEPLOYMENT:
+        return [each.metadata for each in replica_sets_of(meta, reader)]
+    return [meta]
+
+
+def _active_pods(ref: Ref, reader: CachedReader) -> list[Pod]:
+    """Return the unfinished, undeleted pods of the workload or pod `ref`, oldest first."""
+    if ref.kind == k.POD:
+        pods = list(filter(None, [reader.get_object(k.POD, Pod, ref.name, ref.namespace)]))
+    else:
+        meta = meta_of(ref, reader)
+        above = _pod_owners(ref, meta, reader) if meta else []
+        pods = [pod for owner in above for pod in pods_of(owner, reader)]
+    living = (pod for pod in pods if not pod.finished and not pod.metadata.deleting)
+    return sorted(living, key=lambda pod: pod.metadata.creation_timestamp or "")
+
+
+def watched_containers(ref: Ref, reader: CachedReader) -> Iterator[tuple[Pod, str]]:
+    """Yield the pod of a workload whose recent output `check_ready_workload` reads, with each container's name."""
+    for pod in [each for each in _active_pods(ref, reader) if each.ready][:1]:
+        yield from ((pod, each.name) for each in pod.spec.containers[:_MAX_CONTAINERS])
+
+
+def check_ready_workload(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+    """Yield hints on a ready pod or workload: warnings, logged errors, stale config, churn."""
+    if not reader.can_fetch_evidence:
+        return
+    meta = obj["metadata"]
+    ref = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
+    pods = _active_pods(ref, reader)
+    for pod in [each for each in pods if each.ready][:1]:
+        yield from _warning_event_hints(pod, reader)
+        statuses = pod.status.container_statuses
+        mistakes: list[Answer] = []
+        with suppress(ForbiddenError):
+            mistakes += policy_check.policy_hints_for_pod(pod, reader)
+        if not any(
+            is_crash_looping(each, reader.now) for each in statuses
+        ):  # else its own answer tells
+            for each in list(_logged_error_hints(pod, reader)) or _suspicious_spec_hints(
+                pod, reader
+            ):
+                yield _without_new_policy(each, mistakes)
+        yield from mistakes
+        yield from _stale_config_hints(ref, pod, reader)
+        if reader.may_request_evidence("recent output"):
+            yield from unused_volumes.check_volume_usage(pod, reader)
+            yield from _cpu_throttling_hints(pod, reader)
+    yield from _mixed_image_hints(ref, pods)
+    if kind not in (k.POD, k.JOB):
+        yield from _pod_churn_hints(ref, pods, reader)
+
+
+def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
+    """Drop a remedy that adds a NetworkPolicy, if a wrong port in an existing one is to be mended."""
+    adds = hint.fix and hint.fix.writes[0].about.kind == k.NETWORK_POLICY
+    if adds and any(each.reason == "ServicePortInPolicy" for each in mistakes):
+        return replace(hint, helps="", fix=None)
+    return hint
+
+
+def _warning_event_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint if a ready pod keeps getting Warning Events, as for a probe that cannot run."""
+    ready = (c.last_transition_time or "" for c in pod.status.conditions if c.type == "Ready")
+    since = max(next(ready, ""), format_time(reader.now - _CHURN_S))
+    warnings = [
+        e for e in reader.events_for(pod.metadata) if e.type == "Warning" and e.last_seen > since
+    ]
+    # A missing pull secret is told by `missing_references.py`.
+    warnings = [each for each in warnings if each.reason != "FailedToRetrieveImagePullSecret"]
+    warnings = [each for each in warnings if "Violation" not in each.reason]  # a policy's audit
+    if sum(each.count or 1 for each in warnings) < _OFTEN:
+        return
+    last, remedy = warnings[-1], Remedy()
+    if last.reason == "Unhealthy":
+        container = last.involved_object.field_path.partition("{")[2].rstrip("}")
+        manifest = ContainerManifest.from_pod(
+            pod.metadata, container or pod.spec.containers[0].name, reader
+        )
+        remedy = Probe.from_event_message(last.message, manifest).remedy(last.message)
+    cause = f"is ready, but its node keeps warning: {strip_runtime_prefixes(last.message)}"
+    yield Answer(
+        Ref.of(k.POD, pod.metadata), HINT, "RepeatedWarning", cause, remedy.text, fix=remedy.fix
+    )
+
+
+def logged_errors(pod: Pod, reader: CachedReader) -> Iterator[tuple[str, list[str]]]:
+    """Yield each container that has logged an error in the last five minutes, with its lines."""
+    for container in pod.spec.containers[:_MAX_CONTAINERS]:
+        lines = container_log.read_log_lines(pod, container.name, reader, recent=True)
+        if not isinstance(lines, UnavailableEvidence) and container_log.last_error_lines(lines):
+            yield container.name, lines
+
+
+def clue_for(pod: Pod, container: str, errors: Sequence[str], reader: CachedReader) -> Clue | None:
+    """Return what the pod's spec or the network says about errors in a ready container's log."""
+    manifest = ContainerManifest.from_pod(pod.metadata, container, reader)
+    clue = find_clue(errors, manifest)
+    if (clue is None or clue.is_guess) and any(map(NETWORK_ERROR.search, errors)):
+        return find_blocked_call(pod, manifest, errors, reader) or clue
+    return clue
+
+
+def _logged_error_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint for an error in a ready pod's log, if it can be explained or keeps coming."""
+    for name, lines in logged_errors(pod, reader):
+        errors, manifest = (
+            container_log.last_error_lines(lines),
+            ContainerManifest.from_pod(pod.metadata, name, reader),
+        )
+        clue = clue_for(pod, name, errors, reader)
+        hint = Answer(manifest.pod, HINT, "ErrorInOutput", "", container=name, output=tuple(errors))
+        if clue is not None:
+            cause = f"is ready, but container {name} logs an error{', perhaps' if clue.is_guess else ''} because {clue.text}"
+            yield replace(hint, cause=cause, helps=clue.helps, fix=clue.fix)
+            return
+        # One that has logged much since then has got over them.
+        if len(
+            alarms := container_log.error_level_lines(lines)
+        ) >= _OFTEN and container_log.error_level_lines(lines[-_LATELY:]):
+            clue = find_suspicious_setting(manifest)
+            cause = f"is ready, but container {name} has logged {len(alarms)} errors within five minutes"
+            if clue:
+                yield replace(
+                    hint, cause=f"{cause}, and {clue.text}", helps=clue.helps, fix=clue.fix
+                )
+            else:
+                yield replace(
+                    hint,
+                    cause=cause,
+                    helps="fix the error that the program reports",
+                    error=alarms[-1].strip(),
+                )
+            return
+
+
+def _cpu_throttling_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint if a container uses all of its CPU limit."""
+    limits = {
+        c.name: str(c.resources.limits["cpu"])
+        for c in pod.spec.containers
+        if "cpu" in c.resources.limits
+    }
+    with suppress(StatusError):
+        metrics = (
+            reader.get_json(_POD_METRICS, pod.metadata.name, pod.metadata.namespace)
+            if limits
+            else None
+        )
+        for each in (metrics or {}).get("containers", ()):
+            limit = limits.get(each["name"], "")
+            if (
+                limit
+                and 10 * parse_quantity(each["usage"].get("cpu", "0"))
+                >= 9 * parse_quantity(limit)
+                > 0
+            ):
+                cause = f"is ready, but container {each['name']} is throttled: it uses all of its CPU limit of {limit}"
+                yield Answer(
+                    Ref.of(k.POD, pod.metadata),
+                    HINT,
+                    "CPUThrottled",
+                    cause,
+                    "raise resources.limits.cpu, or remove it",
+                )
+
+
+def backend_workload_hints(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
+    """Yield the hints on the workloads behind a Service, an Ingress or a route."""
+    meta = obj["metadata"]
+    names = {(r.name, r.namespace): None for r in find_references(kind, obj) if r.kind == k.SERVICE}
+    for name, namespace in [(meta["name"], meta["namespace"])] if kind == k.SERVICE else names:
+        service = (
+            reader.get_object(k.SERVICE, Service, name, namespace)
+            if reader.may_request_evidence("recent output")
+            else None
+        )
+        for _, pod, _ in islice(ready_backends(service, reader) if service else (), 1):
+            top = [Ref.of(k.POD, pod.metadata), *owner_chain(Ref.of(k.POD, pod.metadata), reader)][
+                -1
+            ]
+            if top.kind in KINDS and (whole := reader.get_json(top.kind, top.name, top.namespace)):
+                yield from (
+                    each
+                    for each in check_ready_workload(top.kind, whole, reader)
+                    if each.about.kind == k.POD
+                )
+
+
+def _mixed_image_hints(ref: Ref, pods: Sequence[Pod]) -> Iterator[Answer]:
+    """Yield a hint if ready pods run different builds of one tag, as each node has cached it."""
+    builds = defaultdict(set)
+    for pod in (each for each in pods if each.ready):
+        for each in (s for s in pod.status.container_statuses if "@" in s.image_id):
+            builds[each.image].add(each.image_id.rpartition("@")[2])
+    for image in [name for name, found in builds.items() if len(found) > 1][:1]:
+        cause = f"runs {len(builds[image])} different builds of {image}: the tag has moved since a node pulled it"
+        helps = "give each build its own tag, or set imagePullPolicy to Always and restart the pods"
+        yield Answer(ref, HINT, "MixedImages", cause, helps)
+
+
+def _suspicious_spec_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint for a container's bad variable or unreachable host, from its spec alone."""
+    if not reader.may_request_evidence("recent output"):  # following connections costs as much
+        return
+    for container in pod.spec.containers[:_MAX_CONTAINERS]:
+        manifest = ContainerManifest.from_pod(pod.metadata, container.name, reader)
+        odd = find_suspicious_setting(manifest)
+        if clue := odd or find_blocked_call(pod, manifest, (), reader):
+            cause = f"is ready, but {clue.text}"
+            if odd:
+                cause = (
+                    f"is ready, but a setting of container {container.name} looks wrong: {odd.text}"
+                )
+            yield Answer(
+                Ref.of(k.POD, pod.metadata),
+                HINT,
+                "SuspiciousSetting",
+                cause,
+                clue.helps,
+                fix=clue.fix,
+            )
+            return
+
+
+def with_logged_errors(answer: Answer, reader: CachedReader) -> Answer:
+    """Add recently logged errors to the answer for a healthy pod or workload.
+
+    If no container has a readinessProbe, also note that being Ready says little.
+    """
+    if answer.about.kind not in KINDS or answer.reason not in ("Ready", "Running"):
+        return answer
+    for pod in [each for each in _active_pods(answer.about, reader) if each.ready][:1]:
+        for name, lines in logged_errors(pod, reader):
+            cause = answer.cause + (
+                f", but container {name} has logged an error"
+                if container_log.error_level_lines(lines)
+                else ""
+            )
+            answer = replace(
+                answer,
+                cause=cause,
+                container=name,
+                output=tuple(container_log.last_error_lines(lines)),
+            )
+            break
+        read = container_log.read_log_lines(pod, pod.spec.containers[0].name, reader, recent=True)
+        if isinstance(read, UnavailableEvidence) and read.why:
+            answer = replace(answer, unchecked=(*answer.unchecked, f"its output ({read.why})"))
+        containers = ContainerManifest.from_pod(pod.metadata, "", reader).spec.get("containers", ())
+        if answer.reason == "Ready" and not any("readinessProbe" in each for each in containers):
+            answer = replace(
+                answer,
+                unchecked=(
+                    *answer.unchecked,
+                    "whether its program works (it has no readinessProbe)",
+                ),
+            )
+    return answer
+
+
+def _stale_config_hints(ref: Ref, pod: Pod, reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint for each ConfigMap or Secret that changed after the pod's containers started."""
+    running = (each.state.running for each in pod.status.container_statuses)
+    began = min((parse_time(r.started_at) for r in running if r and r.started_at), default=None)
+    whole = reader.get_json(k.POD, pod.metadata.name, pod.metadata.namespace)
+    if began is None or whole is None:
+        return
+    for used, how in _config_read_at_start(whole).items():
+        source = reader.get_if_permitted(
+            used.kind, Meta, used.name, used.namespace
+        ) and reader.get_json(used.kind, used.name, used.namespace)
+        if not source or last_write_time(source) <= began:
+            continue
+        since = began + 1 if how else max(began + 1, reader.now - _RELOAD_S)
+        changes = changes_of(used, since, reader)
+        edits = [c for c in (changes if isinstance(changes, list) else ()) if _is_data_change(c)]
+        if edits and (how or not change_author(edits[-1]).startswith("system:")):
+            seen = describe_change(used, edits[-1], reader)
+        elif not reader.is_wherry and (at := last_write_time(source, "f:data")) > since:
+            seen = f"{used} was written at {format_time(at)}, according to its managedFields"
+        else:
+            continue
+        effect = (
+            how
+            or "the files are new, but a program that reads them only at startup has the old ones"
+        )
+        restarts = ref.kind not in (k.POD, k.JOB, k.REPLICA_SET)
+        yield Answer(
+            Ref.of(k.POD, pod.metadata),
+            HINT,
+            "StaleConfig",
+            f"started before {used} was changed: {effect}",
+            f"restart {ref}" if restarts else "recreate the pod",
+            evidence=(Evidence("change", seen, used),),
+            fix=fix.make_fix(reader, Write("restart", ref)) if restarts else None,
+        )
+
+
+def _is_data_change(change: Change) -> bool:
+    return (change.type == "ADDED" and not change.found) or modifies_fields(
+        change, ("data", "binaryData")
+    )
+
+
+def last_write_time(obj: Json, field: str = "") -> float:
+    """Return when an object was last written, except for its status; with `field`, by a manager of it."""
+    meta = obj.get("metadata", {})
+    entries = (e for e in meta.get("managedFields", ()) if not e.get("subresource"))
+    own = (e.get("time") for e in entries if not field or field in e.get("fieldsV1", ()))
+    return max(
+        (parse_time(each) for each in (meta.get("creationTimestamp"), *own) if each), default=0.0
+    )
+
+
+def _config_read_at_start(pod: Json) -> dict[Ref, str]:
+    """Map each ConfigMap and Secret of `pod` to why an update does not reach the container.
+
+    The reason is "" for an ordinary volume, whose files are updated.
+    """
+    spec, found = pod["spec"], dict[Ref, str]()
+    mounts = [m for c in spec["containers"] for m in c.get("volumeMounts", ()) if "subPath" in m]
+    single = tuple(
+        f"spec.volumes[{index}]."
+        for index, volume in enumerate(spec.get("volumes", ()))
+        if any(mount["name"] == volume["name"] for mount in mounts)
+    )
+    for each in (r for r in find_references(k.POD, pod) if is_config_reference(r.kind, r.name)):
+        used = Ref(each.kind, each.name, each.namespace)
+        if each.field.startswith("spec.containers"):
+            found[used] = "variables keep their old values"
+        elif each.field.startswith(single):
+            found[used] = "a file that is mounted with subPath stays as it was"
+        elif each.field.startswith("spec.volumes"):
+            found.setdefault(used, "")
+    return found
+
+
+def _pod_churn_hints(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
+    """Yield a hint if a workload's pods are replaced often, which no restart count shows."""
+    since = reader.memoize("churn since", lambda: reader.now - _CHURN_S)
+    meta = meta_of(ref, reader)
+    young = (parse_time(pod.metadata.creation_timestamp or "") > since for pod in pods[-1:])
+    if meta is None or not any(young):
+        return
+    changes = reader.memoize(
+        ("churn", ref.namespace),
+        lambda: namespace_changes(ref.namespace, since, reader.now, reader),
+    )
+    if isinstance(changes, UnavailableEvidence):
+        return
+    uids = {each.uid for each in _pod_owners(ref, meta, reader)}
+    deleted = {
+        c.uid: c
+        for c in reversed(changes)
+        if c.owner in uids and c.kind == "Pod" and _is_deletion(c)
+    }
+    edits = [
+        c
+        for c in changes
+        if c.uid == meta.uid and modifies_fields(c, ("spec.template", "spec.replicas"))
+    ]
+    if len(deleted) < _OFTEN:
+        return
+    counts = Counter(each for c in edits for each in c.fields if each.startswith("spec."))
+    field = max(counts, key=counts.__getitem__, default="")
+    same = [c for c in edits if field in c.fields]
+    if len(same) > _OFTEN and (field != "spec.replicas" or len(set(map(change_author, same))) > 1):
+        why = f"{field} was changed {len(same)} times, by {_format_change_authors(same)}"
+        helps = (
+            "unless that was done by hand, make sure that only one tool sets that field, and only "
+            "when it differs"
+        )
+    elif not edits and len(deleted) >= 2 * len(pods):
+        why, helps = (
+            f"they were deleted by {_format_change_authors(list(deleted.values()))}",
+            "stop what deletes or evicts them",
+        )
+        helps += f"; wherry history -n {ref.namespace} shows each change"
+    else:
+        return
+    cause = f"has replaced {len(deleted)} pods in {_CHURN_S / 60:g} minutes: {why}"
+    yield Answer(ref, HINT, "ReplacedOften", cause, helps)
+
+
+def _is_deletion(change: Change) -> bool:
+    """Tell whether a change is a deletion: a user's `deletionTimestamp`, or the final removal."""
+    return change.type == "DELETED" or "metadata.deletionTimestamp" in change.fields
+
+
+def _format_change_authors(changes: Sequence[Change]) -> str:
+    names = (change_author(c) + (f" ({c.manager})" if c.manager else "") for c in changes)
+    return " and ".join(name for name, _ in Counter(names).most_common(2))

@@ -1,0 +1,84 @@
+"""Removes what overlay, proxy, dns and the CNI plug-ins have put into the kernel."""
+
+import re
+import socket
+import sys
+from contextlib import suppress
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Final
+
+from pyroute2 import IPRoute, NetlinkError
+
+from wherry.host.ruleset import parse_save
+from wherry.machine.install.commands import find_program, output_or_none, run
+from wherry.machine.install.filter_rules import iptables_removal_input, leftover_nft_objects
+from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.record import InstalledNode, Record
+
+_DEVICES: Final = re.compile(r"cni0|flannel(-v6)?\.[0-9]+|flannel-wg(-v6)?")
+_ROUTERS: Final = ("bridge", "tun", "wireguard")
+"""Kinds of devices whose owner may have come to rely on IP forwarding."""
+_MAIN_TABLE: Final = 254
+
+
+def remove_network(record: Record, node: InstalledNode) -> None:
+    """Remove the pod network's packet filter rules, devices, routes and addresses.
+
+    IP forwarding is turned off if it was off before the installation and no remaining bridge, tun
+    or WireGuard device may need it.
+    """
+    if find_program("iptables"):
+        run(sys.executable, "-m", "wherry.cli", "proxy", "--cleanup")
+    for program in _iptables_in_use():
+        saved = parse_save(output_or_none(f"{program}-save") or "")
+        for text in iptables_removal_input(saved):
+            run(f"{program}-restore", "--noflush", "-w", "10", stdin=text)
+    for name in leftover_nft_objects(
+        output_or_none("nft", "list", "ruleset") or "", record.nftables
+    ):
+        output_or_none("nft", "delete", *name.split())
+    with IPRoute() as kernel:
+        _remove_devices(kernel, node)
+        _remove_routes(kernel, node)
+        kinds = {link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") for link in kernel.get_links()}
+    if not record.forwarded and kinds.isdisjoint(_ROUTERS):
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
+
+
+def _iptables_in_use() -> list[str]:
+    """Return the iptables and ip6tables variants that may hold rules on this machine.
+
+    A legacy variant is included only if it has tables, because running it loads kernel modules.
+    """
+    found = []
+    for family in ("ip", "ip6"):
+        found.append(
+            f"{family}tables-nft" if find_program(f"{family}tables-nft") else f"{family}tables"
+        )
+        if read_text_or_empty(f"/proc/net/{family}_tables_names"):
+            found.append(f"{family}tables-legacy")
+    return found
+
+
+def _remove_devices(kernel: IPRoute, node: InstalledNode) -> None:
+    links = list(kernel.get_links())
+    ours = {link["index"] for link in links if _DEVICES.fullmatch(link.get_attr("IFLA_IFNAME"))}
+    for link in links:
+        if link["index"] in ours or link.get_attr("IFLA_MASTER") in ours:
+            with suppress(NetlinkError):  # a veth goes with its pod's namespace
+                kernel.link("del", index=link["index"])
+    for address in list(kernel.get_addr(family=socket.AF_INET, label="lo")):
+        if (local := address.get_attr("IFA_LOCAL")) in node.dns_addresses:
+            kernel.addr("del", index=address["index"], address=local, prefixlen=32)
+
+
+def _remove_routes(kernel: IPRoute, node: InstalledNode) -> None:
+    """Remove the routes to other nodes' pods that use no tunnel (host-gw)."""
+    for pods in map(ip_network, node.pod_ranges):
+        family = socket.AF_INET if pods.version == 4 else socket.AF_INET6
+        for route in list(kernel.get_routes(family=family, table=_MAIN_TABLE)):
+            if route["dst_len"] > pods.prefixlen and route.get_attr("RTA_GATEWAY"):
+                subnet = ip_network((route.get_attr("RTA_DST"), route["dst_len"]))
+                if subnet.network_address in pods:
+                    kernel.route("del", dst=str(subnet), family=family)
