@@ -31,7 +31,7 @@ def anchors(page: Path) -> set[str]:
 
 
 @pages
-def test_links_lead_somewhere(page):
+def test_links_and_anchors_in_docs_are_not_broken(page):
     broken = []
     for link in re.findall(r"\]\(([^)\s]+)\)", page.read_text()):
         path, _, anchor = link.partition("#")
@@ -98,7 +98,7 @@ def test_messages_cite_pages_that_wherry_docs_has():
         assert anchor in {"", *anchors(ROOT / "docs" / f"{page}.md")}, page
 
 
-def test_generated_pages_are_what_the_program_says():
+def test_generated_doc_pages_are_up_to_date():
     checked = subprocess.run(
         [sys.executable, ROOT / "scripts/docs", "--check"], capture_output=True, text=True
     )
@@ -154,7 +154,7 @@ def test_the_index_lists_every_decision_by_its_title():
         assert f"[{number}]({path.name}) {title}\n" in index
 
 
-def test_the_tour_can_be_read_in_a_week():
+def test_code_tour_files_exist_and_total_under_10000_lines():
     """Its files exist, and are fewer than 10,000 lines together."""
     files = set(re.findall(r"^\| \[`([^`]+)`\]", TOUR, re.MULTILINE))
     assert len(files) > 30

@@ -17,11 +17,11 @@ from pure import PureContract, is_pure, pure_modules
         ("Purely technical.", False),
     ],
 )
-def test_a_docstring_says_so(docstring: str, pure: bool) -> None:
+def test_docstring_marks_a_module_as_pure(docstring: str, pure: bool) -> None:
     assert is_pure(f'"""{docstring}"""\nPURE = "Pure."\n') is pure
 
 
-def test_a_package_says_it_for_its_modules(tmp_path) -> None:
+def test_pure_modules_are_found_from_package_and_module_docstrings(tmp_path) -> None:
     for path, docstring in {
         "whole/__init__.py": "Rules. Pure.",
         "whole/part.py": "A rule. Pure.",

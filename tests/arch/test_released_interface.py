@@ -146,7 +146,7 @@ def refusals(old: ast.arguments, now: Callable, where: str, skip: int = 0) -> It
 
 
 @every_release
-def test_names_parameters_and_fields(revision):
+def test_released_names_parameters_and_fields_still_exist(revision):
     modules = dict(public_modules(revision))
     assert sum(bool(defined(node)) for body in modules.values() for node in body) > 250
     found = [
@@ -173,14 +173,14 @@ def test_names_parameters_and_fields(revision):
         ("@dataclass\nclass C: a: int", "@dataclass\nclass C: a: int; b: int", "m.C(a)"),
     ],
 )
-def test_a_break_is_found(then, now, said):
+def test_checker_detects_breaking_api_changes(then, now, said):
     module = ModuleType("m")
     exec(f"from dataclasses import dataclass\n{now}", vars(module))  # noqa: S102
     found = "\n".join(breaks(ast.parse(then).body, module, "m"))
     assert said in found if said else not found
 
 
-def test_yaml_text_takes_the_calls_of_the_second_release():
+def test_yaml_text_stays_compatible_with_the_second_release():
     said = ['line 2: key "a" already set in map']
     (document,) = yaml_text.decode_all(data=b"a: 1\na: 2\n")
     assert (document.value, document.line, document.duplicates) == ({"a": 2}, 1, said)
@@ -200,7 +200,7 @@ def flags_of(words: list[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("revision", released.ALL[1:], ids=lambda each: each[:8])
-def test_flags(revision):
+def test_released_cli_flags_still_exist(revision):
     page = documented(revision, "docs/flags.md")
     sections = re.findall(r"^## wherry (.+)\n((?:(?!## ).*\n)*)", page, re.MULTILINE)
     assert len(sections) > 30
@@ -211,7 +211,7 @@ def test_flags(revision):
 
 
 @every_release
-def test_routes(revision):
+def test_released_api_resources_and_grpc_methods_still_exist(revision):
     """Other tests compare the list of resources with discovery, and the `.proto` with the stubs."""
     proto = "proto/wherry/wire/v1/cluster.proto"
     resources = "tests/support/objects/api_resources.txt"

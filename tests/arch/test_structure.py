@@ -39,7 +39,7 @@ def test_wherry_is_a_namespace_split_over_the_source_roots() -> None:
     assert [r for r in ROOTS if (ROOT / r / "wherry" / "__init__.py").exists()] == []
 
 
-def test_no_package_is_a_heap_of_modules() -> None:
+def test_no_package_has_more_than_25_modules() -> None:
     """A topic gets a folder. Only the catalogue of kinds is a flat list."""
     modules = Counter(p.parent.relative_to(ROOT) for p in SOURCES if p.name != "__init__.py")
     del modules[Path("master/wherry/kinds")]
@@ -73,7 +73,7 @@ def bare_tasks(node: ast.AST, function: str = "") -> Iterator[str]:
         yield from bare_tasks(child, node.name if isinstance(node, Function) else function)
 
 
-def test_every_way_to_start_a_bare_task_is_seen() -> None:
+def test_checker_detects_each_way_to_start_a_task_outside_a_task_group() -> None:
     bare = "asyncio.ensure_future ensure_future asyncio.create_task create_task asyncio.Task"
     bare += " loop.create_task self._loop.create_task asyncio.get_running_loop().create_task"
     for call in bare.split():
@@ -81,7 +81,7 @@ def test_every_way_to_start_a_bare_task_is_seen() -> None:
     assert list(bare_tasks(ast.parse("def f(): tasks.create_task(x)"))) == []
 
 
-def test_no_bare_task() -> None:
+def test_no_asyncio_task_is_started_outside_a_task_group() -> None:
     """Every task belongs to a `TaskGroup`, which waits for the task and raises its error."""
     found = Counter(
         f"{path.relative_to(ROOT).parts[2]}.{function}"
@@ -158,7 +158,7 @@ def test_tls_clients_get_their_context_from_one_module() -> None:
     assert {"/".join(path.parts[2:]) for path in found} == set(OWN_TLS_CONTEXTS)
 
 
-def test_no_pickle() -> None:
+def test_no_source_file_imports_pickle() -> None:
     """Whoever unpickles bytes from a socket gives a shell away."""
     guilty = [p for p in SOURCES if re.search(r"^\s*(import|from) pickle", p.read_text(), re.M)]
     assert guilty == []

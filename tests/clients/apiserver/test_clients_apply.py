@@ -68,7 +68,7 @@ def test_apply_conflicts_and_force(kubectl: Session) -> None:
 
 
 @every_build
-def test_from_client_side_apply_and_back(kubectl: Session) -> None:
+def test_switching_between_client_side_and_server_side_apply_works(kubectl: Session) -> None:
     """The annotation hands over; newer builds also patch managedFields, by JSON patch."""
     kubectl.play(
         """
@@ -92,7 +92,7 @@ def test_from_client_side_apply_and_back(kubectl: Session) -> None:
 
 
 @both_ends
-def test_unknown_fields_are_named(kubectl: Session) -> None:
+def test_apply_error_names_the_unknown_field(kubectl: Session) -> None:
     kubectl.play(
         """
         $ apply --server-side --validate=false -f -             # < misspelt, exit 1
@@ -169,7 +169,7 @@ def test_managed_fields_show_who_set_what(hollow: HollowCluster, namespace: str)
          'error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line 3: key "a" already set in map'),
     ],
 )  # fmt: skip
-def test_refusals(
+def test_invalid_apply_requests_get_expected_status_and_message(
     hollow: HollowCluster, namespace: str, query: str, body: Any, status: int, message: str
 ) -> None:
     path = f"/api/v1/namespaces/{namespace}/configmaps/x?{query}"
@@ -189,7 +189,9 @@ def test_only_an_apply_can_be_forced(hollow: HollowCluster, namespace: str) -> N
     )
 
 
-def test_a_status_has_managers_of_its_own(hollow: HollowCluster, namespace: str) -> None:
+def test_status_subresource_has_its_own_field_managers(
+    hollow: HollowCluster, namespace: str
+) -> None:
     path = f"/api/v1/namespaces/{namespace}/pods/p"
     head: dict[str, Any] = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}}
     # Nobody else writes the status of a pod that no scheduler cares for.
@@ -212,7 +214,9 @@ def test_a_status_has_managers_of_its_own(hollow: HollowCluster, namespace: str)
     assert condition not in made["status"].get("conditions", [])
 
 
-def test_a_scale_has_managers_of_its_own(hollow: HollowCluster, namespace: str) -> None:
+def test_scale_subresource_has_its_own_field_managers(
+    hollow: HollowCluster, namespace: str
+) -> None:
     path = f"/apis/apps/v1/namespaces/{namespace}/deployments/web"
     query = "fieldManager=me"
     status, _ = hollow.ask(f"{path}?{query}", method="PATCH", body=WEB.encode(), headers=APPLY)
@@ -241,7 +245,9 @@ def test_a_scale_has_managers_of_its_own(hollow: HollowCluster, namespace: str) 
     assert "f:replicas" not in mine["me", ""]["f:spec"]
 
 
-def test_a_controller_that_applies(hollow: HollowCluster, namespace: str) -> None:
+def test_lightkube_field_managers_keep_their_own_keys_of_one_object(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """lightkube: two controllers keep their keys of one object, and nothing of the other's."""
     config = lightkube.KubeConfig.from_file(str(hollow.kubeconfig))
 
@@ -264,7 +270,7 @@ def test_a_controller_that_applies(hollow: HollowCluster, namespace: str) -> Non
         assert last.data == {"a": "2", "c": "1"}
 
 
-def test_kr8s_applies(hollow: HollowCluster, namespace: str) -> None:
+def test_kr8s_creates_an_object_by_server_side_apply(hollow: HollowCluster, namespace: str) -> None:
     async def main() -> None:
         async with kr8s_api(hollow, namespace) as api:
             path = "configmaps/k?fieldManager=kr8s&force=true"
@@ -311,7 +317,9 @@ def test_apply_over_grpc(hollow: HollowCluster, namespace: str) -> None:
             patch(request("", 3))
 
 
-def test_what_the_cluster_itself_writes_is_tracked(hollow: HollowCluster, namespace: str) -> None:
+def test_controller_writes_are_tracked_in_managed_fields(
+    hollow: HollowCluster, namespace: str
+) -> None:
     path = f"/apis/apps/v1/namespaces/{namespace}/deployments"
     status, _ = hollow.ask(
         f"{path}/web?fieldManager=me", method="PATCH", body=WEB.encode(), headers=APPLY

@@ -17,7 +17,9 @@ def example(hollow: HollowCluster, *arguments: str) -> "subprocess.CompletedProc
     return subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
 
 
-def test_a_deployment_over_grpc(hollow: HollowCluster, namespace: str) -> None:
+def test_grpc_example_creates_and_deletes_a_deployment(
+    hollow: HollowCluster, namespace: str
+) -> None:
     done = example(hollow, "--namespace", namespace, "--replicas", "3", "--delete")
     assert done.returncode == 0, done.stderr
     assert "hello-grpc: 3 pods are ready" in done.stdout
@@ -25,14 +27,16 @@ def test_a_deployment_over_grpc(hollow: HollowCluster, namespace: str) -> None:
     assert hollow.ask(path)[0] == 404
 
 
-def test_a_namespace_that_does_not_exist(hollow: HollowCluster) -> None:
+def test_grpc_example_reports_a_missing_namespace_without_traceback(hollow: HollowCluster) -> None:
     done = example(hollow, "--namespace", "none")
     assert done.returncode == 1
     assert 'namespaces "none" not found' in done.stderr
     assert "Traceback" not in done.stderr
 
 
-def test_a_rollout_that_cannot_end_is_a_failure(hollow: HollowCluster, namespace: str) -> None:
+def test_grpc_example_fails_when_quota_blocks_the_rollout(
+    hollow: HollowCluster, namespace: str
+) -> None:
     quota = {"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}}
     hollow.ask(f"/api/v1/namespaces/{namespace}/resourcequotas", method="POST", body=quota)
     path = f"/api/v1/namespaces/{namespace}/resourcequotas/none"

@@ -149,7 +149,9 @@ def greeted(obj: Any) -> Any:
     return obj if "greeting" in obj["metadata"].get("annotations", {}) else None
 
 
-def test_an_operator(hollow: HollowCluster, namespace: str) -> None:
+def test_kopf_operator_runs_handlers_and_holds_objects_by_finalizer(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """Handlers run, what they write is kept, the finalizer holds the object until they have run."""
     path = f"/api/v1/namespaces/{namespace}/configmaps"
     operator = Greeter(hollow)
@@ -167,7 +169,9 @@ def test_an_operator(hollow: HollowCluster, namespace: str) -> None:
     assert "greeting" not in str(hollow.ask(f"{path}/other")[1])
 
 
-def test_an_index_a_timer_and_events(hollow: HollowCluster, namespace: str) -> None:
+def test_kopf_index_timer_and_events_follow_config_map_changes(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """What handlers keep in memory follows the cluster: a list first, then a watch."""
     path = f"/api/v1/namespaces/{namespace}/configmaps"
 
@@ -197,7 +201,9 @@ def test_an_index_a_timer_and_events(hollow: HollowCluster, namespace: str) -> N
     assert "ADDED c" in operator.seen  # it was watched
 
 
-def test_a_custom_kind_with_webhooks(hollow: HollowCluster, namespace: str, tmp_path: Path) -> None:
+def test_kopf_crd_works_with_webhooks_defaults_and_pruning(
+    hollow: HollowCluster, namespace: str, tmp_path: Path
+) -> None:
     """Webhooks, defaults and pruning meet in one object; the definition waits for its finalizer."""
     path, defined = (
         f"/apis/{GROUP}/v1/namespaces/{namespace}/widgets",

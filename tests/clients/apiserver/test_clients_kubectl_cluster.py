@@ -33,7 +33,7 @@ def node(hollow: HollowCluster) -> Iterator[str]:
 
 
 @every_build
-def test_a_node_is_described(kubectl: Session, node: str) -> None:
+def test_describe_node_shows_conditions_lease_and_capacity(kubectl: Session, node: str) -> None:
     kubectl.play(
         """
         $ describe node {node}                          # until
@@ -54,7 +54,9 @@ def test_a_node_is_described(kubectl: Session, node: str) -> None:
 
 
 @every_build
-def test_draining(kubectl: Session, node: str) -> None:
+def test_drain_moves_deployment_pods_and_needs_force_for_bare_pods(
+    kubectl: Session, node: str
+) -> None:
     """Pods of a Deployment move; a pod that nobody would make again asks for --force."""
     kubectl("create", "deployment", "web", "--image=nginx:1", "--replicas=6")
     kubectl("rollout", "status", "deployment/web", "--timeout=90s")
@@ -84,7 +86,7 @@ def test_draining(kubectl: Session, node: str) -> None:
 
 
 @every_build
-def test_configuration(kubectl: Session) -> None:
+def test_kubectl_creates_and_describes_configuration_objects(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create configmap settings --from-literal=colour=red --from-literal=size=2
@@ -129,7 +131,7 @@ def test_configuration(kubectl: Session) -> None:
 
 
 @both_ends
-def test_namespaces(kubectl: Session) -> None:
+def test_kubectl_creates_a_namespace_and_rejects_a_duplicate(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create namespace {namespace}-more
@@ -160,7 +162,7 @@ def test_namespaces(kubectl: Session) -> None:
 
 
 @every_build
-def test_events(kubectl: Session) -> None:
+def test_get_events_lists_the_events_of_a_new_deployment(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create deployment web --image=nginx:1
@@ -217,7 +219,7 @@ def namespaces_on_their_way_out(kubectl: Session) -> list[Any]:
 
 
 @both_ends
-def test_the_proxy(kubectl: Session) -> None:
+def test_kubectl_proxy_serves_the_api_over_plain_http(kubectl: Session) -> None:
     """Plain HTTP on the loopback for whatever has no certificate."""
     with kubectl.running("proxy", "--port=0") as proxying:
         assert proxying.stdout is not None

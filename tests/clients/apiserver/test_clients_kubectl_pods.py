@@ -18,7 +18,7 @@ spec:
 
 
 @every_build
-def test_pods_from_a_file(kubectl: Session) -> None:
+def test_kubectl_creates_and_gets_pods_from_a_manifest(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < pod
@@ -70,7 +70,7 @@ def test_pods_from_a_file(kubectl: Session) -> None:
 
 
 @every_build
-def test_logs_and_streams_of_pods_without_processes(kubectl: Session) -> None:
+def test_kubectl_logs_and_streams_are_answered_for_hollow_pods(kubectl: Session) -> None:
     # Of several containers kubectl shows the logs in the order of a Go map: in any.
     kubectl.play(
         """
@@ -113,7 +113,7 @@ def test_logs_and_streams_of_pods_without_processes(kubectl: Session) -> None:
 
 
 @every_build
-def test_a_forwarded_port_ends_with_a_reason(kubectl: Session) -> None:
+def test_port_forward_to_a_hollow_pod_fails_with_a_reason(kubectl: Session) -> None:
     kubectl("run", "web", "--image=nginx:1")
     kubectl.play("$ wait --for=condition=Ready pod/web --timeout=90s  # until")
     with kubectl.running("port-forward", "pod/web", ":80") as forwarding:
@@ -123,7 +123,7 @@ def test_a_forwarded_port_ends_with_a_reason(kubectl: Session) -> None:
 
 
 @every_build
-def test_watching(kubectl: Session) -> None:
+def test_get_watch_prints_pod_changes(kubectl: Session) -> None:
     nobody = json.dumps({"spec": {"schedulerName": "nobody"}})
     kubectl("run", "idle", "--image=nginx:1", f"--overrides={nobody}")
     with kubectl.running("get", "pods", "-w") as watching:
@@ -155,7 +155,7 @@ def _read_until(process: "subprocess.Popen[str]", word: str) -> list[list[str]]:
 
 
 @every_build
-def test_waiting(kubectl: Session) -> None:
+def test_kubectl_wait_handles_conditions_jsonpath_create_and_delete(kubectl: Session) -> None:
     kubectl.play(
         """
         $ run web --image=nginx:1
@@ -180,7 +180,7 @@ def test_waiting(kubectl: Session) -> None:
 
 
 @every_build
-def test_the_ways_to_delete(kubectl: Session) -> None:
+def test_kubectl_delete_options_work_on_pods(kubectl: Session) -> None:
     for name in ("a", "b", "c", "d", "e"):
         kubectl("run", name, "--image=nginx:1", f"--labels=name={name}")
     kubectl.play(
@@ -215,7 +215,7 @@ def test_the_ways_to_delete(kubectl: Session) -> None:
 
 
 @both_ends
-def test_sorted_and_in_chunks(kubectl: Session) -> None:
+def test_get_pods_supports_sort_by_and_chunk_size(kubectl: Session) -> None:
     for name, weight in (("a", "3"), ("b", "1"), ("c", "2")):
         kubectl("run", name, "--image=nginx:1", f"--labels=weight={weight}")
     kubectl.play(
@@ -245,7 +245,7 @@ def test_sorted_and_in_chunks(kubectl: Session) -> None:
 
 
 @both_ends
-def test_what_is_written_by_hand_is_checked(kubectl: Session) -> None:
+def test_misspelt_manifest_fails_client_or_server_validation(kubectl: Session) -> None:
     """Errors of the client's own validation (1.20) and of the server's (since 1.27)."""
     manifest = json.loads(
         json.dumps({"kind": "Pod", "apiVersion": "v1", "metadata": {"name": "x"}})

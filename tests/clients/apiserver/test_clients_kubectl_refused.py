@@ -53,7 +53,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: two}
 
 
 @both_ends
-def test_what_is_said_about_a_manifest(kubectl: Session) -> None:
+def test_invalid_manifests_get_upstream_error_messages(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < port, exit 1
@@ -76,7 +76,7 @@ def test_what_is_said_about_a_manifest(kubectl: Session) -> None:
 
 
 @both_ends
-def test_what_is_said_about_other_kinds(kubectl: Session) -> None:
+def test_invalid_ingress_role_binding_and_quota_get_upstream_errors(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < ingress, exit 1
@@ -93,7 +93,7 @@ def test_what_is_said_about_other_kinds(kubectl: Session) -> None:
 
 
 @both_ends
-def test_what_is_said_about_a_schedule(kubectl: Session) -> None:
+def test_invalid_cron_job_schedule_gets_upstream_error_message(kubectl: Session) -> None:
     kubectl.play(
         """
         $ apply --validate=false -f -                   # < cron, exit 1

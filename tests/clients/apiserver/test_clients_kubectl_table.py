@@ -53,13 +53,15 @@ LONG = (
     ],
 )
 @every_build
-def test_the_table(kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path) -> None:
+def test_kubectl_commands_print_what_the_transcripts_expect(
+    kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path
+) -> None:
     play(kubectl, hollow, story, tmp_path)
 
 
 @pytest.mark.parametrize("story", OLD_PROTOCOLS)
 @with_builds(OLDEST, NEWEST, release=BETWEEN)
-def test_the_table_with_old_protocols_too(
+def test_kubectl_transcripts_also_pass_with_old_protocols(
     kubectl: Session, hollow: HollowCluster, story: str, tmp_path: Path
 ) -> None:
     play(kubectl, hollow, HERE / "kubectl" / f"{story}.txt", tmp_path)
@@ -78,7 +80,7 @@ def play(kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path) -
     )
 
 
-def test_the_table_is_large() -> None:
+def test_transcripts_hold_over_900_kubectl_commands() -> None:
     """About 130 commands were asked for; what is left out by mistake would not fail."""
     commands = [
         line for story in STORIES for line in story.read_text().splitlines() if line[:2] == "$ "

@@ -14,7 +14,7 @@ FILES = {
 
 
 @every_build
-def test_scale_set_edit_patch(kubectl: Session) -> None:
+def test_kubectl_scale_set_edit_and_patch_change_a_deployment(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < web
@@ -83,7 +83,7 @@ def test_scale_set_edit_patch(kubectl: Session) -> None:
 
 
 @every_build
-def test_services(kubectl: Session) -> None:
+def test_kubectl_expose_creates_services_for_a_deployment(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create deployment web --image=nginx:1 --replicas=2
@@ -145,7 +145,7 @@ def test_services(kubectl: Session) -> None:
 
 
 @every_build
-def test_deleting_with_and_without_what_it_owns(kubectl: Session) -> None:
+def test_delete_cascades_to_or_orphans_a_deployments_dependents(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < web
@@ -180,7 +180,7 @@ def test_deleting_with_and_without_what_it_owns(kubectl: Session) -> None:
 
 
 @both_ends
-def test_what_is_refused(kubectl: Session) -> None:
+def test_kubectl_prints_errors_for_invalid_deployments(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create -f -                                   # < wrong type, exit 1, 1.27+

@@ -73,7 +73,9 @@ def watches(hollow: HollowCluster, namespace: str) -> Iterator[None]:
 
 
 @pytest.mark.release
-def test_pods_and_watches_leave_nothing(hollow: HollowCluster, namespace: str) -> None:
+def test_pod_and_watch_churn_leaks_no_process_resources(
+    hollow: HollowCluster, namespace: str
+) -> None:
     until(lambda: watching(hollow) == 0, "the end of other tests' watches")
     with watches(hollow, namespace):
         assert watching(hollow) == WATCHES

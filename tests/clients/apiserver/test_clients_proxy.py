@@ -96,7 +96,7 @@ def node_of(official: Any) -> str:
     return names[-1]
 
 
-def test_the_methods_of_python(official: Any, echo: str) -> None:
+def test_python_client_reaches_node_proxy_with_each_http_method(official: Any, echo: str) -> None:
     core = kubernetes.client.CoreV1Api(official)
 
     def said(verb: str, path: str) -> Any:
@@ -113,7 +113,9 @@ def test_the_methods_of_python(official: Any, echo: str) -> None:
         assert ast.literal_eval(core.connect_get_node_proxy(name))["path"] == "/"
 
 
-def test_a_service_without_pods(official: Any, namespace: str) -> None:
+def test_service_proxy_answers_503_for_unknown_port_or_no_endpoints(
+    official: Any, namespace: str
+) -> None:
     core = kubernetes.client.CoreV1Api(official)
     spec = {"ports": [{"name": "http", "port": 80}]}
     core.create_namespaced_service(namespace, {"metadata": {"name": "echo"}, "spec": spec})
@@ -127,7 +129,9 @@ def test_a_service_without_pods(official: Any, namespace: str) -> None:
         assert why in refused.value.body
 
 
-def test_a_node_and_a_pod(official: Any, namespace: str) -> None:
+def test_node_proxy_serves_agent_paths_and_hollow_pod_proxy_fails(
+    official: Any, namespace: str
+) -> None:
     core = kubernetes.client.CoreV1Api(official)
     node = node_of(official)
     assert core.connect_get_node_proxy_with_path(node, "healthz") == "ok"
@@ -146,7 +150,9 @@ def test_a_node_and_a_pod(official: Any, namespace: str) -> None:
     assert "error trying to reach service: hollow pods have no processes" in refused.value.body
 
 
-def test_asyncio_asks_a_node(hollow: HollowCluster, official: Any) -> None:
+def test_asyncio_client_gets_healthz_through_node_proxy(
+    hollow: HollowCluster, official: Any
+) -> None:
     async def main() -> None:
         async with asyncio_client(hollow) as client:
             core = kubernetes_asyncio.client.CoreV1Api(client)
@@ -156,7 +162,9 @@ def test_asyncio_asks_a_node(hollow: HollowCluster, official: Any) -> None:
 
 
 @both_ends
-def test_kubectl_leads_to_a_port(kubectl: Session, official: Any, echo: str) -> None:
+def test_kubectl_get_raw_and_proxy_reach_a_port_via_node_proxy(
+    kubectl: Session, official: Any, echo: str
+) -> None:
     """`kubectl proxy` is HTTP on the loopback for a browser; redirects come back to it."""
     path = f"/api/v1/nodes/{echo}/proxy"
     said = kubectl.attempt("get", "--raw", f"{path}/a?b=c")

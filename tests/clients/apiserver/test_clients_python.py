@@ -46,7 +46,9 @@ def deployment(name: str, replicas: int = 2) -> dict[str, Any]:
 # -- kubernetes ---------------------------------------------------------------------------------
 
 
-def test_kubernetes_objects(official: Any, namespace: str) -> None:
+def test_official_client_creates_reads_and_deletes_typed_objects(
+    official: Any, namespace: str
+) -> None:
     core = kubernetes.client.CoreV1Api(official)
     apps = kubernetes.client.AppsV1Api(official)
     assert kubernetes.client.VersionApi(official).get_code().minor == "36"
@@ -83,7 +85,7 @@ def test_kubernetes_objects(official: Any, namespace: str) -> None:
     assert apps.delete_namespaced_deployment("web", namespace)["status"] == "Success"
 
 
-def test_kubernetes_reads_what_a_delete_returns(official: Any, namespace: str) -> None:
+def test_official_client_can_parse_delete_responses(official: Any, namespace: str) -> None:
     """Its models refuse a Status for these kinds, and an object for the others."""
     core = kubernetes.client.CoreV1Api(official)
     meta = {"metadata": {"name": "x"}}
@@ -104,7 +106,9 @@ def test_kubernetes_reads_what_a_delete_returns(official: Any, namespace: str) -
         core.delete_namespaced_pod("none", namespace)
 
 
-def test_kubernetes_watches_as_an_informer_does(official: Any, namespace: str) -> None:
+def test_official_client_list_then_watch_sees_each_event_once(
+    official: Any, namespace: str
+) -> None:
     """List, watch from there, nothing missed and nothing twice; and again from the same place."""
     core = kubernetes.client.CoreV1Api(official)
     core.create_namespaced_config_map(namespace, {"metadata": {"name": "a"}})
@@ -127,7 +131,7 @@ def test_kubernetes_watches_as_an_informer_does(official: Any, namespace: str) -
         assert seen == [("ADDED", "b"), ("ADDED", "c"), ("MODIFIED", "b"), ("DELETED", "c")]
 
 
-def test_kubernetes_dynamic_client(official: Any, namespace: str) -> None:
+def test_official_dynamic_client_manages_a_deployment(official: Any, namespace: str) -> None:
     dynamic = kubernetes.dynamic.DynamicClient(official)
     deployments = dynamic.resources.get(api_version="apps/v1", kind="Deployment")
     deployments.create(body=deployment("web"), namespace=namespace)
@@ -150,7 +154,9 @@ def test_kubernetes_dynamic_client(official: Any, namespace: str) -> None:
 # -- kubernetes_asyncio -------------------------------------------------------------------------
 
 
-def test_kubernetes_asyncio(hollow: HollowCluster, namespace: str) -> None:
+def test_kubernetes_asyncio_client_creates_and_deletes_objects(
+    hollow: HollowCluster, namespace: str
+) -> None:
     async def main() -> None:
         async with asyncio_client(hollow) as client:
             core = kubernetes_asyncio.client.CoreV1Api(client)
@@ -182,7 +188,9 @@ def test_kubernetes_asyncio(hollow: HollowCluster, namespace: str) -> None:
 # -- lightkube ----------------------------------------------------------------------------------
 
 
-def test_lightkube(hollow: HollowCluster, namespace: str) -> None:
+def test_lightkube_client_creates_lists_and_applies_objects(
+    hollow: HollowCluster, namespace: str
+) -> None:
     config = lightkube.KubeConfig.from_file(str(hollow.kubeconfig))
     with lightkube.Client(config=config, namespace=namespace) as client:
         for number in range(7):
@@ -217,7 +225,7 @@ def test_lightkube(hollow: HollowCluster, namespace: str) -> None:
 # -- kr8s ---------------------------------------------------------------------------------------
 
 
-def test_kr8s(hollow: HollowCluster, namespace: str) -> None:
+def test_kr8s_client_creates_and_updates_objects(hollow: HollowCluster, namespace: str) -> None:
     async def main() -> None:
         async with kr8s_api(hollow, namespace) as api:
             version = await api.version()

@@ -13,7 +13,7 @@ pytestmark = CLIENT_MARKS
 stream: Any = importlib.import_module("kubernetes.stream")
 
 
-def test_pages_are_of_one_revision(official: Any, namespace: str) -> None:
+def test_paginated_list_stays_at_one_resource_version(official: Any, namespace: str) -> None:
     """What is written while somebody pages is not seen, what is deleted still is."""
     core = kubernetes.client.CoreV1Api(official)
     for number in range(10):
@@ -33,7 +33,9 @@ def test_pages_are_of_one_revision(official: Any, namespace: str) -> None:
     assert seen == [f"c{number}" for number in range(10)]
 
 
-def test_one_of_two_leads(official: Any, namespace: str) -> None:
+def test_lease_update_with_stale_resource_version_loses_the_election(
+    official: Any, namespace: str
+) -> None:
     """A lock is a Lease that is replaced at the revision that was read: the second loses."""
     api = kubernetes.client.CoordinationV1Api(official)
     body = {"metadata": {"name": "lock"}, "spec": {"holderIdentity": "a", "leaseTransitions": 0}}
@@ -53,7 +55,9 @@ def test_one_of_two_leads(official: Any, namespace: str) -> None:
     assert api.replace_namespaced_lease("lock", namespace, renewed).spec.holder_identity == "b"
 
 
-def test_a_watch_goes_on_where_it_stopped(official: Any, namespace: str) -> None:
+def test_watch_resumes_from_last_resource_version_without_duplicates(
+    official: Any, namespace: str
+) -> None:
     """Each watch sees what came after the last event of the one before; nothing twice."""
     core = kubernetes.client.CoreV1Api(official)
     listed = core.list_namespaced_config_map(namespace, label_selector="told")

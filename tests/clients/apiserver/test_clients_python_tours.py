@@ -78,7 +78,9 @@ def test_an_informer_lists_again_after_410(official: Any, namespace: str) -> Non
         informer.stop()
 
 
-def test_a_lease_elects_one_leader_after_the_other(official: Any, namespace: str) -> None:
+def test_second_candidate_takes_the_lease_after_the_leader_fails(
+    official: Any, namespace: str
+) -> None:
     """Who leads works alone; when its work fails, the other one takes the lease that ran out."""
     led: list[str] = []
     ended: list[str] = []
@@ -132,7 +134,9 @@ def test_a_port_forward_is_answered(official: Any, namespace: str) -> None:
         )
 
 
-def test_a_controller_applies_and_shares(official: Any, namespace: str) -> None:
+def test_server_side_apply_keeps_keys_per_manager_and_conflicts_need_force(
+    official: Any, namespace: str
+) -> None:
     """Two managers own their own keys; what one no longer applies is gone; a foreign key needs force."""
     core = kubernetes.client.CoreV1Api(official)
 
@@ -160,7 +164,7 @@ def test_a_controller_applies_and_shares(official: Any, namespace: str) -> None:
 # -- kubernetes_asyncio -------------------------------------------------------------------------
 
 
-def test_asyncio_leaders(hollow: HollowCluster, namespace: str) -> None:
+def test_asyncio_client_leader_election_fails_over(hollow: HollowCluster, namespace: str) -> None:
     async def main() -> None:
         async with asyncio_client(hollow) as client:
             led: asyncio.Queue[str] = asyncio.Queue()
@@ -183,7 +187,9 @@ def test_asyncio_leaders(hollow: HollowCluster, namespace: str) -> None:
     asyncio.run(main())
 
 
-def test_asyncio_watches_follows_and_streams(hollow: HollowCluster, namespace: str) -> None:
+def test_asyncio_client_watches_pods_and_follows_logs(
+    hollow: HollowCluster, namespace: str
+) -> None:
     async def main() -> None:
         async with asyncio_client(hollow) as client:
             core = kubernetes_asyncio.client.CoreV1Api(client)
@@ -230,7 +236,9 @@ def test_asyncio_exec_is_answered(hollow: HollowCluster, namespace: str) -> None
 # -- lightkube ----------------------------------------------------------------------------------
 
 
-def test_lightkube_watches_again_and_follows(hollow: HollowCluster, namespace: str) -> None:
+def test_lightkube_restarts_a_failed_watch_and_follows_logs(
+    hollow: HollowCluster, namespace: str
+) -> None:
     config = lightkube.KubeConfig.from_file(str(hollow.kubeconfig))
     errors: list[int] = []
 
@@ -259,7 +267,7 @@ def test_lightkube_watches_again_and_follows(hollow: HollowCluster, namespace: s
 # -- kr8s ---------------------------------------------------------------------------------------
 
 
-def test_kr8s_watches_follows_and_streams(hollow: HollowCluster, namespace: str) -> None:
+def test_kr8s_watches_pods_and_follows_logs(hollow: HollowCluster, namespace: str) -> None:
     async def main() -> None:
         async with kr8s_api(hollow, namespace) as api:
             single = await kr8s_objects.Pod(pod("p"), api=api)

@@ -9,7 +9,7 @@ from support.agent import oci_image
 from wherry.cli.image import command
 
 
-def test_every_node_answers(hollow, tmp_path: Path) -> None:
+def test_image_load_reports_a_result_for_every_node(hollow, tmp_path: Path) -> None:
     def load(*more: str):
         return CliRunner().invoke(
             command, ["load", str(archive), f"--kubeconfig={hollow.kubeconfig}", *more]

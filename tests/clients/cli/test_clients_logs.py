@@ -30,7 +30,7 @@ def deploy(hollow, namespace: str, name: str, replicas: int) -> None:
     create(hollow, f"/apis/apps/v1/namespaces/{namespace}/deployments", name, spec=spec)
 
 
-def test_search(hollow, namespace: str) -> None:
+def test_logs_are_filtered_by_workload_label_time_and_pattern(hollow, namespace: str) -> None:
     def logs(*more: str):
         flags = [f"--kubeconfig={hollow.kubeconfig}", "-n", namespace]
         return CliRunner().invoke(command, [*flags, *more])
@@ -77,7 +77,9 @@ def test_search(hollow, namespace: str) -> None:
     assert done.stderr.startswith(f"wherry: lines of node {namespace}-mute are missing: ")
 
 
-def test_a_search_needs_the_logs_of_all_pods_in_that_namespace(hollow, namespace: str) -> None:
+def test_log_search_needs_permission_for_all_pod_logs_in_the_namespace(
+    hollow, namespace: str
+) -> None:
     def status(user: str, where: str = namespace, query: str = "") -> int:
         path = f"/api/v1/namespaces/{where}/pods/-/log{query}"
         return hollow.ask(path, headers={"Impersonate-User": user})[0]
@@ -107,7 +109,9 @@ def test_a_search_needs_the_logs_of_all_pods_in_that_namespace(hollow, namespace
 
 
 @pytest.mark.release
-def test_a_follower_gets_new_pods_and_ends_with_its_namespace(hollow, namespace: str) -> None:
+def test_following_logs_picks_up_new_pods_and_ends_with_the_namespace(
+    hollow, namespace: str
+) -> None:
     pods = []
 
     async def show(lines) -> None:

@@ -30,7 +30,7 @@ def running(shell, step, flags):
 @pytest.mark.parametrize(
     ("page", "end"), [("README.md", "## Test an operator"), ("docs/tutorial.md", "## Real")]
 )
-def test_a_hollow_cluster(page, end, tmp_path):
+def test_readme_and_tutorial_commands_work_on_a_hollow_cluster(page, end, tmp_path):
     install, start, *rest = steps((ROOT / page).read_text().partition(end)[0])
     assert install.command == "./scripts/env lab"  # this test runs in what it makes
     removal = [step for step in rest if step.command.startswith("rm ")]
@@ -45,7 +45,7 @@ def test_a_hollow_cluster(page, end, tmp_path):
         shell.type(step)
 
 
-def test_the_openings_of_pages_about_the_api(tmp_path):
+def test_opening_examples_of_api_pages_print_the_documented_output(tmp_path):
     pages = "admission apiserver claims controllers dns load-balancer networking resources security storage"
     _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
     shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
@@ -58,7 +58,7 @@ def test_the_openings_of_pages_about_the_api(tmp_path):
                 shell.type(step)
 
 
-def test_the_page_about_undo(tmp_path):
+def test_undo_page_commands_print_the_documented_output(tmp_path):
     _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
     shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
     with running(shell, start, f"--ports-from {first_port()}"):
@@ -66,7 +66,7 @@ def test_the_page_about_undo(tmp_path):
             shell.type(step)
 
 
-def test_the_page_about_users(tmp_path):
+def test_users_page_commands_print_the_documented_output(tmp_path):
     _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
     shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
     with running(shell, start, f"--ports-from {first_port()}"):
@@ -82,7 +82,7 @@ def test_the_page_about_users(tmp_path):
         ("web-56b99c6fdc-sl929  1/1  3m2s\nend\nmore\n", False),
     ],
 )
-def test_only_names_and_times_may_differ(printed, fits):
+def test_output_comparison_ignores_only_generated_names_and_times(printed, fits):
     assert Step("", ("web-759cd8858f-9w5mf 1/1 6s", "...", "end")).fits(printed) is fits
 
 

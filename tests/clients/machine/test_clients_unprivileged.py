@@ -67,7 +67,7 @@ def directory() -> Iterator[Path]:
 
 
 @pytest.mark.needs("setpriv")
-def test_a_cluster_of_nobodys(directory: Path) -> None:
+def test_hollow_cluster_runs_as_an_unprivileged_user(directory: Path) -> None:
     packages = [*site.getsitepackages(), *map(str, SOURCES)]
     environment = {
         "HOME": str(directory),

@@ -59,7 +59,7 @@ def stack(tmp_path):
     return run
 
 
-def test_the_life_of_a_stack(stack, hollow, namespace):
+def test_compose_stack_is_deployed_and_removed_with_its_objects(stack, hollow, namespace):
     here = ("--kubeconfig", hollow.kubeconfig, namespace)
     core = f"/api/v1/namespaces/{namespace}"
     apps = f"/apis/apps/v1/namespaces/{namespace}/deployments"
@@ -162,7 +162,7 @@ def service(keys):
         },
     ],
 )
-def test_a_file_outside_the_project_needs_upload(stack, tmp_path, files):
+def test_file_outside_the_project_needs_the_upload_flag(stack, tmp_path, files):
     write(tmp_path, {"private": "KEY=hidden"})
     with pytest.raises(ConfigError, match="--upload"):
         stack("convert", "s", files=files)
@@ -177,7 +177,7 @@ def test_an_include_that_cannot_be_followed_is_refused(stack, entry):
         stack("convert", "s", files=files)
 
 
-def test_convert_names_what_it_read(stack):
+def test_convert_reports_the_files_and_variables_it_read(stack):
     keys = "env_file: a.env, command: [y, '1e3', $$A], volumes: [./conf:/conf:ro]"
     files = {
         "compose.yaml": "\ufeff" + service(keys),
@@ -226,7 +226,7 @@ def volumes(cluster, namespace):
     }
 
 
-def test_a_new_service_does_not_move_the_database(deploy, stack, hollow, namespace):
+def test_adding_a_service_does_not_change_the_databases_pvc(deploy, stack, hollow, namespace):
     deploy(DATABASE, "-d")
     before = volumes(hollow, namespace)
     for flags in ([], ["--dry-run"], ["--change-storage=backup"]):
@@ -298,7 +298,7 @@ def test_a_job_that_still_runs_is_left_alone(deploy, hollow, namespace):
     assert "job/a created" in deploy(text.replace("image: x", "image: y"), "-d")
 
 
-def test_pull_asks_the_nodes_before_it_changes_anything(deploy, hollow, namespace):
+def test_pull_flag_pulls_images_on_nodes_before_changing_objects(deploy, hollow, namespace):
     assert deploy(service("restart: always"), "-d", "--pull").count("x pulled on") == 3
     with pytest.raises(ConfigError, match=r"did not pull does-not-exist/x: .*not found"):
         deploy("services: {b: {image: does-not-exist/x}}", "--pull")
@@ -313,7 +313,9 @@ def test_pull_asks_the_nodes_before_it_changes_anything(deploy, hollow, namespac
         ("build: ., pull_policy: never", "no node has the image x-local"),
     ],
 )
-def test_what_the_nodes_cannot_do_is_refused_first(deploy, hollow, namespace, keys, reason):
+def test_features_the_nodes_lack_are_rejected_before_deploying(
+    deploy, hollow, namespace, keys, reason
+):
     with pytest.raises(ConfigError, match=reason):
         deploy(service(keys).replace("image: x", "image: x-local"), "--timeout=0")
     assert volumes(hollow, namespace) == {}
@@ -333,12 +335,12 @@ def test_a_missing_image_ends_the_deploy(deploy):
         deploy("services: {a: {image: does-not-exist/x}}", "--timeout=120")
 
 
-def test_a_port_without_an_address_ends_the_deploy(deploy):
+def test_reserved_published_port_fails_the_deploy(deploy):
     with pytest.raises(ConfigError, match=r"service/a-published: .*port 22/TCP is reserved"):
         deploy(service("ports: ['22:22', '3000:3000']"))
 
 
-def test_an_override_file_that_is_left_out_is_named(stack, tmp_path):
+def test_ignored_compose_override_file_is_reported(stack, tmp_path):
     files = {"compose.yaml": service("init: true"), "compose.override.yaml": service("tty: true")}
     assert "./compose.override.yaml is left out" in stack("convert", "s", files=files).stderr
     both = stack("convert", "-c", tmp_path / "p/compose.override.yaml", "s", files={})
@@ -347,7 +349,7 @@ def test_an_override_file_that_is_left_out_is_named(stack, tmp_path):
 
 
 @pytest.mark.parametrize("name", [".env", "a.env", "sub/.env"])
-def test_variables_in_utf_16_are_refused_in_words(stack, tmp_path, name):
+def test_utf_16_env_file_is_rejected_with_a_clear_error(stack, tmp_path, name):
     files = {"compose.yaml": "include: [sub/b.yaml]\n" + service("env_file: a.env"), "a.env": ""}
     write(tmp_path / "p", files | {"sub/b.yaml": "services: {b: {image: x}}"})
     (tmp_path / "p" / name).write_text("A=1\r\n", encoding="utf-16")
@@ -355,7 +357,7 @@ def test_variables_in_utf_16_are_refused_in_words(stack, tmp_path, name):
         stack("convert", "s", files={})
 
 
-def test_a_service_with_a_path_of_its_node_stays_there(deploy, hollow, namespace):
+def test_service_with_a_host_bind_volume_stays_on_its_node(deploy, hollow, namespace):
     text = service("volumes: ['data:/v']")
     text += "volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/v}}}"
 

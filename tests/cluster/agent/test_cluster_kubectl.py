@@ -97,7 +97,7 @@ def images(kubectl: Kubectl) -> set[str]:
     return {pod["spec"]["containers"][0]["image"] for pod in web_pods(kubectl)}
 
 
-def test_the_short_way(kubectl: Kubectl) -> None:
+def test_basic_kubectl_tutorial_commands_work_with_real_pods(kubectl: Kubectl) -> None:
     """run, get, apply, expose, exec, logs, delete: what every build is asked."""
     kubectl("run", "nginx", "--image=nginx")
     ready(kubectl, "nginx")
@@ -136,7 +136,7 @@ def test_exec_over_a_websocket_ends_the_input_and_gives_the_exit_status(kubectl:
 
 @pytest.mark.release
 @pytest.mark.parametrize("kubectl", ENDS, indirect=True)
-def test_all_the_way(kubectl: Kubectl) -> None:
+def test_rest_of_the_kubectl_tutorial_works_with_real_pods(kubectl: Kubectl) -> None:
     """The rest of the tutorial, in its order."""
     kubectl("create", "-f", "-", stdin=POD)
     ready(kubectl, "created")
@@ -203,7 +203,7 @@ def test_all_the_way(kubectl: Kubectl) -> None:
     )
 
 
-def test_an_image_that_does_not_exist_is_named(lab: Lab) -> None:
+def test_pod_status_names_the_missing_image(lab: Lab) -> None:
     kubectl = Kubectl(debian_build(), lab.kubeconfig, "default")
     kubectl("run", "wrong", "--image=no-such-image:1", "--restart=Never")
     try:

@@ -59,7 +59,7 @@ def assert_each_once(lines: list[dict]) -> None:
         assert numbered == [f"line {n}" for n in range(1, count + 1)], pod
 
 
-def test_each_line_is_returned_once(own_lab: Lab, tmp_path):
+def test_each_log_line_is_returned_once_despite_file_and_agent_faults(own_lab: Lab, tmp_path):
     lab, kubectl = own_lab, Kubectl(debian_build(), own_lab.kubeconfig, "shop")
     logs = [sys.executable, "-m", "wherry.cli", "logs", "--kubeconfig", lab.kubeconfig]
     logs += ["-n", "shop", "-o", "json"]

@@ -117,7 +117,7 @@ def fill(directory):
     subprocess.run(["fallocate", "-l", str(free - (8 << 20)), directory / "ballast"], check=True)
 
 
-def test_four_faults_give_one_message_and_one_all_clear_each_while_leaders_die(tmp_path):
+def test_each_fault_alerts_and_resolves_once_despite_leader_failover(tmp_path):
     with ExitStack() as stack:
         flags = ("--node-disk=512", "--agent-arg=--eviction-pressure-transition-period=30s")
         cluster = Alerting(stack, tmp_path, "--nodes=3", *flags)
@@ -181,7 +181,7 @@ def test_four_faults_give_one_message_and_one_all_clear_each_while_leaders_die(t
         cluster.assert_no_traceback()
 
 
-def test_an_hour_of_rollouts_jobs_and_drains_gives_no_message(tmp_path):
+def test_hour_of_rollouts_jobs_and_drains_fires_no_alert(tmp_path):
     with ExitStack() as stack:
         cluster = Alerting(stack, tmp_path, "--nodes=2")
         kubectl, idle = cluster.kubectl, "exec sleep 9999"

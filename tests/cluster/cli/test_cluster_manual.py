@@ -17,7 +17,7 @@ def shell(lab, tmp_path):
     return Shell(tmp_path, debian_build(), names)
 
 
-def test_the_tutorial(cluster, shell):
+def test_tutorial_commands_print_the_documented_output(cluster, shell):
     """The fixture runs its `up` and its `down`: a lab for one page would cost minutes."""
     up, *rest, down = steps((ROOT / "docs/tutorial.md").read_text().partition("## Real")[2])
     assert (up.command, down.command) == ("./scripts/lab up", "./scripts/lab down")
@@ -33,7 +33,7 @@ def test_the_tutorial(cluster, shell):
 
 
 @pytest.mark.parametrize("page", ["services.md", "pods.md", "agent.md"])
-def test_the_first_task_of_a_page(lab, shell, page, tmp_path):
+def test_first_example_of_each_page_prints_the_documented_output(lab, shell, page, tmp_path):
     type_in_new_namespace(lab, shell, text_of(page).partition("\n## ")[0], tmp_path)
 
 
@@ -48,12 +48,12 @@ def test_the_first_task_of_a_page(lab, shell, page, tmp_path):
         pytest.param("controllers.md#autoscaling", marks=pytest.mark.release),
     ],
 )
-def test_a_lesson(lab, shell, section, tmp_path):
+def test_lesson_commands_print_the_documented_output(lab, shell, section, tmp_path):
     type_in_new_namespace(lab, shell, text_of(section), tmp_path)
 
 
 @pytest.mark.release
-def test_the_readmes_grpc_client(shell):
+def test_readme_grpc_client_example_deploys_three_ready_pods(shell):
     command = re.search(r"`sudo (.*grpc_client.*)`", (ROOT / "README.md").read_text())[1]
     shell.type(Step(f"{command} --delete", ("...", "hello-grpc: 3 pods are ready")))
 

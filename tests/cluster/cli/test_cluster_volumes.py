@@ -29,7 +29,7 @@ def volume(lab) -> Iterator[Volumes]:
     made.kubectl("delete", "namespace", made.namespace, "--wait=false")
 
 
-def test_files_go_in_move_with_their_pod_and_come_out_the_same(volume, tmp_path):
+def test_volume_import_move_and_export_preserve_the_files(volume, tmp_path):
     folder = varied(tmp_path / "in")
     volume("import", "data", folder, "--create", "--node", "node-1")
     volume.deploy("app", "data")
@@ -51,7 +51,7 @@ def test_files_go_in_move_with_their_pod_and_come_out_the_same(volume, tmp_path)
 
 
 @pytest.mark.release
-def test_the_page(lab, volume, tmp_path):
+def test_volume_page_commands_print_the_documented_output(lab, volume, tmp_path):
     photos = tmp_path / "photos"
     photos.mkdir()
     for number in range(3):
@@ -68,7 +68,7 @@ def test_the_page(lab, volume, tmp_path):
 
 
 @pytest.mark.release
-def test_what_a_move_refuses_stops_no_pod(volume, tmp_path):
+def test_rejected_volume_move_stops_no_pod(volume, tmp_path):
     write(tmp_path, {"a": "a"})
     assert "--node (node-1, node-2)" in volume("import", "a", tmp_path, "--create", code=2)
     for claim in "abcd":
@@ -107,7 +107,7 @@ def test_what_a_move_refuses_stops_no_pod(volume, tmp_path):
 
 
 @pytest.mark.release
-def test_a_node_without_room_keeps_nothing_of_a_transfer(volume, tmp_path):
+def test_transfer_to_a_full_node_fails_and_leaves_no_partial_data(volume, tmp_path):
     folder = many(tmp_path / "in", 10, 4 << 20)
     for claim, node in (("large", "node-1"), ("small", "node-2")):
         volume("import", claim, varied(tmp_path / claim), "--create", "--node", node)
@@ -157,7 +157,7 @@ def test_a_user_of_one_namespace_imports_and_exports(volume, tmp_path):
 
 
 @pytest.mark.release
-def test_the_command_that_a_stack_names_fills_its_claim(lab, volume, tmp_path):
+def test_import_command_suggested_by_stack_fills_the_pvc(lab, volume, tmp_path):
     write(tmp_path, {"media/film": "film"})
     service = {"image": "busybox", "command": "sleep 3600", "init": True}
     services = {"app": service | {"volumes": [f"{tmp_path}/media:/media"]}}

@@ -21,7 +21,7 @@ OBJECTS = int(os.environ.get("WHERRY_EXTREME_OBJECTS", 5000))
 SEED = int(os.environ.get("WHERRY_EXTREME_SEED", 1))
 
 
-def test_no_object_of_one_namespace_stops_a_process_or_a_neighbour(tmp_path):
+def test_extreme_objects_crash_no_process_and_spare_other_namespaces(tmp_path):
     with running_lab("--masters=1", "--nodes=1", "--no-demo", f"--enable={ADD_ONS}") as (lab, _):
         server = re.search(r"https://([\d.]+)", Path(lab.kubeconfig).read_text())[1]
         route = subprocess.check_output(["ip", "-j", "route", "get", server], text=True)

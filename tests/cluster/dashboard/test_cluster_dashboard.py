@@ -32,7 +32,9 @@ def kubectl(lab: Lab) -> Iterator[Kubectl]:
 
 
 @pytest.mark.release
-def test_deploy_break_repair_look_inside_and_go_back(lab: Lab, kubectl: Kubectl) -> None:
+def test_dashboard_deploys_diagnoses_repairs_and_rolls_back_an_app(
+    lab: Lab, kubectl: Kubectl
+) -> None:
     with (
         dashboard(lab.kubeconfig) as served,
         chromium() as browser,

@@ -22,7 +22,7 @@ while True:
 """
 
 
-def test_the_page_shows_who_calls_whom() -> None:
+def test_mesh_page_shows_calls_between_services() -> None:
     with running_lab("--masters", "1", "--nodes", "1", "--no-demo", "--enable", "mesh") as (lab, _):
         visit_the_library(lab)
         see_the_calls(lab)

@@ -53,7 +53,7 @@ def opened(kubeconfig: str, is_agent: bool) -> Iterator[tuple[World, bool]]:
         yield World(client, partial(sleep, 1), request=partial(get, address)), is_agent
 
 
-def test_each_cause_is_named_and_each_command_ends_it(
+def test_why_names_each_cause_and_its_suggested_command_fixes_it(
     world: tuple[World, bool], tmp_path: Path
 ) -> None:
     lab, is_agent = world

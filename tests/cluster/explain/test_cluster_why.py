@@ -27,7 +27,9 @@ def kubectl(lab: Lab) -> Iterator[Kubectl]:
 
 
 @pytest.mark.release
-def test_output_sockets_and_a_connection(lab: Lab, kubectl: Kubectl) -> None:
+def test_why_reports_crash_output_listening_sockets_and_connect_result(
+    lab: Lab, kubectl: Kubectl
+) -> None:
     def says(words: str, text: str) -> None:
         arguments = [*words.split(), "-n", "evidence", "--kubeconfig", str(lab.kubeconfig)]
 

@@ -30,14 +30,14 @@ BEFORE_A_RELEASE = (
     "command",
     [*IN_CI, *(pytest.param(each, marks=pytest.mark.release) for each in BEFORE_A_RELEASE)],
 )
-def test_the_failure_contract_holds(lab: Lab, command: str) -> None:
+def test_chaos_experiments_keep_the_documented_failure_guarantees(lab: Lab, command: str) -> None:
     for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
         lab.holds_the_contract(attempt, *command.split())
     assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
 
 
 @pytest.mark.release
-def test_watchers_in_pods_go_on_when_their_master_freezes(lab: Lab) -> None:
+def test_watches_from_pods_resume_when_their_master_freezes(lab: Lab) -> None:
     for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
         done = lab.chaos("lose_master", "--loss=freeze", "--watchers-only")
         said = done.stdout + done.stderr
@@ -75,7 +75,7 @@ def test_a_killed_process_stays_dead_until_started(lab: Lab) -> None:
     assert state() == "running"
 
 
-def test_kubectl_goes_on_when_its_api_server_is_killed(lab: Lab) -> None:
+def test_kubeconfig_switches_master_when_its_api_server_is_killed(lab: Lab) -> None:
     named = re.compile(r"now names the API server on (master-\d)")
     path = lab("kubeconfig").strip()
     try:

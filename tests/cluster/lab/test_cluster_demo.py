@@ -15,7 +15,7 @@ PROCESSES = {
 }
 
 
-def test_up_ends_with_the_proof(cluster: Any) -> None:
+def test_lab_up_prints_demo_results_for_pods_network_and_dns(cluster: Any) -> None:
     printed = cluster.printed
     assert len(re.findall(r"^  pod echo-\S+  10\.244\.\d+\.\d+  on node-[12]$", printed, re.M)) == 4
     peer = re.search(
@@ -44,7 +44,7 @@ def test_status_of_no_lab_fails_and_says_how_to_start_one(lab: Lab) -> None:
     assert "scripts/lab up" in done.stderr
 
 
-def test_a_second_up_is_refused_while_the_lab_is_whole(lab: Lab) -> None:
+def test_second_lab_up_is_refused_while_the_lab_is_running(lab: Lab) -> None:
     done = lab.attempt("up")
     assert done.returncode != 0
     assert "is up already" in done.stderr
@@ -63,7 +63,9 @@ def test_exec_runs_on_the_host_and_passes_the_exit_code_on(lab: Lab) -> None:
         (("start", "node-1", "agent"), "is running already"),
     ],
 )
-def test_mistakes_are_named(lab: Lab, arguments: tuple[str, ...], said: str) -> None:
+def test_bad_arguments_give_an_error_message_without_traceback(
+    lab: Lab, arguments: tuple[str, ...], said: str
+) -> None:
     done = lab.attempt(*arguments)
     assert done.returncode != 0
     assert said in done.stderr

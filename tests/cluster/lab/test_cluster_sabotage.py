@@ -33,7 +33,7 @@ def run_sabotaged(lab: Lab, command: str, clauses: str, *flags: str) -> str:
     return done.stdout
 
 
-def test_every_clause_of_every_row_is_sabotaged():
+def test_every_failure_guarantee_has_a_sabotage_run():
     for failure in CONTRACT:
         runs = [
             names for command, names in RUNS.items() if command.split()[0] in failure.experiments
@@ -41,7 +41,7 @@ def test_every_clause_of_every_row_is_sabotaged():
         assert set(" ".join(runs).split()) == set(map(str, failure.clauses))
 
 
-def test_dead_pods_a_dead_witness_and_a_lost_write_are_named(lab: Lab, tmp_path):
+def test_chaos_report_flags_sabotaged_pods_durability_and_evidence(lab: Lab, tmp_path):
     plot = tmp_path / "leader.svg"
     printed = run_sabotaged(
         lab, "kill_leader --kills=1", "pods durability evidence", f"--plot={plot}"
@@ -57,7 +57,7 @@ def test_dead_pods_a_dead_witness_and_a_lost_write_are_named(lab: Lab, tmp_path)
 
 @pytest.mark.release
 @pytest.mark.parametrize("command", RUNS)
-def test_sabotaged_clauses_are_named(lab: Lab, command: str):
+def test_chaos_report_names_each_deliberately_broken_guarantee(lab: Lab, command: str):
     # Unsabotaged, `changes` may have to wait for the Lease of a lost controller manager.
     timeout_s = 45 if command == "reset_master" else 20
     printed = run_sabotaged(lab, command, RUNS[command], f"--timeout={timeout_s}")

@@ -42,7 +42,7 @@ def written(made: Machines, name: str) -> set[str]:
     return set(re.findall(r"load-\d+", listed))
 
 
-def test_a_cluster_moves_loses_a_member_and_a_master_and_is_restored(tmp_path: Path) -> None:
+def test_cluster_migrates_to_etcd_survives_member_loss_and_is_restored(tmp_path: Path) -> None:
     seed = int.from_bytes(os.urandom(2))
     print("seed", seed)
     with lab_hosts(f"etcd{os.getpid() % 10_000}", 2) as made:

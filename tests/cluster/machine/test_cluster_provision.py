@@ -90,7 +90,9 @@ def install_again(machine: Machine) -> None:
     assert "max-pods=50" in settings
 
 
-def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_path: Path) -> None:
+def test_install_forms_a_cluster_and_uninstall_leaves_no_trace(
+    layout: Layout, tmp_path: Path
+) -> None:
     (master,) = layout.of(Role.MASTER)
     (node,) = layout.of(Role.NODE)
     with (
@@ -137,7 +139,9 @@ def ready(kubectl: Kubectl) -> set[str]:
     }
 
 
-def test_a_node_without_a_master_is_told_what_is_missing(layout: Layout, tmp_path: Path) -> None:
+def test_node_provisioning_without_wherry_master_fails_with_a_hint(
+    layout: Layout, tmp_path: Path
+) -> None:
     (node,) = layout.of(Role.NODE)
     with running_machine(layout.netns(node), tmp_path / "node") as machine:
         done = machine.run(ROOT / "scripts" / "provision" / "node.sh")

@@ -41,7 +41,7 @@ def old_lab(old: Path) -> Iterator[Lab]:
         lab("down")
 
 
-def test_each_process_is_replaced_under_load(old: Path) -> None:
+def test_rolling_upgrade_replaces_each_process_under_load(old: Path) -> None:
     for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
         with old_lab(old) as lab:
             assert programs(lab) == {old}

@@ -36,7 +36,7 @@ def test_the_api_server_and_the_agent_serve_the_metrics_of_their_machines(lab: L
 
 
 @pytest.mark.release
-def test_the_manuals_scrape_configuration() -> None:
+def test_documented_prometheus_scrape_configuration_works() -> None:
     program = installed("prometheus", "prometheus")
     if not program.exists():
         missing("prometheus", "run scripts/programs --release")

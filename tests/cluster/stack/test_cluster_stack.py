@@ -111,7 +111,7 @@ def test_wordpress_keeps_its_data(lab, run, tmp_path):
     run("wherry stack rm --volumes blog")
 
 
-def test_names_files_and_networks(lab, run, tmp_path):
+def test_compose_service_names_files_and_networks_work_in_real_pods(lab, run, tmp_path):
     kubectl = Kubectl(debian_build(), lab.kubeconfig, "parts")
     project = tmp_path / "project"
     files = {"compose.yaml": PARTS, "token.txt": "s3cret", "site/a/b.txt": "one"}
@@ -217,7 +217,7 @@ def test_containers_behave_as_in_docker(deploy):
     assert get(url)
 
 
-def test_only_pull_takes_a_moved_tag(lab, deploy):
+def test_retagged_image_is_deployed_only_with_the_pull_flag(lab, deploy):
     images = f"docker://{state.running(lab.name).registry}/library"
     text = "services: {a: {image: moving, init: true, command: sleep 3600}}"
 
@@ -265,7 +265,7 @@ services:
     assert spec["progressDeadlineSeconds"] == 630
 
 
-def test_the_remedy_for_a_users_name(deploy, run, tmp_path):
+def test_suggested_command_finds_the_uid_for_a_named_user(deploy, run, tmp_path):
     text = "services: {a: {image: busybox, init: true, command: sleep 3600, user: '%s'}}"
     command = re.search("kubectl run .*", deploy(text % "nobody", code=2))[0]
     run(f"({command}) > {tmp_path}/printed")
@@ -273,7 +273,7 @@ def test_the_remedy_for_a_users_name(deploy, run, tmp_path):
     assert deploy.kubectl("exec", "deploy/a", "--", "id", "-un") == "nobody\n"
 
 
-def test_the_remedy_for_an_image_of_a_local_build(lab, run, deploy, tmp_path):
+def test_locally_built_image_deploys_after_image_load(lab, run, deploy, tmp_path):
     keys = "image: built-here, build: ., pull_policy: never, init: true, command: sleep 3600"
     text = f"services: {{a: {{{keys}}}}}"
     assert "no node has the image built-here" in deploy(text, "--timeout=0", code=2)

@@ -8,7 +8,7 @@ from support.clusters.lab import LAB, Lab, Lines
 from support.waiting import until
 
 
-def test_keys_lie_where_kubernetes_and_flannel_put_them(lab: Lab) -> None:
+def test_etcd_keys_match_the_kubernetes_and_flannel_layout(lab: Lab) -> None:
     def keys(prefix: str) -> list[str]:
         return lab("etcdctl", "--", "get", "--prefix", "--keys-only", prefix).split()
 

@@ -171,7 +171,7 @@ async def _cri(host: ContainerdHost) -> AsyncIterator[Bench]:
 Play = Callable[[Scenario], None]
 
 
-def test_version_and_health(play: Play) -> None:
+def test_runtime_reports_version_health_and_cgroup_driver(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         assert (await bench.runtime.version()).name in ("containerd", "hollow")
         health = await bench.runtime.health()
@@ -181,7 +181,7 @@ def test_version_and_health(play: Play) -> None:
     play(scenario)
 
 
-def test_nothing_is_known_of_a_pod_that_was_never_made(play: Play) -> None:
+def test_unknown_pod_has_an_empty_status(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         ref = PodRef("default", "p", "nobody")
         assert await bench.runtime.pod_status(ref) == RuntimePod(ref)
@@ -210,7 +210,7 @@ def test_a_sandbox_is_ready_with_an_address_until_it_is_stopped(play: Play) -> N
     play(scenario)
 
 
-def test_the_same_attempt_cannot_be_made_twice(play: Play) -> None:
+def test_duplicate_sandbox_attempt_is_rejected(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         config = bench.sandbox()
         sandbox_id = await bench.runtime.run_sandbox(config)
@@ -246,7 +246,7 @@ def test_a_container_is_created_then_running(play: Play) -> None:
 
 
 @pytest.mark.parametrize(("code", "reason"), [(0, "Completed"), (7, "Error")])
-def test_a_container_ends_with_its_code(play: Play, code: int, reason: str) -> None:
+def test_exited_container_reports_its_exit_code(play: Play, code: int, reason: str) -> None:
     async def scenario(bench: Bench) -> None:
         life = {RUN_SECONDS: "0.1", EXIT_CODE: str(code)}
         made = await bench.running(f"sleep 0.1; exit {code}", life)
@@ -296,7 +296,7 @@ async def _collect(runtime: Runtime, seen: list[RuntimeEvent]) -> None:
         seen.append(event)  # the test looks at it as it grows
 
 
-def test_reading_only_what_is_new_gives_what_a_full_read_gives(play: Play) -> None:
+def test_incremental_pod_status_equals_a_full_read(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         runtime, config = bench.runtime, bench.sandbox()
         empty, sandbox = RuntimePod(config.pod), await runtime.run_sandbox(config)
@@ -315,7 +315,7 @@ def test_reading_only_what_is_new_gives_what_a_full_read_gives(play: Play) -> No
     play(scenario)
 
 
-def test_running_out_of_memory(play: Play) -> None:
+def test_container_over_its_memory_limit_is_oom_killed(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         config = bench.sandbox({RUN_SECONDS: "0.1", OOM: "true"})
         sandbox_id = await bench.runtime.run_sandbox(config)
@@ -357,7 +357,7 @@ def test_stopping_the_sandbox_ends_its_containers(play: Play) -> None:
     play(scenario)
 
 
-def test_a_second_attempt_stands_before_the_first(play: Play) -> None:
+def test_newest_container_attempt_is_listed_first(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         made = await bench.running("exit 1", {EXIT_CODE: "1"})
         await made.ended()
@@ -368,7 +368,7 @@ def test_a_second_attempt_stands_before_the_first(play: Play) -> None:
     play(scenario)
 
 
-def test_an_image_that_does_not_exist(play: Play) -> None:
+def test_pulling_a_missing_image_fails(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         name = "does-not-exist/x:1" if bench.hollow else "registry.test/none:1"
         assert await bench.runtime.image(name) is None
@@ -395,7 +395,7 @@ def test_images_are_listed_and_removed(play: Play) -> None:
     play(scenario)
 
 
-def test_a_command_runs_in_a_container_that_runs(play: Play) -> None:
+def test_exec_sync_runs_a_command_in_a_running_container(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         made = await bench.running()
         assert (await bench.runtime.exec_sync(made.container, ["true"], 60)).exit_code == 0
@@ -420,7 +420,7 @@ def test_running_containers_have_stats(play: Play) -> None:
     play(scenario)
 
 
-def test_a_running_container_takes_other_resources(play: Play) -> None:
+def test_resources_of_a_running_container_can_be_updated(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
         made = await bench.running()
         wanted = Resources(cpu_shares=512, cpu_quota_us=50_000, memory_limit_bytes=64 << 20)

@@ -37,13 +37,13 @@ Test = Callable[[Api], Awaitable[None]]
 POD = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
 
 NOT_IN_FAKE = {
-    "test_defaults_and_validation": "the fake neither defaults nor validates",
-    "test_types_are_checked": "the fake does not check types",
-    "test_strategic_and_json_patches": "the fake takes merge patches only",
-    "test_pages": "the fake never pages",
-    "test_scale": "the fake has no scale",
+    "test_pod_is_defaulted_and_validated_on_create": "the fake neither defaults nor validates",
+    "test_wrong_field_type_is_a_bad_request": "the fake does not check types",
+    "test_strategic_merge_and_json_patches_are_applied": "the fake takes merge patches only",
+    "test_list_is_paginated_with_limit_and_continue": "the fake never pages",
+    "test_scale_subresource_sets_deployment_replicas": "the fake has no scale",
     "test_nothing_is_created_in_a_terminating_namespace": "the fake has no namespace lifecycle",
-    "test_bookmarks_come": "the fake sends no bookmarks",
+    "test_idle_watch_receives_bookmarks": "the fake sends no bookmarks",
     "test_generated_names_are_of_upstreams_form": "the fake numbers them",
 }
 
@@ -152,7 +152,7 @@ def test_create_get_and_delete(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_a_name_exists_once(run: Callable[[Test], None]) -> None:
+def test_duplicate_name_fails_with_already_exists(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         await config_map(api, "a")
         with pytest.raises(AlreadyExistsError) as refused:
@@ -180,7 +180,7 @@ def test_generated_names_are_of_upstreams_form(run: Callable[[Test], None]) -> N
     run(test)
 
 
-def test_revisions_grow_and_a_list_names_one(run: Callable[[Test], None]) -> None:
+def test_resource_versions_increase_and_a_list_reports_one(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         one = await config_map(api, "a")
         two = await config_map(api, "b")
@@ -227,7 +227,7 @@ def test_a_merge_patch_changes_what_it_names(run: Callable[[Test], None]) -> Non
     run(test)
 
 
-def test_a_write_that_changes_nothing_is_no_write(run: Callable[[Test], None]) -> None:
+def test_no_op_update_keeps_the_resource_version(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         old = await config_map(api, "a")
         raw = await api.update(kinds.CONFIG_MAP, "a", orjson.dumps(old), "default")
@@ -250,7 +250,7 @@ def test_only_the_status_subresource_writes_the_status(run: Callable[[Test], Non
     run(test)
 
 
-def test_selectors(run: Callable[[Test], None]) -> None:
+def test_list_is_filtered_by_selectors(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         await config_map(api, "a", app="web")
         await config_map(api, "b", app="db", tier="back")
@@ -279,7 +279,9 @@ def test_a_pod_is_bound_once(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_a_pod_on_a_node_goes_when_its_agent_says_so(run: Callable[[Test], None]) -> None:
+def test_bound_pod_is_deleted_gracefully_until_its_agent_confirms(
+    run: Callable[[Test], None],
+) -> None:
     async def test(api: Api) -> None:
         await create(api, kinds.POD, POD)
         target = b'{"target":{"kind":"Node","name":"n1"}}'
@@ -293,7 +295,7 @@ def test_a_pod_on_a_node_goes_when_its_agent_says_so(run: Callable[[Test], None]
     run(test)
 
 
-def test_a_delete_of_another_incarnation_conflicts(run: Callable[[Test], None]) -> None:
+def test_delete_with_a_wrong_uid_precondition_conflicts(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         await config_map(api, "a")
         with pytest.raises(ConflictError):
@@ -303,7 +305,7 @@ def test_a_delete_of_another_incarnation_conflicts(run: Callable[[Test], None]) 
     run(test)
 
 
-def test_a_delete_of_another_version_conflicts(run: Callable[[Test], None]) -> None:
+def test_delete_with_a_stale_resource_version_conflicts(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         old = (await config_map(api, "a"))["metadata"]["resourceVersion"]
         await api.patch(kinds.CONFIG_MAP, "a", b'{"data":{"k":"2"}}', "default")
@@ -352,7 +354,7 @@ def test_finalizers_hold_an_object(
     run(test)
 
 
-def test_eviction_deletes(run: Callable[[Test], None]) -> None:
+def test_eviction_deletes_the_pod(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         await create(api, kinds.POD, POD)
         body = b'{"metadata":{"name":"p"}}'
@@ -400,7 +402,7 @@ def test_a_watch_continues_where_a_list_ended(run: Callable[[Test], None]) -> No
     run(test)
 
 
-def test_a_watch_sees_what_happens_while_it_waits(run: Callable[[Test], None]) -> None:
+def test_open_watch_receives_new_events(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         since = (await api.list(kinds.CONFIG_MAP)).revision
         async with asyncio.TaskGroup() as tasks:
@@ -414,7 +416,9 @@ def test_a_watch_sees_what_happens_while_it_waits(run: Callable[[Test], None]) -
     run(test)
 
 
-def test_selector_transitions_are_additions_and_deletions(run: Callable[[Test], None]) -> None:
+def test_entering_or_leaving_a_watch_selector_gives_added_or_deleted(
+    run: Callable[[Test], None],
+) -> None:
     async def test(api: Api) -> None:
         since = (await api.list(kinds.CONFIG_MAP)).revision
         await config_map(api, "a", color="red")
@@ -432,7 +436,7 @@ def test_selector_transitions_are_additions_and_deletions(run: Callable[[Test], 
     run(test)
 
 
-def test_bookmarks_come(run: Callable[[Test], None]) -> None:
+def test_idle_watch_receives_bookmarks(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         since = (await api.list(kinds.CONFIG_MAP)).revision
         async with asyncio.timeout(120):
@@ -446,7 +450,7 @@ def test_bookmarks_come(run: Callable[[Test], None]) -> None:
 # -- what the fake leaves out ---------------------------------------------------------------
 
 
-def test_pages(run: Callable[[Test], None]) -> None:
+def test_list_is_paginated_with_limit_and_continue(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         for name in "abcde":
             await config_map(api, name)
@@ -460,7 +464,7 @@ def test_pages(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_strategic_and_json_patches(run: Callable[[Test], None]) -> None:
+def test_strategic_merge_and_json_patches_are_applied(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         await create(api, kinds.POD, POD)
         strategic = {"spec": {"containers": [{"name": "c", "image": "j"}]}}
@@ -481,7 +485,7 @@ def test_strategic_and_json_patches(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_defaults_and_validation(run: Callable[[Test], None]) -> None:
+def test_pod_is_defaulted_and_validated_on_create(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         pod = await create(api, kinds.POD, POD)
         assert pod["spec"]["restartPolicy"] == "Always"
@@ -497,7 +501,7 @@ def test_defaults_and_validation(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_types_are_checked(run: Callable[[Test], None]) -> None:
+def test_wrong_field_type_is_a_bad_request(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         bad = {"metadata": {"name": "x"}, "data": {"k": True}}
         with pytest.raises(BadRequestError, match="cannot unmarshal bool"):
@@ -506,7 +510,7 @@ def test_types_are_checked(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_scale(run: Callable[[Test], None]) -> None:
+def test_scale_subresource_sets_deployment_replicas(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         labels = {"app": "x"}
         template = {"metadata": {"labels": labels}, "spec": POD["spec"]}

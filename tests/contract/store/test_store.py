@@ -172,7 +172,7 @@ def test_create_only_if_absent(on: On) -> None:
     on(body)
 
 
-def test_update_and_delete_return_what_was_there(on: On) -> None:
+def test_put_and_delete_return_the_previous_value(on: On) -> None:
     async def body(store: Store) -> None:
         one = await store.txn([], [Put(b"/a", b"1")])
         two = await store.txn(
@@ -193,7 +193,7 @@ def test_update_and_delete_return_what_was_there(on: On) -> None:
     on(body)
 
 
-def test_comparisons(on: On) -> None:
+def test_txn_succeeds_only_if_its_comparison_holds(on: On) -> None:
     async def body(store: Store) -> None:
         done = await store.txn([], [Put(b"/a", b"v")])
         rows: list[tuple[Compare, bool]] = [
@@ -213,7 +213,7 @@ def test_comparisons(on: On) -> None:
     on(body)
 
 
-def test_comparisons_of_ranges(on: On) -> None:
+def test_txn_comparison_covers_every_key_of_a_range(on: On) -> None:
     async def body(store: Store) -> None:
         for key in (b"/r/a", b"/r/b", b"/r/b"):
             await store.txn([], [Put(key, b"v")])
@@ -231,7 +231,7 @@ def test_comparisons_of_ranges(on: On) -> None:
     on(body)
 
 
-def test_a_transaction_inside_of_one(on: On) -> None:
+def test_nested_txn_runs_its_then_or_else_branch(on: On) -> None:
     async def body(store: Store) -> None:
         await store.txn([], [Put(b"/a", b"1")])
         before = [Compare(b"/a", CompareTarget.VALUE, "=", b"1")]
@@ -253,7 +253,7 @@ def test_a_transaction_inside_of_one(on: On) -> None:
     on(body)
 
 
-def test_a_put_keeps_what_it_ignores(on: On) -> None:
+def test_put_with_ignore_value_or_ignore_lease_keeps_the_old_one(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(KeyNotFoundError):
             await store.txn([], [Put(b"/a", b"", ignore_value=True)])
@@ -269,7 +269,7 @@ def test_a_put_keeps_what_it_ignores(on: On) -> None:
     on(body)
 
 
-def test_a_revision_that_is_known_is_the_newest(on: On) -> None:
+def test_known_revision_is_zero_or_the_latest(on: On) -> None:
     async def body(store: Store) -> None:
         for number in range(20):
             done = await store.txn([], [Put(b"/a", str(number).encode())])
@@ -281,7 +281,7 @@ def test_a_revision_that_is_known_is_the_newest(on: On) -> None:
     on(body)
 
 
-def test_pages_are_of_one_revision(on: On) -> None:
+def test_paginated_range_reads_stay_at_one_revision(on: On) -> None:
     async def body(store: Store) -> None:
         for name in b"abcdef":
             await store.txn([], [Put(b"/p/%c" % name, b"1")])
@@ -301,7 +301,7 @@ def test_pages_are_of_one_revision(on: On) -> None:
     on(body)
 
 
-def test_a_watch_has_every_change_in_order_with_what_was_before(on: On) -> None:
+def test_watch_delivers_every_change_in_order_with_prev_kv(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         await store.txn([], [Put(b"/w/a", b"1"), Put(b"/x", b"other")])
@@ -320,7 +320,7 @@ def test_a_watch_has_every_change_in_order_with_what_was_before(on: On) -> None:
     on(body)
 
 
-def test_a_watch_tells_progress(on: On) -> None:
+def test_idle_watch_sends_progress_notifications(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         watch = store.watch(b"/quiet", revision=start, progress_s=0.2)
@@ -332,7 +332,7 @@ def test_a_watch_tells_progress(on: On) -> None:
     on(body)
 
 
-def test_a_watch_that_waits_sees_what_comes(on: On) -> None:
+def test_open_watch_receives_new_changes(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         async with asyncio.TaskGroup() as tasks:
@@ -345,7 +345,7 @@ def test_a_watch_that_waits_sees_what_comes(on: On) -> None:
     on(body)
 
 
-def test_leases(on: On) -> None:
+def test_leases_are_granted_kept_alive_and_required_by_put(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(LeaseNotFoundError):
             await store.txn([], [Put(b"/l", b"", 4711)])
@@ -367,7 +367,7 @@ def test_leases(on: On) -> None:
     on(body)
 
 
-def test_a_lease_ends_by_itself(on: On) -> None:
+def test_expired_lease_deletes_its_key(on: On) -> None:
     async def body(store: Store) -> None:
         async with asyncio.timeout(90):
             done = await put_with_a_short_lease(store)
@@ -388,7 +388,7 @@ async def put_with_a_short_lease(store: Store) -> TxnResult:
     return done
 
 
-def test_compaction(on: On) -> None:
+def test_compaction_drops_only_older_revisions(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         for number in range(5):
@@ -409,7 +409,7 @@ def test_compaction(on: On) -> None:
     on(body)
 
 
-def test_what_is_refused(on: On) -> None:
+def test_invalid_txns_are_rejected_and_write_nothing(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(ValueError, match="duplicate key"):
             await store.txn([], [Put(b"/a", b""), Put(b"/a", b"")])
@@ -422,7 +422,7 @@ def test_what_is_refused(on: On) -> None:
     on(body)
 
 
-def test_many_at_once(on: On) -> None:
+def test_concurrent_compare_and_swap_loses_no_update(on: On) -> None:
     async def body(store: Store) -> None:
         async def add(number: int) -> None:
             for _ in range(5):

@@ -109,7 +109,7 @@ SORTS = tuple(
 )
 
 
-def test_range(servers: tuple[Server, Server]) -> None:
+def test_range_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     check(
         servers,
         (
@@ -143,7 +143,7 @@ def test_range(servers: tuple[Server, Server]) -> None:
     )
 
 
-def test_put_and_delete(servers: tuple[Server, Server]) -> None:
+def test_put_and_delete_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     check(
         servers,
         (
@@ -175,7 +175,7 @@ def test_put_and_delete(servers: tuple[Server, Server]) -> None:
     )
 
 
-def test_too_large(servers: tuple[Server, Server]) -> None:
+def test_oversized_put_is_rejected_as_by_real_etcd(servers: tuple[Server, Server]) -> None:
     check(servers, (put("/big", "x" * (1600 << 10)), get("/big")))
 
 
@@ -193,7 +193,7 @@ def c(key: str, target: str, result: str, operand: Any, end: str = "") -> Compar
 OPERATORS = ("EQUAL", "NOT_EQUAL", "LESS", "GREATER")
 
 
-def test_comparisons(servers: tuple[Server, Server]) -> None:
+def test_txn_comparisons_match_real_etcd(servers: tuple[Server, Server]) -> None:
     check(
         servers,
         (
@@ -219,7 +219,7 @@ def test_comparisons(servers: tuple[Server, Server]) -> None:
     )
 
 
-def test_transactions(servers: tuple[Server, Server]) -> None:
+def test_txn_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     nested = txn(
         [c("/a", "VALUE", "EQUAL", b"1")], [put("/n", "then"), get("/n")], [put("/n", "else")]
     )
@@ -269,7 +269,7 @@ def test_transactions(servers: tuple[Server, Server]) -> None:
     )  # fmt: skip
 
 
-def test_compaction(servers: tuple[Server, Server]) -> None:
+def test_compaction_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     compact = rpc_pb2.CompactionRequest
     check(
         servers,
@@ -290,7 +290,7 @@ def test_compaction(servers: tuple[Server, Server]) -> None:
     )
 
 
-def test_leases(servers: tuple[Server, Server]) -> None:
+def test_lease_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     grant, ttl = rpc_pb2.LeaseGrantRequest, rpc_pb2.LeaseTimeToLiveRequest
     check(
         servers,
@@ -429,7 +429,7 @@ WATCHES: dict[str, tuple[Message | int, ...]] = {
 }  # fmt: skip
 
 
-def test_watches(servers: tuple[Server, Server]) -> None:
+def test_watch_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     problems = []
     for name, steps in WATCHES.items():
         offset = servers[0].kv.Range(get("-")).header.revision - 1
@@ -456,7 +456,9 @@ def _shift(step: Message | int, offset: int) -> Message | int:
     return step
 
 
-def test_a_watch_has_old_changes_in_order(servers: tuple[Server, Server]) -> None:
+def test_watch_from_an_old_revision_replays_changes_in_order(
+    servers: tuple[Server, Server],
+) -> None:
     check(servers, SOME)
     seen = []
     for server in servers:
@@ -470,7 +472,7 @@ def test_a_watch_has_old_changes_in_order(servers: tuple[Server, Server]) -> Non
     assert seen[0] == seen[1]
 
 
-def test_a_response_is_cut_into_fragments(servers: tuple[Server, Server]) -> None:
+def test_large_watch_response_is_split_into_fragments(servers: tuple[Server, Server]) -> None:
     for server in servers:
         server.kv.Txn(txn([], [put(f"/f/{number}", "x" * 200_000) for number in range(6)]))
         server.kv.Txn(txn([], [put(f"/f/{number}", "y" * 200_000) for number in range(6)]))
@@ -523,7 +525,7 @@ def _revision(server: Server) -> int:
     return int(server.kv.Range(get("-")).header.revision)
 
 
-def test_locks_and_elections(servers: tuple[Server, Server]) -> None:
+def test_lock_and_election_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     lock, key = lock_pb2, election_pb2.LeaderKey(name=b"/e", key=b"/e/5", rev=3, lease=5)
     calls: tuple[tuple[str, Call], ...] = (
         ask(rpc_pb2.LeaseGrantRequest(ID=5, TTL=1000)),
@@ -545,7 +547,9 @@ def test_locks_and_elections(servers: tuple[Server, Server]) -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_an_election(servers: tuple[Server, Server]) -> None:
+def test_election_observer_sees_leadership_pass_to_the_next_candidate(
+    servers: tuple[Server, Server],
+) -> None:
     for server in servers:
         server.lease.LeaseGrant(rpc_pb2.LeaseGrantRequest(ID=5, TTL=1000))
         server.lease.LeaseGrant(rpc_pb2.LeaseGrantRequest(ID=6, TTL=1000))
@@ -567,7 +571,7 @@ def test_an_election(servers: tuple[Server, Server]) -> None:
         observed.cancel()
 
 
-def test_maintenance(servers: tuple[Server, Server]) -> None:
+def test_maintenance_api_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
     m = rpc_pb2
 
     def alarm(action: str) -> Call:

@@ -67,7 +67,7 @@ def test_an_add_on_is_supervised_and_has_only_its_own_rights(cluster):
     until(lambda: not may_list("configmaps"), "the removal of the add-on's rights")
 
 
-def test_a_controller_runs_in_a_process_of_ones_own(cluster, tmp_path):
+def test_example_controller_runs_as_a_standalone_process(cluster, tmp_path):
     (tmp_path / "expiry.py").write_text(EXPIRY.replace("example.com/expires", "example.com/own"))
     (tmp_path / "main.py").write_text(MAIN)
     environment = {**os.environ, "KUBECONFIG": str(cluster.kubeconfig)}

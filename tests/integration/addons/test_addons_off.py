@@ -35,7 +35,7 @@ asyncio.run(main())
 """
 
 
-def test_the_processes_of_wherry_up(tmp_path):
+def test_wherry_up_processes_do_not_import_disabled_add_ons(tmp_path):
     with hollow_cluster(tmp_path, environment={**os.environ, "PYTHONVERBOSE": "1"}):
         pass
     logs = [tmp_path / "up.log", *(tmp_path / "logs").iterdir()]
@@ -46,7 +46,7 @@ def test_the_processes_of_wherry_up(tmp_path):
     assert not [*filter(THEIRS.fullmatch, loaded)]
 
 
-def test_the_processes_of_a_node(tmp_path):
+def test_node_processes_do_not_import_disabled_add_ons(tmp_path):
     loaded = subprocess.check_output([sys.executable, "-c", NODE, tmp_path], text=True).split()
     assert "wherry.proxy.link_switch" in loaded
     assert not [*filter(THEIRS.fullmatch, loaded)]

@@ -9,7 +9,7 @@ from support.waiting import until
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 
 
-def test_roles_decide_about_each_route(hollow: HollowCluster, namespace: str) -> None:
+def test_rbac_authorizes_each_agent_route(hollow: HollowCluster, namespace: str) -> None:
     def get(path: str, token: str) -> int:
         port, tls = hollow.ports["agent"], hollow.tls(None)
         with closing(http.client.HTTPSConnection("127.0.0.1", port, context=tls)) as agent:

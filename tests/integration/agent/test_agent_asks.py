@@ -64,13 +64,13 @@ def ask(path: str, *headers: tuple[str, str]):
         ("/loop", False, "stopped after 10 redirects", True),
     ],
 )
-def test_redirects(path, success, message, hook_fails) -> None:
+def test_http_redirects_decide_probe_and_hook_results(path, success, message, hook_fails) -> None:
     result, failure, _ = ask(path)
     assert (result.success, bool(failure)) == (success, hook_fails)
     assert message in result.message
 
 
-def test_headers() -> None:
+def test_http_probe_sends_custom_and_default_headers() -> None:
     result, _, heads = ask(
         "a b?c=ä", ("host", "web.test"), ("accept", ""), ("x-a", "1"), ("X-A", "2")
     )
@@ -105,7 +105,9 @@ def provider(directory: Path, script: str, **more):
     ("key", "duration", "calls"),
     [("Global", None, 1), ("Registry", None, 2), ("Image", "1h", 3), ("Global", "0s", 4)],
 )
-def test_a_plugins_answer_is_kept_as_it_says(tmp_path: Path, key, duration, calls) -> None:
+def test_credential_provider_response_is_cached_by_key_type_and_duration(
+    tmp_path: Path, key, duration, calls
+) -> None:
     auth = {"*.cloud.test": {"username": "u", "password": "p"}}
     answer = {
         "kind": "CredentialProviderResponse",
@@ -124,7 +126,7 @@ def test_a_plugins_answer_is_kept_as_it_says(tmp_path: Path, key, duration, call
     assert (len(asked), json.loads(asked[0])["image"]) == (calls, "a.cloud.test/x")
 
 
-def test_plugins_that_fail(tmp_path: Path) -> None:
+def test_failing_credential_provider_raises_unavailable(tmp_path: Path) -> None:
     for script, why in {
         "echo no role >&2; exit 3": "exit status 3: no role",
         "echo {}": "is invalid",
@@ -137,7 +139,7 @@ def test_plugins_that_fail(tmp_path: Path) -> None:
         provider(tmp_path, "", tokenAttributes={})
 
 
-def test_an_https_hook_reaches_an_http_server_without_its_credentials() -> None:
+def test_https_hook_falls_back_to_http_without_credentials() -> None:
     received = []
 
     async def serve(reader, writer) -> None:

@@ -88,7 +88,7 @@ async def allocate(api: FakeApi, namespace: str, *uids: str) -> None:
     )
 
 
-def test_containers_get_their_devices_and_the_last_pod_gives_them_back() -> None:
+def test_dra_devices_are_prepared_and_unprepared_after_the_last_pod() -> None:
     wanted = ([{"name": "gpu"}], [{"name": "gpu", "request": "y"}], [])
     spec = {
         "resourceClaims": uses("gpu"),
@@ -131,7 +131,7 @@ def test_containers_get_their_devices_and_the_last_pod_gives_them_back() -> None
         assert not list(Path(root).glob("dra/*"))
 
 
-def test_pods_on_containerd(play: Play) -> None:
+def test_dra_claims_are_prepared_and_unprepared_for_pods_on_containerd(play: Play) -> None:
     async def story(world: World) -> None:
         async with serving(world.agent.storage.kubelet_dir / "plugins_registry/d") as driver:
             plain = await world.run(resourceClaims=uses("gpu"))

@@ -48,7 +48,7 @@ def refused_by_nodes(hollow: HollowCluster, namespace: str, *parts: str) -> str:
 
 
 @both_ends
-def test_no_such_image(kubectl: Session) -> None:
+def test_missing_image_shows_image_pull_errors(kubectl: Session) -> None:
     since = kubectl.json("namespace", kubectl.namespace)["metadata"]["resourceVersion"]
     kubectl.play(
         """
@@ -94,7 +94,7 @@ def statuses(kubectl: Session, since: str) -> list[str]:
 
 
 @newest
-def test_a_deployment_of_no_such_image_keeps_the_old_pods(kubectl: Session) -> None:
+def test_rollout_to_a_missing_image_keeps_the_old_pods(kubectl: Session) -> None:
     kubectl.play(
         """
         $ create deployment web --image=nginx:1 --replicas=3
@@ -138,7 +138,9 @@ def test_a_deployment_of_no_such_image_keeps_the_old_pods(kubectl: Session) -> N
     ],
     ids=["selector", "cpu", "memory"],
 )
-def test_no_node_fits(hollow: HollowCluster, namespace: str, spec: Any, why: str) -> None:
+def test_unschedulable_pod_gets_an_event_and_condition_with_the_reason(
+    hollow: HollowCluster, namespace: str, spec: Any, why: str
+) -> None:
     """One event says it for every node, and the pod's condition repeats it."""
     path = make(hollow, namespace, pod("x", **spec))
     said = refused_by_nodes(hollow, namespace, f"0/{NODES} nodes are available: {NODES} ", why)
@@ -156,7 +158,9 @@ def test_no_node_fits(hollow: HollowCluster, namespace: str, spec: Any, why: str
     until(lambda: hollow.ask(path)[0] == 404, "its end: no node has to be asked")
 
 
-def test_reasons_are_counted_by_node(hollow: HollowCluster, namespace: str) -> None:
+def test_failed_scheduling_event_counts_nodes_per_reason(
+    hollow: HollowCluster, namespace: str
+) -> None:
     node = hollow.ask("/api/v1/nodes")[1]["items"][0]["metadata"]["name"]
     merge = {"Content-Type": "application/merge-patch+json"}
     taint = {"spec": {"taints": [{"key": "team", "value": "a", "effect": "NoSchedule"}]}}
@@ -175,7 +179,9 @@ def test_reasons_are_counted_by_node(hollow: HollowCluster, namespace: str) -> N
         hollow.ask(f"/api/v1/nodes/{node}", method="PATCH", body=free, headers=merge)
 
 
-def test_no_such_node(hollow: HollowCluster, namespace: str) -> None:
+def test_pod_on_a_missing_node_stays_pending_until_force_deleted(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """A pod that names its node is nobody's: it stays Pending until it is deleted by force.
 
     (Left alone it is collected after 40 s, as upstream: there may be such a node soon.)
@@ -187,7 +193,9 @@ def test_no_such_node(hollow: HollowCluster, namespace: str) -> None:
     assert hollow.ask(path)[0] == 404
 
 
-def test_a_node_that_becomes_right(hollow: HollowCluster, namespace: str) -> None:
+def test_pending_pod_is_scheduled_once_a_node_matches(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """A pod that waited is scheduled as soon as a node fits: nobody has to make it again."""
     node = hollow.ask("/api/v1/nodes")[1]["items"][0]["metadata"]["name"]
     path = make(hollow, namespace, pod("x", nodeSelector={"disk": namespace}))

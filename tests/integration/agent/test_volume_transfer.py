@@ -89,7 +89,7 @@ def play(tmp_path: Path) -> Callable[[Callable[[Nodes], Awaitable[None]]], None]
     return lambda story: asyncio.run(main(story))
 
 
-def test_only_the_announced_node_gets_a_volume_and_only_from_its_owner(play, tmp_path):
+def test_volume_transfer_is_allowed_only_from_owner_to_target_node(play, tmp_path):
     async def story(nodes: Nodes) -> None:
         (tmp_path / "n2/.incoming/of-a-killed-agent").mkdir(parents=True)
         port = await nodes.serve("n1", None)

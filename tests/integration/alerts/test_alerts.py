@@ -65,7 +65,7 @@ def kill_the_process(cluster):
     os.kill(int(lease[1]["spec"]["holderIdentity"].rpartition("_")[2]), signal.SIGTERM)
 
 
-def test_the_test_message_says_what_came_of_each_destination(cluster, client, web):
+def test_alerts_test_command_reports_the_result_per_destination(cluster, client, web):
     test = ("alerts", "test", "--kubeconfig", cluster.kubeconfig)
     with smtp_receiver() as mail, http_receiver() as away:
         away.away = True
@@ -94,7 +94,7 @@ def test_the_test_message_says_what_came_of_each_destination(cluster, client, we
     until(lambda: web.heartbeats > calls, "the next heartbeat")
 
 
-def test_a_cause_gives_one_message_and_one_all_clear_across_a_restart(cluster, client, web):
+def test_alert_fires_once_and_resolves_once_across_a_restart(cluster, client, web):
     configure(client, web.url, **{"cluster": "home", "ignore-namespaces": "a, kube-public"})
     crashing = deployment("shop")
     crashing["spec"]["template"]["metadata"]["annotations"] = {"wherry.io/hollow-exit-code": "3"}
@@ -118,7 +118,7 @@ def test_a_cause_gives_one_message_and_one_all_clear_across_a_restart(cluster, c
 
 
 @pytest.mark.release
-def test_a_lost_node_gives_no_all_clear_for_the_pods_that_it_hides(tmp_path, web):
+def test_alerts_of_pods_on_a_lost_node_are_not_resolved(tmp_path, web):
     grace = "--kube-controller-manager-arg=node-monitor-grace-period=20s"
     with (
         hollow_cluster(tmp_path, "--enable=alerts", "--nodes=1", grace) as up,

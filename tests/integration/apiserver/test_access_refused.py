@@ -456,7 +456,9 @@ async def cluster(directory: Path, door: str) -> AsyncIterator[tuple[Client, Pro
 
 
 @pytest.mark.parametrize("door", ["rest", "grpc"])
-def test_requests(tmp_path: Path, door: str) -> None:
+def test_forbidden_requests_are_denied_and_their_allowed_neighbours_pass(
+    tmp_path: Path, door: str
+) -> None:
     async def main() -> None:
         async with cluster(tmp_path, door) as (client, _):
             for row in TABLE + ONLY_REST * (door == "rest"):
@@ -497,7 +499,7 @@ async def mirror_pods(client: Client) -> None:
 
 
 @pytest.mark.parametrize("door", ["rest", "grpc"])
-def test_tokens(tmp_path: Path, door: str) -> None:
+def test_only_valid_tokens_authenticate_over_rest_and_grpc(tmp_path: Path, door: str) -> None:
     async def story(client: Client, provider: Provider) -> None:
         async def token(**spec: Any) -> str:
             body = orjson.dumps({"spec": spec})

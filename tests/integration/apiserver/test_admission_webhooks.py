@@ -162,7 +162,7 @@ async def test_reinvocation_happens_once_and_only_after_a_later_change(c: Cluste
 
 
 @story
-async def test_a_refusal_keeps_code_reason_warnings_and_annotations(c: Cluster) -> None:
+async def test_webhook_denial_keeps_code_reason_warnings_and_audit_annotations(c: Cluster) -> None:
     status = {"code": 418, "reason": "Teapot", "message": "no"}
     said = {"allowed": False, "status": status, "warnings": ["w"], "auditAnnotations": {"k": "v"}}
     await c.hook(VALIDATING, "a", said, failurePolicy="Ignore")
@@ -177,7 +177,7 @@ async def test_a_refusal_keeps_code_reason_warnings_and_annotations(c: Cluster) 
 
 
 @story
-async def test_every_operation_is_seen_once_with_its_objects(c: Cluster) -> None:
+async def test_webhook_reviews_each_operation_once_with_its_objects(c: Cluster) -> None:
     await c.hook(VALIDATING, "a", {}, rules=rule("pods/*"))
     await c.create(POD, "p", spec=SPEC)
     await c.patch(POD, "p")  # changes nothing, so the registry makes a second attempt
@@ -319,7 +319,7 @@ async def test_rules_selectors_and_conditions_choose_the_webhooks(c: Cluster) ->
 
 
 @story
-async def test_the_failure_policy_decides_about_webhooks_that_are_down_or_lie(c: Cluster) -> None:
+async def test_failure_policy_applies_to_unreachable_or_malformed_webhooks(c: Cluster) -> None:
     async with serving(c) as closed:
         pass
     url = f"https://127.0.0.1:{c.port}/a"
@@ -364,7 +364,7 @@ async def test_a_slow_webhook_runs_into_its_timeout(c: Cluster) -> None:
 
 
 @story
-async def test_a_patch_cannot_break_an_object_or_make_it_another(c: Cluster) -> None:
+async def test_webhook_patch_cannot_corrupt_an_object_or_change_its_identity(c: Cluster) -> None:
     before = await c.create(name="m")
     for answer, error, why in [
         (patch("/no/where", 1, "replace"), InternalError, "does not apply"),
@@ -387,7 +387,7 @@ async def test_a_patch_cannot_break_an_object_or_make_it_another(c: Cluster) -> 
 
 
 @story
-async def test_a_second_attempt_to_create_calls_no_webhook_again(c: Cluster) -> None:
+async def test_internal_create_retry_does_not_call_webhooks_again(c: Cluster) -> None:
     async def outdate_the_guard(_: Json) -> Json:
         await c.patch(kinds.NAMESPACE, "default", metadata={"labels": {"a": "b"}})
         return {}
@@ -399,7 +399,7 @@ async def test_a_second_attempt_to_create_calls_no_webhook_again(c: Cluster) -> 
 
 
 @story
-async def test_a_webhook_that_writes_the_object_under_review(c: Cluster) -> None:
+async def test_webhook_writing_the_reviewed_object_causes_retry_or_conflict(c: Cluster) -> None:
     async def meddle(asked: Json) -> Json:
         wish = asked["object"]["data"].get("meddle")
         if wish != asked["oldObject"]["data"].get("meddle"):
@@ -441,7 +441,7 @@ async def test_a_broken_configuration_of_an_old_release_can_be_removed(c: Cluste
 
 
 @story
-async def test_a_pod_is_called_through_its_agent_on_one_connection(c: Cluster) -> None:
+async def test_webhook_pod_is_called_through_its_agent_on_a_reused_connection(c: Cluster) -> None:
     agent = Agent()
     c.registry.outbound.set_agent_dialer(agent)
     await serve_as_pod(c.api, c.port)

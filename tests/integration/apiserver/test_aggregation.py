@@ -171,7 +171,7 @@ def story(test: Callable[[Cluster], Awaitable[None]]) -> Callable[[Path], None]:
 
 
 @story
-async def test_requests_are_forwarded_in_the_name_of_their_user(c: Cluster) -> None:
+async def test_requests_are_proxied_with_the_authenticated_user_in_headers(c: Cluster) -> None:
     await serve_as_pod(c.api, c.port)
     await c.register("v1")
     await c.reasons_become("Passed")
@@ -208,7 +208,7 @@ async def test_requests_are_forwarded_in_the_name_of_their_user(c: Cluster) -> N
 
 
 @story
-async def test_availability_and_discovery_follow_the_server(c: Cluster) -> None:
+async def test_api_service_availability_and_discovery_track_the_backend(c: Cluster) -> None:
     await c.register("v1", versionPriority=2)
     await c.register("v2", caBundle="LS0t")
     await c.register("v3", service=SERVICE | {"port": 8443})
@@ -248,7 +248,7 @@ async def test_availability_and_discovery_follow_the_server(c: Cluster) -> None:
 
 
 @story
-async def test_a_controller_reads_an_adapter_over_grpc(c: Cluster) -> None:
+async def test_controller_reads_a_custom_metrics_adapter_over_grpc(c: Cluster) -> None:
     api = c.grpc()
     packets, queue = Kind(CUSTOM_GROUP, "", "", "pods/*/packets"), Kind(EXTERNAL_GROUP, "", "", "q")
     with pytest.raises(NotFoundError, match=r"no custom metrics API \(.*\) registered"):
@@ -276,7 +276,7 @@ async def test_a_controller_reads_an_adapter_over_grpc(c: Cluster) -> None:
 
 
 @story
-async def test_only_the_named_absence_of_an_aggregated_object_is_a_404(c: Cluster) -> None:
+async def test_aggregated_404_is_not_found_only_if_it_names_the_object(c: Cluster) -> None:
     api = c.grpc()
     await c.register("v1")
     await c.reasons_become("ServiceNotFound")
@@ -347,7 +347,7 @@ async def only_left(c: Cluster, *names: str) -> None:
 
 
 @story
-async def test_aggregated_objects_are_owners_and_dependents(c: Cluster) -> None:
+async def test_garbage_collector_handles_aggregated_owners_and_dependents(c: Cluster) -> None:
     c.flunders = flunders = FlunderServer()
     await serve_as_pod(c.api, c.port)
     async with collecting(c):
@@ -366,7 +366,7 @@ async def test_aggregated_objects_are_owners_and_dependents(c: Cluster) -> None:
 
 
 @story
-async def test_an_unavailable_api_holds_up_namespaces_and_nothing_else(c: Cluster) -> None:
+async def test_unavailable_api_service_blocks_only_namespace_deletion(c: Cluster) -> None:
     async def port_becomes(port: int, reason: str) -> None:
         patch = orjson.dumps({"spec": {"service": {"port": port}}})
         await c.api.patch(API_SERVICE, f"v1.{GROUP}", patch)
@@ -414,7 +414,7 @@ async def test_an_unavailable_api_holds_up_namespaces_and_nothing_else(c: Cluste
         await eventually(gone)
 
 
-def test_masters_add_their_authorities_and_drop_expired_ones(tmp_path: Path) -> None:
+def test_requestheader_ca_bundle_merges_masters_cas_and_drops_expired_ones(tmp_path: Path) -> None:
     key, now_s = "requestheader-client-ca-file", SystemClock().now()
     old, one, two = (
         master_flags(tmp_path / name, at).config_map_entries("")
@@ -427,7 +427,7 @@ def test_masters_add_their_authorities_and_drop_expired_ones(tmp_path: Path) -> 
     assert merge_config_map_entries(data, one, now_s) == data
 
 
-def test_a_master_keeps_its_certificate_and_replaces_a_broken_one(tmp_path: Path) -> None:
+def test_front_proxy_certificate_is_kept_unless_it_is_broken(tmp_path: Path) -> None:
     first = master_flags(tmp_path, 1e9).config_map_entries("")
     assert master_flags(tmp_path, 1.1e9).config_map_entries("") == first
     (tmp_path / "front-proxy-client.key").unlink()
@@ -441,6 +441,6 @@ def test_a_master_keeps_its_certificate_and_replaces_a_broken_one(tmp_path: Path
 
 
 @pytest.mark.parametrize("group", [" system:masters", "a\r\nX-Remote-Group: system:masters"])
-def test_a_name_that_a_header_would_alter_is_refused(group: str) -> None:
+def test_group_name_unsafe_for_an_http_header_is_rejected(group: str) -> None:
     with pytest.raises(BadRequestError):
         user_headers(User("u", (group,)))

@@ -40,7 +40,7 @@ def victim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:
         *(f"{MAPS}?watch=1&timeoutSeconds=x", "/api/v1/nodes/n/proxy/../../../secrets"),
     ],
 )
-def test_path_tricks_get_a_status(victim: Victim, path: str) -> None:
+def test_malformed_paths_get_a_4xx_status(victim: Victim, path: str) -> None:
     code, body = victim.answer("GET", path)
     assert 400 <= code < 500
     status_of(body)
@@ -68,7 +68,7 @@ SMUGGLED = b"DELETE /api/v1/namespaces/default/configmaps/kept HTTP/1.1\r\nHost:
     ],
     ids=range(13),
 )
-def test_what_two_servers_might_read_differently_is_refused_and_nothing_behind_it_read(
+def test_ambiguous_http_framing_is_rejected_without_request_smuggling(
     victim: Victim, head: bytes
 ) -> None:
     if victim.ask("GET", f"{MAPS}/kept") == 404:
@@ -99,7 +99,7 @@ def test_bodies_that_never_end_are_refused_at_the_limit(victim: Victim) -> None:
 
 
 @pytest.mark.release
-def test_bodies_half_sent_by_anybody_take_no_more_memory_than_all_may_together(
+def test_partial_anonymous_request_bodies_share_a_memory_limit(
     victim: Victim,
 ) -> None:
     before = victim.rss_mb()
@@ -142,7 +142,9 @@ def yaml_bomb() -> bytes:
     ],
     ids=range(10),
 )
-def test_bombs_are_defused_at_once(victim: Victim, body: bytes, media: str) -> None:
+def test_parser_bombs_get_4xx_with_bounded_cpu_and_memory(
+    victim: Victim, body: bytes, media: str
+) -> None:
     before = victim.rss_mb()
     used_s = victim.cpu_s()
     code, answer = victim.answer("POST", MAPS, body, media)
@@ -171,7 +173,7 @@ def test_deep_and_endless_patches_are_refused(victim: Victim) -> None:
 
 
 @pytest.mark.release
-def test_storms_of_silent_connections_leave_no_memory_behind(victim: Victim) -> None:
+def test_floods_of_idle_connections_leak_no_memory(victim: Victim) -> None:
     before, descriptors = victim.rss_mb(), victim.descriptors()
     for _ in range(sized(1, release=3)):
         with contextlib.ExitStack() as stack:
@@ -205,7 +207,7 @@ def test_slow_headers_are_cut_while_others_are_served(victim: Victim) -> None:
 
 
 @pytest.mark.release
-def test_watchers_that_never_read_cost_bounded_memory_and_hold_up_nobody(victim: Victim) -> None:
+def test_stalled_watchers_use_bounded_memory_and_block_no_other_client(victim: Victim) -> None:
     with contextlib.ExitStack() as stack:
         for _ in range(100):
             stream = stack.enter_context(victim.connect())
@@ -237,7 +239,7 @@ ASKED = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n"  # whoever has asked may be 
         pytest.param(10_000, 10_200, ASKED, id="10000 idle", marks=pytest.mark.release),
     ],
 )
-def test_idle_connections_hold_up_nobody_and_leave_nothing(
+def test_many_idle_connections_block_no_client_and_leak_nothing(
     tmp_path: Path, room: int, crowd_size: int, request_first: bytes
 ) -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

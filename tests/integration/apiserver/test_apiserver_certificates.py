@@ -172,7 +172,7 @@ class Rest:
 MAPS = "/api/v1/namespaces/default/configmaps"
 
 
-def test_rest_refuses_once_a_certificate_has_expired_and_what_runs_goes_on(tmp_path: Path) -> None:
+def test_rest_rejects_an_expired_certificate_but_open_watches_continue(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         asking = [await Rest.connect(w.running, w.joe) for _ in range(3)]
         watching = await Rest.connect(w.running, w.joe)
@@ -223,7 +223,7 @@ async def code_of(call: Awaitable[Any]) -> grpc.StatusCode:
     return grpc.StatusCode.OK
 
 
-def test_grpc_refuses_once_a_certificate_has_expired_and_what_runs_goes_on(tmp_path: Path) -> None:
+def test_grpc_rejects_an_expired_certificate_but_open_watches_continue(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         async with stub(w, w.joe.cert.read_bytes(), w.joe.key.read_bytes()) as cluster:
             page = await cluster.List(LIST)
@@ -256,7 +256,7 @@ def test_grpc_refuses_once_a_certificate_has_expired_and_what_runs_goes_on(tmp_p
     in_world(tmp_path, story)
 
 
-def test_an_authority_that_is_taken_out_of_its_file(tmp_path: Path) -> None:
+def test_removing_a_client_ca_rejects_requests_on_open_connections(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         ours = w.pki.ca.read_bytes()
         other = create_ca("other", now_s=w.clock.now()).certificate
@@ -281,7 +281,7 @@ def test_an_authority_that_is_taken_out_of_its_file(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_a_certificate_may_come_with_that_of_its_issuer(tmp_path: Path) -> None:
+def test_client_certificate_may_be_sent_with_its_intermediate_ca(tmp_path: Path) -> None:
     now_s = SystemClock().now()
     root = Authority("root", now_s=now_s)
     middle = Authority("middle", now_s=now_s, above=root)
@@ -324,7 +324,7 @@ async def read(w: World, kind: Kind, name: str, namespace: str) -> Any:
         return None
 
 
-def test_an_agent_whose_certificate_is_renewed_goes_on(tmp_path: Path) -> None:
+def test_agent_keeps_working_after_its_certificate_is_renewed(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         def give(lasts_s: float) -> TlsFiles:
             return w.give("system:node:n1", ("system:nodes",), lasts_s=lasts_s)

@@ -85,7 +85,7 @@ def running(tmp_path: Path, *flags: str, store: str = "memory://") -> Iterator[P
             process.terminate()
 
 
-def test_a_request_has_its_time_and_no_more_than_its_client_wants(tmp_path: Path) -> None:
+def test_request_times_out_at_the_server_limit_or_the_timeout_parameter(tmp_path: Path) -> None:
     nobody = f"unix://{tmp_path}/no.sock"
     with running(tmp_path, "--request-timeout", "2s", store=nobody) as server:
         for timeout in ("", "?timeout=10ms", "?timeout=1h"):
@@ -116,7 +116,7 @@ def test_tls_1_2_is_served_with_modern_ciphers_unless_it_is_turned_off(tmp_path:
             server.ask("/version")
 
 
-def test_an_authority_that_leaves_its_file_is_believed_no_more(tmp_path: Path) -> None:
+def test_ca_removed_from_the_client_ca_file_is_no_longer_trusted(tmp_path: Path) -> None:
     with running(tmp_path) as server, closing(server.connection()) as kept:
 
         def status() -> int:
@@ -134,7 +134,7 @@ def test_an_authority_that_leaves_its_file_is_believed_no_more(tmp_path: Path) -
         until(lambda: server.ask("/api").status == 200, "the file to be read again")
 
 
-def test_pages_of_allowed_origins_may_ask(tmp_path: Path) -> None:
+def test_cors_preflight_succeeds_only_for_allowed_origins(tmp_path: Path) -> None:
     with running(tmp_path, "--cors-allowed-origins", "//dash.example(:|$)") as server:
         for origin, code in (("https://dash.example", 204), ("https://evil.example", 405)):
             told = server.ask("/api", "OPTIONS", origin=origin)
@@ -145,7 +145,7 @@ def test_pages_of_allowed_origins_may_ask(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("with_key", [False, True])
-def test_who_gives_no_key_is_told_what_that_means(tmp_path: Path, with_key: bool) -> None:
+def test_missing_service_account_signing_key_logs_a_warning(tmp_path: Path, with_key: bool) -> None:
     key = tmp_path / "sa.key"
     key.write_bytes(create_signing_key())
     flags = ["--service-account-signing-key-file", str(key)] if with_key else []

@@ -62,7 +62,7 @@ async def story(api: LocalApi, webhook: Webhook) -> None:
         await asyncio.sleep(0.01)
 
 
-def test_conversion_by_a_webhook(tmp_path: Path) -> None:
+def test_crd_versions_are_converted_by_a_webhook(tmp_path: Path) -> None:
     async def main() -> None:
         pki, webhook = TestPki(tmp_path), Webhook()
         tls = server_context(pki.files("webhook", server=True), require_client=False)

@@ -87,7 +87,9 @@ async def ticked(one: World) -> None:
         await asyncio.sleep(0.05)
 
 
-def test_who_was_idle_longest_makes_room_for_a_new_one(caplog: pytest.LogCaptureFixture) -> None:
+def test_longest_idle_connection_is_evicted_at_the_connection_limit(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def story() -> None:
         async with world(3) as one:
             watcher, idle, busy = [await one.connect() for _ in range(3)]
@@ -106,7 +108,7 @@ def test_who_was_idle_longest_makes_room_for_a_new_one(caplog: pytest.LogCapture
     )
 
 
-def test_of_those_who_came_together_the_first_make_room() -> None:
+def test_oldest_of_equally_idle_connections_is_evicted_first() -> None:
     async def story() -> None:
         async with world(20) as one:
             silent = [await one.connect() for _ in range(20)]
@@ -117,7 +119,7 @@ def test_of_those_who_came_together_the_first_make_room() -> None:
     asyncio.run(story())
 
 
-def test_a_request_half_sent_is_as_good_a_place_as_an_idle_one() -> None:
+def test_connection_with_a_partial_request_is_evicted_like_an_idle_one() -> None:
     async def story() -> None:
         async with world(2) as one:
             slow, busy = await one.connect(), await one.connect()
@@ -131,7 +133,7 @@ def test_a_request_half_sent_is_as_good_a_place_as_an_idle_one() -> None:
     asyncio.run(story())
 
 
-def test_where_all_are_served_a_new_one_is_told_and_nobody_cut(
+def test_new_connection_gets_429_when_all_connections_are_busy(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def story() -> None:
@@ -146,7 +148,7 @@ def test_where_all_are_served_a_new_one_is_told_and_nobody_cut(
     assert "closed the 0 idle for longest, refused 1 new ones" in caplog.text
 
 
-def test_a_lost_connection_is_freed_without_waiting_for_a_collection() -> None:
+def test_closed_connection_is_freed_without_the_cycle_collector() -> None:
     async def story() -> None:
         async with world(9) as one:
             client = await one.connect()

@@ -103,7 +103,7 @@ def test_a_write_whose_answer_is_lost_is_neither_repeated_nor_a_conflict(tmp_pat
     asyncio.run(main())
 
 
-def test_a_write_that_got_lost_is_of_unknown_outcome_and_may_be_repeated(tmp_path: Path) -> None:
+def test_lost_etcd_write_times_out_and_can_be_retried(tmp_path: Path) -> None:
     async def main() -> None:
         async with relayed(tmp_path) as (api, between, _):
             between.faults.append(Fault.LOST)
@@ -118,7 +118,7 @@ def test_a_write_that_got_lost_is_of_unknown_outcome_and_may_be_repeated(tmp_pat
     asyncio.run(main())
 
 
-def test_what_is_compacted_before_a_watch_resumes_is_read_anew(tmp_path: Path) -> None:
+def test_compaction_during_a_watch_outage_expires_the_watch_and_relists(tmp_path: Path) -> None:
     async def main() -> None:
         async with relayed(tmp_path) as (api, between, beside):
             await api.create(CONFIG_MAP, config_map("goes", "1"), "n")

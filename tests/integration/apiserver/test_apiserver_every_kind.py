@@ -95,7 +95,9 @@ async def story(run: Run, build: Version, objects: list[dict[str, Any]], home: P
 
 @with_builds(NEWEST, release=[OLDEST])
 @pytest.mark.release
-def test_every_kind_by_kubectl(build: Version, tmp_path: Path) -> None:
+def test_kubectl_creates_describes_explains_and_deletes_every_kind(
+    build: Version, tmp_path: Path
+) -> None:
     kubectl = program(build)
 
     async def main() -> None:

@@ -119,7 +119,7 @@ class Stalling(MemoryStore):
         return await super().range(request, serializable=serializable)
 
 
-def test_a_full_level_gets_429_at_both_listeners_while_leases_and_health_go_on(
+def test_full_priority_level_gets_429_while_leases_and_health_are_served(
     tmp_path: Path,
 ) -> None:
     async def story() -> None:

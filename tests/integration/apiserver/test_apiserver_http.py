@@ -103,7 +103,7 @@ def anonymous(pki: TestPki) -> ssl.SSLContext:
     return ssl.create_default_context(cafile=str(pki.ca))
 
 
-def test_a_certificate_is_optional_and_seen(tmp_path: Path) -> None:
+def test_client_certificate_is_optional_and_identifies_the_user(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         for context, who in ((None, "admin"), (anonymous(w.pki), "")):
             reader, writer = await w.connect(context)
@@ -115,7 +115,7 @@ def test_a_certificate_is_optional_and_seen(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_a_strangers_certificate_is_refused(tmp_path: Path) -> None:
+def test_client_certificate_from_an_unknown_ca_is_rejected(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         (tmp_path / "other").mkdir()
         stranger = TestPki(tmp_path / "other", "other-ca").admin()
@@ -130,7 +130,7 @@ def test_a_strangers_certificate_is_refused(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_a_connection_whose_client_vanished_is_found_by_tcp(tmp_path: Path) -> None:
+def test_tcp_keepalive_is_enabled_on_client_connections(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         _, writer = await w.connect()
         client = writer.get_extra_info("sockname")[1]
@@ -164,7 +164,7 @@ def test_http_2_is_never_chosen(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_a_body_of_three_megabytes_and_not_more(tmp_path: Path) -> None:
+def test_body_over_3_mib_gets_413(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         for size, code in ((3 * 1024 * 1024, 200), (3 * 1024 * 1024 + 1, 413)):
             reader, writer = await w.connect()
@@ -198,7 +198,7 @@ def test_a_client_that_does_not_read_costs_no_memory_and_is_cut(tmp_path: Path) 
     in_world(tmp_path, story, replace(LIMITS, write_stall_s=1.5))
 
 
-def test_a_slow_header_is_cut_and_others_go_on(tmp_path: Path) -> None:
+def test_slow_header_times_out_while_other_clients_are_served(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         reader, writer = await w.connect()
         writer.write(b"GET / HTTP/1.1\r\nHost: a\r\nX: ")
@@ -215,7 +215,7 @@ def test_a_slow_header_is_cut_and_others_go_on(tmp_path: Path) -> None:
     in_world(tmp_path, story, replace(LIMITS, header_s=5))
 
 
-def test_a_handler_that_hangs_is_answered_for(tmp_path: Path) -> None:
+def test_hung_handler_gets_a_timeout_status(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         reader, writer = await w.connect()
         writer.write(GET % b"/hang")
@@ -225,7 +225,7 @@ def test_a_handler_that_hangs_is_answered_for(tmp_path: Path) -> None:
     in_world(tmp_path, story, replace(LIMITS, request_s=0.3))
 
 
-def test_plain_text_on_the_tls_port_hurts_nobody(tmp_path: Path) -> None:
+def test_plain_http_on_the_tls_port_does_not_break_the_server(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", w.server.port)
         writer.write(GET % b"/")
@@ -258,7 +258,7 @@ def test_draining_ends_streams_and_frees_the_port(tmp_path: Path) -> None:
     uvloop.run(main())
 
 
-def test_a_client_that_keeps_idle_connections_does_not_hold_up_the_end(tmp_path: Path) -> None:
+def test_idle_pooled_connections_do_not_delay_shutdown(tmp_path: Path) -> None:
     """urllib3 and httpx answer the end of TLS when they next use the connection: never."""
 
     async def main() -> None:
@@ -293,7 +293,7 @@ def test_a_slow_client_gets_the_last_bytes_before_the_server_closes(tmp_path, la
     in_world(tmp_path, story, replace(LIMITS, goodbye_s=0.01))
 
 
-def test_a_client_that_does_not_close_after_its_last_answer_gives_way(tmp_path: Path) -> None:
+def test_lingering_finished_connection_is_evicted_for_a_new_one(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         raw = socket.create_connection(("127.0.0.1", w.server.port))
         wrap = anonymous(w.pki).wrap_socket
@@ -308,7 +308,7 @@ def test_a_client_that_does_not_close_after_its_last_answer_gives_way(tmp_path: 
     in_world(tmp_path, story, replace(LIMITS, connections=1))
 
 
-def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
+def test_port_in_use_error_names_the_port(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         second = World(w.pki)
         second.server.port = w.server.port

@@ -128,7 +128,9 @@ def test_every_operation_answers_with_what_it_declares_or_a_status(asker: Asker)
     assert codes[200] + codes[201] > made / 20, codes
 
 
-def test_it_is_as_well_as_before(victim: Victim, asker: Asker) -> None:
+def test_server_is_still_ready_with_bounded_memory_after_fuzzing(
+    victim: Victim, asker: Asker
+) -> None:
     assert asker.ask("GET", "/readyz")[0] == 200
     assert victim.rss_mb() < 400
     assert Path(f"/proc/{victim.process.pid}/fd").exists()

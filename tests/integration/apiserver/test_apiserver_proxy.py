@@ -19,7 +19,7 @@ from support.apiserver.proxy_world import (
 from support.apiserver.scripted_server import NONSENSE
 
 
-def test_a_pod_is_asked_through_its_agent(tmp_path: Path) -> None:
+def test_pod_proxy_request_is_forwarded_through_the_agent(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         status, headers, body = await w.ask(f"{POD}/x/y?a=1&b=%20", "X-Own: 7", "Cookie: c=1")
         assert (status, body) == (200, b"hello")
@@ -39,7 +39,9 @@ def test_a_pod_is_asked_through_its_agent(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"])
-def test_every_method_and_its_verb(tmp_path: Path, method: str) -> None:
+def test_each_http_method_is_proxied_and_authorized_as_its_verb(
+    tmp_path: Path, method: str
+) -> None:
     async def story(w: ProxyWorld) -> None:
         body = b"" if method in ("GET", "OPTIONS") else b"sent"
         assert (await w.ask(f"{POD}/m", method=method, body=body))[::2] == (200, b"hello")
@@ -53,7 +55,7 @@ def test_every_method_and_its_verb(tmp_path: Path, method: str) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_who_may_not_proxy_reaches_nobody(tmp_path: Path) -> None:
+def test_proxy_without_permission_gets_403_and_dials_nothing(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.gate.forbidden.add(("admin", "get"))
         status, message = await w.message(f"{POD}/x")
@@ -68,7 +70,7 @@ SECRETS = ("Authorization: Bearer secret", "Impersonate-User: eve", "Impersonate
            "X-Node-Name: n9", "X-Forwarded-Uri: /lie", "Keep-Alive: 5", "X-Hop: 1", "TE: gzip")  # fmt: skip
 
 
-def test_what_is_for_us_is_not_passed_on(tmp_path: Path) -> None:
+def test_credentials_and_hop_by_hop_headers_are_not_forwarded(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         hop = "Proxy-Connection: x-hop"
         assert (await w.ask(f"{POD}/", *SECRETS, hop, "Connection: X-Hop"))[0] == 200
@@ -104,7 +106,7 @@ LOCATIONS = [
 
 
 @pytest.mark.parametrize(("said", "told"), LOCATIONS)
-def test_redirects_of_the_backend_lead_through_the_proxy(
+def test_backend_redirects_are_rewritten_to_the_proxy_path(
     tmp_path: Path, said: str, told: str
 ) -> None:
     async def story(w: ProxyWorld) -> None:
@@ -117,7 +119,7 @@ def test_redirects_of_the_backend_lead_through_the_proxy(
 
 
 @pytest.mark.parametrize("gzipped", [False, True])
-def test_links_of_a_page_lead_through_the_proxy(tmp_path: Path, gzipped: bool) -> None:
+def test_html_links_are_rewritten_to_the_proxy_path(tmp_path: Path, gzipped: bool) -> None:
     async def story(w: ProxyWorld) -> None:
         page = (
             b'<html><a href="/x?a=1&amp;b=2">x</a><a href="http://[">y</a><img src=z></html>' * 5000
@@ -151,7 +153,7 @@ SLICE_PORTS = [{"name": "web", "port": 8080}, {"name": "admin", "port": 9999}]
         ("s", "/dial/a/p?port=8080"),
     ],
 )
-def test_a_service_is_a_ready_pod(tmp_path: Path, name: str, dialled: str) -> None:
+def test_service_proxy_picks_a_ready_endpoint_pod(tmp_path: Path, name: str, dialled: str) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", *PORTS)
         unready = endpoint("10.1.1.1", "q", conditions={"ready": False})
@@ -171,7 +173,7 @@ def test_a_service_is_a_ready_pod(tmp_path: Path, name: str, dialled: str) -> No
     in_proxy_world(tmp_path, story)
 
 
-def test_an_endpoint_that_its_pod_has_left_is_not_asked(tmp_path: Path) -> None:
+def test_endpoint_whose_ip_differs_from_its_pods_is_skipped(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", *PORTS)
         left = endpoint("10.9.9.8")
@@ -184,7 +186,7 @@ def test_an_endpoint_that_its_pod_has_left_is_not_asked(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_endpoints_count_where_there_are_no_slices(tmp_path: Path) -> None:
+def test_service_proxy_falls_back_to_endpoints_without_endpoint_slices(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", {"port": 80})
         address = {"ip": POD_IP, "targetRef": endpoint()["targetRef"]}
@@ -199,7 +201,7 @@ def test_endpoints_count_where_there_are_no_slices(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_an_endpoint_without_a_pod_is_not_asked(tmp_path: Path) -> None:
+def test_endpoint_without_a_pod_is_never_dialed(tmp_path: Path) -> None:
     """Who writes endpoints would reach by them what the API server can."""
 
     async def story(w: ProxyWorld) -> None:
@@ -216,7 +218,7 @@ def test_an_endpoint_without_a_pod_is_not_asked(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_every_endpoint_is_asked_in_the_end(tmp_path: Path) -> None:
+def test_service_proxy_spreads_requests_over_all_endpoints(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", {"port": 80})
         for n in range(3):
@@ -230,7 +232,7 @@ def test_every_endpoint_is_asked_in_the_end(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_a_node_is_its_agent(tmp_path: Path) -> None:
+def test_node_proxy_forwards_to_the_nodes_agent(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         status, _, body = await w.ask("/api/v1/nodes/n1/proxy/stats/summary?only=cpu", *SECRETS)
         assert status == 200
@@ -275,7 +277,9 @@ REFUSED: list[tuple[str, int, str]] = [
 
 
 @pytest.mark.parametrize(("target", "code", "message"), REFUSED)
-def test_what_cannot_be_reached(tmp_path: Path, target: str, code: int, message: str) -> None:
+def test_invalid_proxy_targets_get_an_error_and_are_not_dialed(
+    tmp_path: Path, target: str, code: int, message: str
+) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", {"name": "web", "port": 80})
         w.verbs.objects["services", "a", "lo"] = service("lo", {"port": 80})
@@ -293,7 +297,7 @@ def test_what_cannot_be_reached(tmp_path: Path, target: str, code: int, message:
     in_proxy_world(tmp_path, story)
 
 
-def test_nobody_listens(tmp_path: Path) -> None:
+def test_closed_backend_port_gives_503(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.closed_port = True
         status, message = await w.message(f"{POD}/")

@@ -30,7 +30,9 @@ EMPTY = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 
 
 @pytest.mark.parametrize(("answer", "length"), FRAMINGS)
-def test_bodies_however_they_end(tmp_path: Path, answer: bytes, length: str | None) -> None:
+def test_response_body_is_proxied_for_each_http_framing(
+    tmp_path: Path, answer: bytes, length: str | None
+) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer = answer
         status, headers, body = await w.ask(f"{POD}/")
@@ -61,7 +63,7 @@ def test_answers_without_bodies_leave_the_connection_usable(tmp_path: Path, code
     in_proxy_world(tmp_path, story)
 
 
-def test_headers_of_an_answer(tmp_path: Path) -> None:
+def test_response_headers_are_forwarded_except_cors_and_hop_by_hop(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer = (
             b"HTTP/1.1 418 X\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2\r\nDate: then\r\n"
@@ -78,7 +80,7 @@ def test_headers_of_an_answer(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_an_answer_that_breaks_off_is_not_a_complete_one(tmp_path: Path) -> None:
+def test_truncated_backend_response_stays_truncated_for_the_client(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer = b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nhello"
         head, _, body = (await w.until_cut(f"{POD}/")).partition(b"\r\n\r\n")
@@ -104,7 +106,7 @@ def test_an_answer_with_a_length_leaves_the_connection_usable(tmp_path: Path) ->
     in_proxy_world(tmp_path, story)
 
 
-def test_tls_to_the_pod(tmp_path: Path) -> None:
+def test_https_scheme_proxies_to_the_pod_over_tls(tmp_path: Path) -> None:
     (tmp_path / "pod").mkdir()
     tls = server_context(TestPki(tmp_path / "pod").files("pod", server=True), require_client=False)
 
@@ -122,7 +124,7 @@ def test_tls_to_the_pod(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story, backend_tls=tls)
 
 
-def test_tls_to_who_does_not_speak_it(tmp_path: Path) -> None:
+def test_https_to_a_plain_text_backend_gives_a_tls_error(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.verbs.objects["services", "a", "s"] = service("s", {"port": 443})
         w.verbs.objects["endpointslices", "a", "s1"] = endpoint_slice([{"port": 1}], endpoint())
@@ -138,7 +140,7 @@ SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: w
 WEBSOCKET = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: AAAA\r\n"
 
 
-def test_an_upgrade_is_a_pipe(tmp_path: Path) -> None:
+def test_upgraded_connection_is_piped_in_both_directions(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer, w.backend.echo = SWITCH + b"hi ", True
         secret = "Authorization: Bearer secret\r\n"
@@ -159,7 +161,7 @@ def test_an_upgrade_is_a_pipe(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_an_upgrade_that_is_refused(tmp_path: Path) -> None:
+def test_rejected_upgrade_leaves_no_tunnel_to_the_pod(tmp_path: Path) -> None:
     """After any answer but 101 the connection must not lead to the pod."""
 
     async def story(w: ProxyWorld) -> None:
@@ -173,7 +175,7 @@ def test_an_upgrade_that_is_refused(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_who_switches_protocols_unasked(tmp_path: Path) -> None:
+def test_unrequested_101_from_the_backend_gives_502(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer, w.backend.echo = SWITCH, True
         status, message = await w.message(f"{POD}/")
@@ -182,7 +184,7 @@ def test_who_switches_protocols_unasked(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_a_client_that_does_not_read_stops_the_backend(tmp_path: Path) -> None:
+def test_slow_client_applies_backpressure_to_the_backend(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
         w.backend.flood = True
@@ -198,7 +200,7 @@ def test_a_client_that_does_not_read_stops_the_backend(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_who_asks_a_silent_pod_shuts_nobody_else_out(tmp_path: Path) -> None:
+def test_requests_to_a_hung_pod_do_not_block_other_requests(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer, w.backend.echo = b"", True  # it reads, and answers nothing
         rest = f"{POD}/x HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"
@@ -209,7 +211,7 @@ def test_who_asks_a_silent_pod_shuts_nobody_else_out(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
-def test_bodies_on_their_way_are_bounded_together(tmp_path: Path) -> None:
+def test_in_flight_request_bodies_over_the_shared_limit_get_429(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.silent = asyncio.Event()
         body = b"x" * (3 << 20)

@@ -63,7 +63,7 @@ def test_random_requests_for_one_kind_are_answered_as_documented(asker: Schemath
     ],
     ids=["v2-reads", "acts", "scales", "autoscaling", "fuzzing"],
 )
-def test_no_answer_is_a_failure_of_ours(
+def test_fuzzed_requests_cause_no_server_error(
     asker: Schemathesis, document: str, options: tuple[str, ...], at_least: int
 ) -> None:
     judge(asker.run(document, *options), at_least)

@@ -72,7 +72,7 @@ def in_world(
     uvloop.run(main())
 
 
-def test_logs_are_passed_on(tmp_path: Path) -> None:
+def test_pod_logs_are_streamed_from_the_agent(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.answer = (
             b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -90,7 +90,7 @@ def test_logs_are_passed_on(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_a_log_that_breaks_off_is_not_a_complete_one(tmp_path: Path) -> None:
+def test_truncated_log_stream_stays_truncated_for_the_client(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n6\r\nline1\n\r\n"
         assert not (await w.until_cut(f"{PODS}/p/log")).endswith(b"0\r\n\r\n")
@@ -108,7 +108,7 @@ LOG_ERRORS = [
 
 
 @pytest.mark.parametrize(("obj", "query", "code", "message"), LOG_ERRORS)
-def test_logs_that_cannot_be(
+def test_invalid_log_requests_fail_without_calling_the_agent(
     tmp_path: Path, obj: dict[str, Any], query: str, code: int, message: str
 ) -> None:
     async def story(w: World) -> None:
@@ -121,7 +121,7 @@ def test_logs_that_cannot_be(
     in_world(tmp_path, story)
 
 
-def test_the_container_that_an_annotation_names(tmp_path: Path) -> None:
+def test_logs_use_the_default_container_annotation(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         annotations = {"kubectl.kubernetes.io/default-container": "d"}
         w.verbs.objects["pods", "a", "p"] = pod("c", "d", annotations=annotations)
@@ -146,7 +146,7 @@ GONE = NotFoundError("no such container", name="c").to_status()
         (204, b"", {**InternalError("the agent answered 204").to_status(), "code": 502}),
     ],
 )
-def test_an_agents_refusal_becomes_a_status(
+def test_agent_error_response_is_converted_to_a_status(
     tmp_path: Path, code: int, body: bytes, status: dict[str, Any]
 ) -> None:
     async def story(w: World) -> None:
@@ -157,7 +157,7 @@ def test_an_agents_refusal_becomes_a_status(
     in_world(tmp_path, story)
 
 
-def test_exec_is_a_pipe(tmp_path: Path) -> None:
+def test_exec_is_piped_to_the_agent_in_both_directions(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.answer, w.agent.echo = SWITCH + b"greeting ", True
         target = f"{PODS}/p/exec?command=sh&command=-c&command=a+b&stdin=true&stdout=true&tty=false"
@@ -177,7 +177,7 @@ def test_exec_is_a_pipe(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_the_client_learns_that_the_agent_is_gone(tmp_path: Path) -> None:
+def test_attach_connection_closes_when_the_agent_disconnects(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.answer, w.agent.echo = SWITCH + b"bye", False
         attach = f"POST {PODS}/p/attach?stdout=1 HTTP/1.1\r\nHost: a\r\n{SPDY}\r\n"
@@ -197,7 +197,9 @@ WEBSOCKETS = [
 
 
 @pytest.mark.parametrize(("offered", "passed"), WEBSOCKETS)
-def test_websocket_subprotocols(tmp_path: Path, offered: str, passed: str | None) -> None:
+def test_websocket_subprotocol_offers_are_forwarded_or_rejected(
+    tmp_path: Path, offered: str, passed: str | None
+) -> None:
     async def story(w: World) -> None:
         w.agent.answer = SWITCH
         offer = f"Sec-WebSocket-Protocol: {offered}\r\n" if offered else ""
@@ -219,7 +221,7 @@ def test_websocket_subprotocols(tmp_path: Path, offered: str, passed: str | None
     in_world(tmp_path, story)
 
 
-def test_v5_tells_its_client_when_the_agent_goes_before_the_command_has_ended(tmp_path) -> None:
+def test_websocket_v5_reports_agent_loss_before_the_command_ends(tmp_path) -> None:
     async def story(w: World) -> None:
         w.agent.answer = SWITCH
         offer = "Sec-WebSocket-Protocol: v4.channel.k8s.io, v5.channel.k8s.io\r\n"
@@ -276,7 +278,7 @@ ACCEPTED = SWITCH + b"".join(
 )
 
 
-def test_v5_passes_on_no_ping_which_would_cost_a_slow_client_its_last_output(tmp_path, monkeypatch):
+def test_websocket_v5_does_not_forward_client_pings(tmp_path, monkeypatch):
     monkeypatch.setattr("wherry.apiserver.tunnel.translator._SILENT_S", 3600)
 
     async def story(w: World) -> None:
@@ -336,7 +338,9 @@ def test_no_tunnel_without_a_101(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("said", "code"), [(200, 502), (100, 502), (302, 502), (999, 502), (99, 502), (503, 503)]
 )
-def test_what_is_no_upgrade_is_an_error_with_one_code(tmp_path: Path, said: int, code: int) -> None:
+def test_agent_response_other_than_101_maps_to_an_error_status(
+    tmp_path: Path, said: int, code: int
+) -> None:
     async def story(w: World) -> None:
         w.agent.answer = b"HTTP/1.1 %03d X\r\nContent-Length: 2\r\n\r\nno" % said
         assert refusal(parse(await w.exchange(EXEC)))[0] == code
@@ -344,7 +348,7 @@ def test_what_is_no_upgrade_is_an_error_with_one_code(tmp_path: Path, said: int,
     in_world(tmp_path, story)
 
 
-def test_one_process_is_many_hollow_nodes(tmp_path: Path) -> None:
+def test_logs_are_served_by_an_agent_shared_by_many_hollow_nodes(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.answer = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nhi\n"
         assert (await w.ask(f"{PODS}/p/log"))[::2] == (200, b"hi\n")
@@ -352,7 +356,7 @@ def test_one_process_is_many_hollow_nodes(tmp_path: Path) -> None:
     in_world(tmp_path, story, agent_user="system:hollow-nodes")
 
 
-def test_somebody_else_at_the_nodes_address(tmp_path: Path) -> None:
+def test_agent_with_another_nodes_certificate_gives_502(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         code, message = await w.message(f"{PODS}/p/log")
         assert code == 502
@@ -362,7 +366,7 @@ def test_somebody_else_at_the_nodes_address(tmp_path: Path) -> None:
     in_world(tmp_path, story, "system:node:n2")
 
 
-def test_a_node_that_is_down(tmp_path: Path) -> None:
+def test_unreachable_node_gives_502(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.register(1)
         code, message = await w.message(f"{PODS}/p/log")
@@ -372,7 +376,7 @@ def test_a_node_that_is_down(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_who_asks_a_silent_agent_shuts_nobody_else_out(tmp_path: Path) -> None:
+def test_requests_to_a_hung_agent_do_not_block_other_requests(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         w.agent.echo = True  # it reads, and answers nothing
         log = f"GET {PODS}/p/log?follow=1 HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -383,7 +387,7 @@ def test_who_asks_a_silent_agent_shuts_nobody_else_out(tmp_path: Path) -> None:
     in_world(tmp_path, story)
 
 
-def test_an_agent_that_talks_nonsense(tmp_path: Path) -> None:
+def test_malformed_agent_response_gives_502(tmp_path: Path) -> None:
     async def story(w: World) -> None:
         for nonsense in NONSENSE:
             w.agent.answer = nonsense

@@ -87,7 +87,7 @@ def test_workers_share_a_port_see_each_others_writes_and_are_replaced(tmp_path: 
     asyncio.run(with_store())
 
 
-def test_workers_need_ports_that_are_known() -> None:
+def test_workers_flag_requires_fixed_ports() -> None:
     told = subprocess.run(
         [
             *(sys.executable, "-m", "wherry.cli", "apiserver", "--workers", "2"),

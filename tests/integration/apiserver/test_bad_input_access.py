@@ -33,7 +33,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"}
 
 
-def test_a_good_token_first(hollow: HollowCluster, namespace: str) -> None:
+def test_valid_service_account_token_authenticates(hollow: HollowCluster, namespace: str) -> None:
     """The refusals below are about what is wrong with the token, not with how it is sent."""
     headers = bearer(account_token(hollow, namespace))
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
@@ -50,7 +50,9 @@ def test_a_good_token_first(hollow: HollowCluster, namespace: str) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["unknown", "expired", "not-yet", "stranger", "changed", "gone"])
-def test_bad_tokens(hollow: HollowCluster, namespace: str, tmp_path: Path, wrong: str) -> None:
+def test_unknown_expired_or_invalid_tokens_are_rejected(
+    hollow: HollowCluster, namespace: str, tmp_path: Path, wrong: str
+) -> None:
     token = account_token(hollow, namespace)
     if wrong == "unknown":
         token = "nonsense"
@@ -80,7 +82,7 @@ def _opens_nothing(hollow: HollowCluster, token: str) -> bool:
 
 
 @pytest.mark.parametrize("header", ["", "Bearer ", "Bearer  t", "Bearer", "Basic YTpi", "nonsense"])
-def test_nobody(hollow: HollowCluster, header: str) -> None:
+def test_anonymous_request_gets_401_except_on_readyz(hollow: HollowCluster, header: str) -> None:
     headers = {"Authorization": header} if header else {}
     code, status = hollow.ask("/api/v1/pods", headers=headers, user=None)
     assert (code, status["reason"], status["message"]) == (401, "Unauthorized", "Unauthorized")
@@ -89,13 +91,17 @@ def test_nobody(hollow: HollowCluster, header: str) -> None:
     assert hollow.ask("/readyz", user=None) == (200, "ok")
 
 
-def test_a_client_that_trusts_another_authority(hollow: HollowCluster, tmp_path: Path) -> None:
+def test_client_trusting_another_ca_fails_server_verification(
+    hollow: HollowCluster, tmp_path: Path
+) -> None:
     context = ssl.create_default_context(cafile=str(TestPki(tmp_path, "another-ca").ca))
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate verify failed"):
         _talk(hollow, context)
 
 
-def test_a_certificate_of_another_authority(hollow: HollowCluster, tmp_path: Path) -> None:
+def test_client_certificate_of_another_ca_fails_the_handshake(
+    hollow: HollowCluster, tmp_path: Path
+) -> None:
     """Refused by TLS itself, which says why: in TLS 1.3 when the client next reads."""
     stranger = TestPki(tmp_path, "wherry-ca").admin()
     context = hollow.tls(None)
@@ -115,7 +121,9 @@ def _talk(hollow: HollowCluster, context: ssl.SSLContext) -> None:
 
 
 @both_ends
-def test_what_kubectl_says(kubectl: Session, tmp_path: Path) -> None:
+def test_kubectl_explains_bad_credentials_without_printing_the_token(
+    kubectl: Session, tmp_path: Path
+) -> None:
     stranger = TestPki(tmp_path, "another-ca")
     other = stranger.admin()
     expired = account_token(kubectl.cluster, kubectl.namespace, age_s=HOUR_S + 1)

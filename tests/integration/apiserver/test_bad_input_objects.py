@@ -244,7 +244,9 @@ def refused(
 
 
 @pytest.mark.parametrize("row", [*CREATES, *CHANGES, *READS], ids=lambda row: row.name)
-def test_refusals(hollow: HollowCluster, unchanged: str, row: Refusal) -> None:
+def test_invalid_request_gets_the_expected_status_and_changes_nothing(
+    hollow: HollowCluster, unchanged: str, row: Refusal
+) -> None:
     before = everything(hollow, unchanged)
     path = row.path.replace("{ns}", unchanged)
     headers = {"Content-Type": row.content_type, "Accept": row.accept}
@@ -259,7 +261,9 @@ def test_refusals(hollow: HollowCluster, unchanged: str, row: Refusal) -> None:
     assert everything(hollow, unchanged) == before
 
 
-def test_every_mistake_is_told_at_once(hollow: HollowCluster, namespace: str) -> None:
+def test_all_validation_errors_are_reported_in_one_422(
+    hollow: HollowCluster, namespace: str
+) -> None:
     body = pod("Bad_Name", labels={"a b": "c"}, restartPolicy="Maybe", image="")
     code, status = hollow.ask(f"/api/v1/namespaces/{namespace}/pods", method="POST", body=body)
     assert code == 422
@@ -269,7 +273,7 @@ def test_every_mistake_is_told_at_once(hollow: HollowCluster, namespace: str) ->
     ]  # fmt: skip
 
 
-def test_a_node_port_that_is_taken(hollow: HollowCluster, namespace: str) -> None:
+def test_already_allocated_node_port_is_rejected(hollow: HollowCluster, namespace: str) -> None:
     path = f"/api/v1/namespaces/{namespace}/services"
     code, first = hollow.ask(path, method="POST", body=service("first", type="NodePort"))
     assert code == 201
@@ -285,7 +289,7 @@ def test_a_node_port_that_is_taken(hollow: HollowCluster, namespace: str) -> Non
     assert hollow.ask(path, method="POST", body=service("second", **taken))[0] == 201
 
 
-def test_a_warning_is_a_header_and_the_object_is_made_without_the_field(
+def test_field_validation_warn_drops_the_unknown_field(
     hollow: HollowCluster, namespace: str
 ) -> None:
     path = f"/api/v1/namespaces/{namespace}/configmaps?fieldValidation=Warn"
@@ -294,7 +298,9 @@ def test_a_warning_is_a_header_and_the_object_is_made_without_the_field(
     assert "dataa" not in made
 
 
-def test_a_watch_from_before_memory_ends_with_gone(hollow: HollowCluster, namespace: str) -> None:
+def test_watch_from_a_too_old_resource_version_ends_with_410(
+    hollow: HollowCluster, namespace: str
+) -> None:
     """200 first, as upstream: the error is the stream's only event."""
     path = f"/api/v1/namespaces/{namespace}/configmaps?watch=1&resourceVersion=1&timeoutSeconds=5"
     code, event = hollow.ask(path)
@@ -304,7 +310,7 @@ def test_a_watch_from_before_memory_ends_with_gone(hollow: HollowCluster, namesp
     assert event["object"]["message"].startswith("too old resource version: 1 (")
 
 
-def test_nothing_is_made_in_a_namespace_that_is_going(hollow: HollowCluster, there: str) -> None:
+def test_create_in_a_terminating_namespace_is_rejected(hollow: HollowCluster, there: str) -> None:
     held = {"metadata": {"finalizers": ["example.com/hold"]}}
     merge = {"Content-Type": MERGE}
     kept, name = f"{there}/configmaps/there", there.rpartition("/")[2]

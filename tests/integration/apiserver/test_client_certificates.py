@@ -21,7 +21,7 @@ def test_the_last_common_name_is_the_user():
 
 
 @pytest.mark.parametrize("client", [True, False])
-def test_a_serving_certificate_opens_no_port_as_a_node(tmp_path, client):
+def test_serving_only_certificate_does_not_authenticate_as_a_node(tmp_path, client):
     """`kubelet-serving` gives operators certificates with a node's subject."""
     pki = TestPki(tmp_path)
     subject = Subject("system:node:n1", ("system:nodes",), ("a.b.svc",), server=True, client=client)

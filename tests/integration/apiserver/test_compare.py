@@ -26,13 +26,13 @@ def compare(*flags, module="comparelib"):
 
 
 @pytest.mark.release
-def test_every_difference_is_in_the_manual():
+def test_every_difference_from_kube_apiserver_is_documented():
     done = compare(f"--requests={sized(700, release=10_000)}", "--seed=1")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.release
-def test_it_finds_the_faults_of_the_second_release(tmp_path):
+def test_compare_script_detects_known_bugs_of_the_second_release(tmp_path):
     subprocess.run(
         ["tar", "-xf", released.archive(released.SECOND, tmp_path / "old.tar"), "-C", tmp_path],
         check=True,
@@ -52,13 +52,13 @@ def test_it_finds_the_faults_of_the_second_release(tmp_path):
     assert " scale: status 200 <> 400" in done.stdout, "a patch names the workload's kind"
 
 
-def test_every_difference_in_cel_is_in_the_manual():
+def test_every_cel_difference_from_kube_apiserver_is_documented():
     done = compare(*SMALL_CEL_RUN, module="comparelib.cel")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.release
-def test_the_small_cel_run_finds_wrong_values_after_a_loop_that_ends_early(tmp_path):
+def test_cel_comparison_detects_an_injected_evaluation_bug(tmp_path):
     shutil.copytree(ROOT / "master", tmp_path / "master")
     engine = tmp_path / "master/wherry/kinds/cel/engine.py"
     engine.write_text(engine.read_text().replace("_make_binds_eager(parsed.expr)", "pass"))

@@ -20,7 +20,7 @@ GROUP = "gone.example.test"
 THINGS = f"/apis/{GROUP}/v1/namespaces/default/widgets"
 
 
-def test_series_schemas_and_documents_end_with_their_definition(tmp_path: Path) -> None:
+def test_deleting_a_crd_frees_its_metrics_schemas_and_openapi_documents(tmp_path: Path) -> None:
     counted = CollectorRegistry()
 
     def kept() -> list[str]:

@@ -203,7 +203,7 @@ FAILURES = {
 
 
 @pytest.mark.parametrize("oddity", DENIALS)
-def test_a_denial_stands(cluster, oddity):
+def test_oddly_formed_webhook_denial_still_denies(cluster, oddity):
     assert "denied the request: no" in cluster.create(*DENIALS[oddity]).get("message", "")[:99]
 
 
@@ -212,7 +212,7 @@ def test_the_failure_policy_decides_about_an_unreadable_answer(cluster, oddity):
     assert cluster.create(*FAILURES[oddity])["kind"] == "ConfigMap"
 
 
-def test_a_warning_keeps_its_letters(cluster):
+def test_webhook_warning_keeps_non_ascii_characters(cluster):
     answer = review('"allowed":true,"warnings":["Maß 検査 \\ud83d"]'.encode())
     assert cluster.create(answer)["warning"] == '299 - "Maß 検査 \ufffd"'
 
@@ -225,7 +225,7 @@ def test_a_warning_keeps_its_letters(cluster):
         (b"data", b"b", None),
     ],
 )
-def test_odd_patches(cluster, path, value, data):
+def test_unusual_webhook_patches_behave_as_in_kube_apiserver(cluster, path, value, data):
     patch = base64.b64encode(b'[{"op":"add","path":"%b","value":{"a":"%b"}}]' % (path, value))
     answer = review(b'"allowed":true,"patchType":"JSONPatch","patch":"%b"' % patch)
     assert cluster.create(answer).get("data") == data
@@ -248,7 +248,7 @@ def test_odd_patches(cluster, path, value, data):
         (b'"exp":8e9,"nbf":""', {}, None),
     ],
 )
-def test_odd_id_tokens(cluster, claims, header, user):
+def test_unusual_oidc_tokens_authenticate_as_in_kube_apiserver(cluster, claims, header, user):
     assert cluster.user(claims, **header) == user
 
 
@@ -256,7 +256,7 @@ def test_odd_id_tokens(cluster, claims, header, user):
     ("location", "why"),
     [("/again", "after 10 redirects"), ("http://127.0.0.1:{}/", "not an https URL")],
 )
-def test_redirects_end_and_stay_encrypted(tmp_path, location: str, why: str) -> None:
+def test_redirects_are_limited_and_never_leave_https(tmp_path, location: str, why: str) -> None:
     tls, bundle = server_tls(tmp_path)
     client = ssl.create_default_context(cadata=base64.b64decode(bundle).decode())
 

@@ -77,7 +77,7 @@ def test_every_verb_makes_the_round_trip(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_usage_is_read_like_any_other_kind(pki: TestPki) -> None:
+def test_pod_metrics_are_read_over_grpc_like_any_other_kind(pki: TestPki) -> None:
     cpu = {"time": "2026-11-20T10:00:00Z", "usageNanoCores": 250_000_000}
     used = {"name": "web", "cpu": cpu, "memory": {"workingSetBytes": 1 << 20}}
     of_pod = {"podRef": {"uid": "u"}, "containers": [used], "cpu": cpu}
@@ -132,7 +132,7 @@ REFUSALS: list[StatusError] = [
 
 
 @pytest.mark.parametrize("error", REFUSALS, ids=lambda e: e.reason)
-def test_refusals_come_through_unchanged(pki: TestPki, error: StatusError) -> None:
+def test_status_errors_reach_the_grpc_client_unchanged(pki: TestPki, error: StatusError) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             door.verbs.fail = error
@@ -154,7 +154,7 @@ def test_a_status_too_large_for_metadata_loses_its_causes_not_its_reason(pki: Te
     in_loop(main)
 
 
-def test_bugs_are_not_told(pki: TestPki) -> None:
+def test_internal_error_details_are_hidden_from_the_client(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             door.verbs.fail = RuntimeError("hunter2")
@@ -165,7 +165,7 @@ def test_bugs_are_not_told(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_bodies_and_addresses_are_checked(pki: TestPki) -> None:
+def test_malformed_bodies_and_resource_paths_are_rejected(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             with pytest.raises(BadRequestError):
@@ -181,7 +181,7 @@ def test_bodies_and_addresses_are_checked(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_who_asks_and_who_may(pki: TestPki) -> None:
+def test_grpc_calls_are_authenticated_and_authorized(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door]:
             door.gate.tokens["secret"] = User("robot")
@@ -198,7 +198,7 @@ def test_who_asks_and_who_may(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_a_stranger_is_not_let_in(pki: TestPki, tmp_path: Path) -> None:
+def test_client_certificate_from_an_unknown_ca_is_rejected(pki: TestPki, tmp_path: Path) -> None:
     async def main() -> None:
         (tmp_path / "other").mkdir()
         stranger = TestPki(tmp_path / "other", "other-ca").admin()
@@ -240,7 +240,7 @@ def test_a_watch_brings_batches_and_ends_with_its_client(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_an_expired_watch_says_so(pki: TestPki) -> None:
+def test_expired_watch_raises_an_expired_error(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             door.verbs.events.put_nowait([event(EventType.ADDED, "a", 6)])

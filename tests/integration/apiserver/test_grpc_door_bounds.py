@@ -34,7 +34,7 @@ def pki(tmp_path: Path) -> TestPki:
 
 
 @pytest.mark.parametrize("name", ["..", ".", "a/b", "../secrets/x", "a%2fb"])
-def test_a_name_is_one_segment_of_a_path(pki: TestPki, name: str) -> None:
+def test_name_that_is_not_one_path_segment_is_a_bad_request(pki: TestPki, name: str) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             with pytest.raises(BadRequestError, match="Name parameter invalid"):
@@ -50,7 +50,7 @@ def test_a_name_is_one_segment_of_a_path(pki: TestPki, name: str) -> None:
     in_loop(main)
 
 
-def test_verbs_that_a_resource_does_not_serve(pki: TestPki) -> None:
+def test_unsupported_verb_gives_method_not_allowed(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             with pytest.raises(MethodNotAllowedError):
@@ -69,7 +69,7 @@ OTHER = b'{"apiVersion":"v1","kind":"Secret"}'
 
 
 @pytest.mark.parametrize("body", [DEEP, OTHER, b"[1]", b"\xff", b""])
-def test_bodies_are_bounded_and_of_the_kind(pki: TestPki, body: bytes) -> None:
+def test_oversized_or_wrong_kind_body_is_a_bad_request(pki: TestPki, body: bytes) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             with pytest.raises(BadRequestError):
@@ -145,7 +145,7 @@ def test_an_unknown_propagation_policy_is_refused(pki: TestPki) -> None:
 
 
 @pytest.mark.parametrize("data", [b"\xff" * 100, b"\x0a\x50abc", b"\x12\x02\xff\xfe"])
-def test_what_is_not_protobuf_is_its_senders_fault(
+def test_malformed_protobuf_gives_invalid_argument(
     pki: TestPki, data: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -176,7 +176,7 @@ async def code_of(call: Awaitable[Any]) -> grpc.StatusCode:
     return raised.value.code()
 
 
-def test_lists_ask_for_no_more_than_a_url_holds(pki: TestPki) -> None:
+def test_oversized_list_selectors_are_rejected(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address]) as api:
             for labels, fields in (("a=b," * 200_000 + "c", ""), ("", "x" * 1_000_000)):
@@ -193,7 +193,7 @@ def test_lists_ask_for_no_more_than_a_url_holds(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_a_watcher_that_does_not_read_costs_one_message_not_all() -> None:
+def test_watch_events_are_lazily_split_into_bounded_batches() -> None:
     events = [WatchEvent(EventType.MODIFIED, b"x" * 100_000, n) for n in range(1000)]
     cut = split_into_batches(events)
     assert len(next(cut).events) == 1
@@ -201,7 +201,7 @@ def test_a_watcher_that_does_not_read_costs_one_message_not_all() -> None:
     assert list(split_into_batches([])) == []
 
 
-def test_writes_of_a_batch_are_counted_one_by_one(pki: TestPki) -> None:
+def test_metrics_count_each_write_of_a_batch(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], secure_channel(pki, door) as channel:
             stub: Any = ClusterStub(channel)
@@ -252,7 +252,9 @@ def test_a_draining_server_finishes_what_it_has_read_of_a_batch_and_ends_it(pki:
     in_loop(main)
 
 
-def test_a_watcher_that_vanishes_during_a_write_is_no_bug(pki, caplog, monkeypatch) -> None:
+def test_watcher_disconnect_during_a_write_is_not_an_internal_error(
+    pki, caplog, monkeypatch
+) -> None:
     """gRPC either cancels the handler or fails its write, whichever it notices first."""
     failing = AsyncMock(side_effect=grpc.aio.InternalError("execute_batch"))
     monkeypatch.setattr(ClusterService, "_stream_replies", failing)

@@ -186,7 +186,7 @@ def test_pages_fit_the_default_message_size(serve):
     serve(story)
 
 
-def test_structs_carry_integers_patches_and_batches(serve):
+def test_protobuf_struct_values_support_integers_patches_and_batches(serve):
     leases = {
         **MAPS,
         "resource": pb.Resource(group="coordination.k8s.io", version="v1", plural="leases"),
@@ -211,7 +211,7 @@ def test_structs_carry_integers_patches_and_batches(serve):
     serve(story)
 
 
-def test_an_object_too_deep_for_a_struct_names_the_other_format(serve):
+def test_object_too_deep_for_a_struct_gets_an_error_suggesting_json(serve):
     where = {
         **MAPS,
         "resource": pb.Resource(group="apps", version="v1", plural="controllerrevisions"),
@@ -230,7 +230,7 @@ def test_an_object_too_deep_for_a_struct_names_the_other_format(serve):
     serve(story)
 
 
-def test_a_watch_at_a_draining_server_is_no_success(serve):
+def test_watch_on_a_draining_server_ends_with_unavailable(serve):
     async def story(server, stub):
         await create(stub, "a")
         watch = stub.Watch(pb.WatchRequest(**MAPS))
@@ -256,7 +256,7 @@ def test_credentials_are_checked_before_the_request_arrives(serve):
 @pytest.mark.parametrize(
     "limits", [Limits(header_s=1), Limits(connections=2, header_s=600)], ids=["time", "room"]
 )
-def test_a_silent_connection_is_closed_and_a_watch_is_not(serve, limits):
+def test_idle_connection_is_closed_but_a_watch_stays_open(serve, limits):
     async def story(server, stub):
         watch = stub.Watch(pb.WatchRequest(**MAPS))
         await watch.initial_metadata()

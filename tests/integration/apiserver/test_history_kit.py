@@ -77,7 +77,7 @@ def code(client: Client, path: str, method: str = "GET") -> int:
     return 200
 
 
-def test_history_says_who_changed_what(story: Story) -> None:
+def test_history_command_lists_changes_with_their_users(story: Story) -> None:
     lines = story.run("history", "deploy/web", "--no-status").splitlines()
     assert [line.split("  ", 1)[1].split(" (")[0] for line in lines if line[:1] == "2"] == [
         "created by kubernetes-admin",
@@ -123,7 +123,7 @@ def test_why_explains_a_deleted_deployment(story: Story) -> None:
         story.run("why", "deploy/web", "--at", "24h")
 
 
-def test_a_timeline_leads_from_the_user_to_the_agent(story: Story) -> None:
+def test_change_timeline_spans_user_controller_and_agent_writes(story: Story) -> None:
     items = story.cluster.request("GET", "/history/changes?namespace=team")["items"]
     owned, users = set(), []
     for change in items:
@@ -168,7 +168,7 @@ def test_a_timeline_leads_from_the_user_to_the_agent(story: Story) -> None:
         ),
     ],
 )
-def test_the_past_needs_the_right_to_list(
+def test_reading_past_state_needs_the_list_permission(
     story: Story, user: str, path: str, expected: int
 ) -> None:
     with Client(story.cluster.kubeconfig_for(user)) as client:
@@ -219,7 +219,7 @@ def test_a_timeline_has_only_what_the_user_may_list(story: Story, query: str) ->
         ("GET", "/raft", 404),
     ],
 )
-def test_bad_requests_get_clear_answers_and_cost_no_history(
+def test_bad_history_requests_get_errors_and_leave_the_history_intact(
     story: Story, method: str, path: str, expected: int
 ) -> None:
     past = f"/history/at/{story.broken}"

@@ -56,7 +56,7 @@ async def raft_when(api: RestApi, holds: Callable[[Raft], object]) -> Raft:
             await asyncio.sleep(0.1)
 
 
-def test_every_master_knows_the_user_and_raft_answers_without_a_quorum() -> None:
+def test_masters_record_the_same_history_and_raft_status_needs_no_quorum() -> None:
     async def main() -> None:
         async with masters(Processes(3)) as cluster:
             await record(cluster, "m1", "m2")

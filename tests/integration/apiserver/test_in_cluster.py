@@ -114,7 +114,7 @@ async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
     return Path(place)
 
 
-def test_a_pod_finds_the_api_server_and_is_somebody(
+def test_pod_reaches_the_api_server_with_its_service_account_token(
     hollow: HollowCluster, namespace: str, tmp_path: Path
 ) -> None:
     spec = {"nodeName": NODE, "containers": [{"name": "c", "image": "nginx"}]}
@@ -162,7 +162,7 @@ def test_a_pod_finds_the_api_server_and_is_somebody(
         until(unauthorized, "the token's end")
 
 
-def test_no_other_node_gets_the_token(
+def test_node_cannot_request_a_token_for_a_pod_on_another_node(
     hollow: HollowCluster, namespace: str, tmp_path: Path
 ) -> None:
     accounts = f"/api/v1/namespaces/{namespace}/serviceaccounts/default/token"

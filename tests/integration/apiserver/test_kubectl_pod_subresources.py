@@ -38,7 +38,7 @@ spec:
 
 
 @every_build
-def test_top(kubectl: Session) -> None:
+def test_kubectl_top_shows_cpu_and_memory_usage(kubectl: Session) -> None:
     kubectl("apply", "-f", "-", stdin=WEB)
     kubectl("rollout", "status", "deployment/web", "--timeout=90s")
     pods = kubectl("top", "pods", "--no-headers").splitlines()
@@ -83,7 +83,7 @@ def test_an_autoscaler_adds_the_pods_that_a_load_needs(kubectl: Session) -> None
 
 
 @both_ends
-def test_a_drain_waits_for_the_budget(kubectl: Session) -> None:
+def test_drain_is_blocked_by_a_pod_disruption_budget(kubectl: Session) -> None:
     kubectl("apply", "-f", "-", stdin=WEB)
     kubectl("rollout", "status", "deployment/web", "--timeout=90s")
 

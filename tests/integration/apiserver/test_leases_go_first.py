@@ -13,7 +13,7 @@ from wherry.api.kinds import CONFIG_MAP, LEASE
 CROWD = 600
 
 
-def test_a_renewal_overtakes_the_calls_that_wait(tmp_path: Path) -> None:
+def test_lease_renewal_overtakes_queued_grpc_calls(tmp_path: Path) -> None:
     async def main() -> None:
         pki = TestPki(tmp_path)
         async with doors(pki) as [door], client(pki, [door.address], timeout_s=80) as api:
@@ -28,7 +28,7 @@ def test_a_renewal_overtakes_the_calls_that_wait(tmp_path: Path) -> None:
     in_loop(main)
 
 
-def test_a_renewal_fails_as_other_writes_do(tmp_path: Path) -> None:
+def test_lease_renewal_returns_the_same_errors_as_other_writes(tmp_path: Path) -> None:
     async def main() -> None:
         pki = TestPki(tmp_path)
         async with doors(pki) as [door], client(pki, [door.address], timeout_s=60) as api:

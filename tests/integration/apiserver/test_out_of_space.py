@@ -136,7 +136,7 @@ def test_a_store_starts_on_a_disk_without_a_free_byte(tmp_path: Path) -> None:
 
 
 @mounts
-def test_a_store_that_is_away_on_a_read_only_disk_is_explained(tmp_path: Path) -> None:
+def test_unreachable_store_on_a_read_only_disk_is_reported_as_such(tmp_path: Path) -> None:
     async def main(disk: Path) -> None:
         client = StoreClient(
             [f"unix://{disk}/store.sock"], SocketNetwork(), Random(1), timeout_s=0.05
@@ -156,7 +156,7 @@ def test_a_store_that_is_away_on_a_read_only_disk_is_explained(tmp_path: Path) -
 
 
 @pytest.mark.needs("etcd")
-def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
+def test_etcd_nospace_alarm_is_reported_until_it_is_cleared() -> None:
     async def main() -> None:
         async with store_process.etcd_address() as address, asyncio.timeout(120):
             etcd = EtcdStore([address], Random(1), timeout_s=60)
@@ -189,7 +189,7 @@ def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
     asyncio.run(main())
 
 
-def test_the_quota_starts_at_twice_the_data_that_was_found_and_stays(tmp_path: Path) -> None:
+def test_default_quota_is_twice_the_initial_data_size_and_persists(tmp_path: Path) -> None:
     async def start(world: StoreWorld, add_mib: int) -> int:
         """Run a member with 100 MiB of memory on `world`'s disk; return its quota."""
         replica = world.start("m1")
@@ -215,7 +215,7 @@ def test_the_quota_starts_at_twice_the_data_that_was_found_and_stays(tmp_path: P
         virtual_loop.run(main())
 
 
-def test_a_store_reports_its_quota_and_refuses_a_log_that_lost_its_end() -> None:
+def test_store_reports_its_quota_and_rejects_a_truncated_log() -> None:
     async def main() -> None:
         async with store_process.cluster(1, flags=("--quota-backend-bytes", "100000")) as members:
             health, client = members.ports["m1"][3], members.client(timeout_s=60)

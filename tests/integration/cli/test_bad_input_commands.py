@@ -85,7 +85,7 @@ def apiserver(directory: Path, **changed: str) -> list[str]:
 
 
 @pytest.mark.parametrize("command", sorted(SUBCOMMANDS))
-def test_flags_that_nobody_knows(command: str) -> None:
+def test_unknown_flag_is_rejected(command: str) -> None:
     assert "No such option '--nonsense'" in said(command, "--nonsense")
 
 
@@ -98,18 +98,18 @@ def test_flags_that_nobody_knows(command: str) -> None:
         (("service-account", "--timeout=-1s"), "--timeout: -1s is negative"),
     ],
 )
-def test_a_rotation_that_cannot_begin(
+def test_rotate_reports_why_it_cannot_start(
     directory: Path, words: tuple[str, ...], message: str
 ) -> None:
     assert message in said("rotate", *words, "--data-dir", directory)
 
 
-def test_commands_that_nobody_knows() -> None:
+def test_unknown_command_is_rejected() -> None:
     assert said("fly") == "Error: No such command 'fly'."
 
 
 @pytest.mark.parametrize("command", WITH_CONFIG)
-def test_a_configuration_with_a_flag_that_nobody_knows(command: str, tmp_path: Path) -> None:
+def test_unknown_flag_in_a_config_file_is_rejected(command: str, tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text("nonsense: 1\nlog-level: info\n")
     assert f"{file}: no such flag: nonsense" in said(command, "--config", file)
@@ -126,18 +126,18 @@ def test_a_configuration_with_a_flag_that_nobody_knows(command: str, tmp_path: P
         ("\x00", "control characters are not allowed"),
     ],
 )
-def test_configurations_that_cannot_be_read(text: str, words: str, tmp_path: Path) -> None:
+def test_malformed_config_file_is_rejected(text: str, words: str, tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text(text)
     assert words in said("up", "--config", file)
 
 
-def test_a_configuration_that_is_not_there(tmp_path: Path) -> None:
+def test_missing_config_file_is_reported(tmp_path: Path) -> None:
     assert "does not exist" in said("up", "--config", tmp_path / "none.yaml")
 
 
 @pytest.mark.parametrize("command", CLIENTS)
-def test_certificates_that_are_not_there(command: str, tmp_path: Path) -> None:
+def test_missing_certificate_error_suggests_wherry_init(command: str, tmp_path: Path) -> None:
     words = said(command, *CLIENTS[command], *identity(tmp_path))
     assert words == (
         f"wherry: cannot read {tmp_path}/pki/admin.crt: No such file or directory; run 'wherry "
@@ -146,13 +146,13 @@ def test_certificates_that_are_not_there(command: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("command", CLIENTS)
-def test_a_key_of_another_certificate(command: str, directory: Path) -> None:
+def test_mismatched_key_and_certificate_are_rejected(command: str, directory: Path) -> None:
     words = said(command, *CLIENTS[command], *identity(directory, key="scheduler"))
     assert "do not belong together" in words
 
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "host:", ":6444", "host:port", "host:99999"])
-def test_addresses_of_api_servers(endpoint: str, directory: Path) -> None:
+def test_apiserver_flag_must_be_host_and_port(endpoint: str, directory: Path) -> None:
     words = said("scheduler", *identity(directory), "--apiserver", endpoint)
     assert f"'{endpoint}' is not of the form HOST:PORT" in words
 
@@ -172,7 +172,7 @@ def test_addresses_of_api_servers(endpoint: str, directory: Path) -> None:
         (["--runtime", "docker"], "'docker' is not one of 'cri', 'hollow'"),
     ],
 )
-def test_flags_of_the_agent(flags: list[str], words: str, directory: Path) -> None:
+def test_invalid_agent_flags_are_rejected(flags: list[str], words: str, directory: Path) -> None:
     assert words in said("agent", "--runtime", "hollow", *flags, *identity(directory))
 
 
@@ -191,18 +191,20 @@ def test_flags_of_the_agent(flags: list[str], words: str, directory: Path) -> No
         ({"min_request_timeout": "1m"}, "'1m' is not a valid integer range"),
     ],
 )
-def test_flags_of_the_api_server(changed: dict[str, str], words: str, directory: Path) -> None:
+def test_invalid_api_server_flags_are_rejected(
+    changed: dict[str, str], words: str, directory: Path
+) -> None:
     assert words in said(*apiserver(directory, **changed))
 
 
-def test_a_certificate_where_a_key_should_be(directory: Path) -> None:
+def test_certificate_given_as_the_signing_key_is_rejected(directory: Path) -> None:
     wrong = str(directory / "pki" / "ca.crt")
     words = said(*apiserver(directory, service_account_signing_key_file=wrong))
     assert "the key for ServiceAccount tokens is not an unencrypted private key in PEM" in words
 
 
 @pytest.mark.parametrize("flag", ["secure_port", "grpc_port", "health_port"])
-def test_ports_of_the_api_server_that_are_taken(flag: str, directory: Path) -> None:
+def test_api_server_port_in_use_is_reported(flag: str, directory: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -222,7 +224,9 @@ def test_ports_of_the_api_server_that_are_taken(flag: str, directory: Path) -> N
         ),
     ],
 )
-def test_flags_of_the_store(flags: list[str], words: str, directory: Path, tmp_path: Path) -> None:
+def test_invalid_store_flags_are_rejected(
+    flags: list[str], words: str, directory: Path, tmp_path: Path
+) -> None:
     where: list[str | Path] = [] if "--data-dir" in flags else ["--data-dir", tmp_path]
     assert words in said("store", *where, *flags, *identity(directory))
 
@@ -237,7 +241,7 @@ def test_flags_of_the_store(flags: list[str], words: str, directory: Path, tmp_p
         (["--service-cidr", "10.0.0.1/8"], "10.0.0.1/8 has host bits set"),
     ],
 )
-def test_flags_of_init(flags: list[str], words: str, tmp_path: Path) -> None:
+def test_invalid_init_flags_are_rejected(flags: list[str], words: str, tmp_path: Path) -> None:
     where: list[str | Path] = [] if "--dir" in flags else ["--dir", tmp_path]
     assert words in said("init", *where, *flags)
 
@@ -257,13 +261,15 @@ def test_flags_of_init(flags: list[str], words: str, tmp_path: Path) -> None:
         (["--master", "a=10.0.0.1", "--master", "b=10.0.0.2"], "it cannot have several masters"),
     ],
 )
-def test_flags_of_up(flags: list[str], words: str, tmp_path: Path) -> None:
+def test_invalid_up_flags_are_rejected(flags: list[str], words: str, tmp_path: Path) -> None:
     ports = first_port()
     where: list[str | Path] = [] if "--data-dir" in flags else ["--data-dir", tmp_path / "data"]
     assert words in said("up", "--ephemeral", "--ports-from", str(ports), *where, *flags)
 
 
-def test_a_second_cluster_on_the_same_ports(hollow: HollowCluster, tmp_path: Path) -> None:
+def test_second_cluster_on_the_same_ports_fails_and_spares_the_first(
+    hollow: HollowCluster, tmp_path: Path
+) -> None:
     """The port, what wants it, and the way out; and the first cluster goes on."""
     data = tmp_path / "data"
     words = said("up", "--ephemeral", "--data-dir", data, "--ports-from", str(hollow.first_port))
@@ -275,13 +281,15 @@ def test_a_second_cluster_on_the_same_ports(hollow: HollowCluster, tmp_path: Pat
     assert hollow.ask("/readyz") == (200, "ok")
 
 
-def test_a_token_to_join_with_that_is_none(tmp_path: Path) -> None:
+def test_malformed_join_token_is_rejected(tmp_path: Path) -> None:
     server = ["--server", "https://127.0.0.1:1"]
     assert "token" in said("join", "nonsense", *server, "--dir", tmp_path).lower()
     assert not any(tmp_path.iterdir())
 
 
-def test_a_process_of_another_authority(hollow: HollowCluster, tmp_path: Path) -> None:
+def test_process_with_the_wrong_ca_logs_why_and_keeps_retrying(
+    hollow: HollowCluster, tmp_path: Path
+) -> None:
     """It cannot know that it never will be let in: it says why, and goes on trying."""
     pki, log = TestPki(tmp_path, "another-ca").admin(), tmp_path / "log"
     files = ["--ca-file", str(pki.ca), "--cert-file", str(pki.cert), "--key-file", str(pki.key)]

@@ -28,7 +28,7 @@ SECRET = (
 )
 
 
-def test_it_says_done_only_when_no_file_holds_the_value(tmp_path: Path) -> None:
+def test_secrets_encrypt_succeeds_only_when_no_file_holds_plaintext(tmp_path: Path) -> None:
     config = write_config(tmp_path, key("k"), IDENTITY)
     socket, backup = tmp_path / "store.sock", tmp_path / "snapshots" / "old.snap"
     for directory in ("pki", "snapshots"):

@@ -70,7 +70,7 @@ def watching(cluster, token, namespace):
     return thread
 
 
-def test_a_user_works_inside_the_fence_and_cannot_move_it(add, admin):
+def test_user_works_within_namespace_limits_and_cannot_change_them(add, admin):
     with add("ann", "-n", "ann", "--role", "admin") as ann:
         ann.apply(deployment("web"))
         ann.wait("deployment/web", "condition=Available", timeout=180)
@@ -106,7 +106,7 @@ def test_adding_again_changes_the_role_and_keeps_the_token(add, user):
     assert "serviceaccount/default -n default" in user("remove", "bob").stdout
 
 
-def test_removing_ends_the_token_and_its_watches_and_names_what_is_left(cluster, add, admin, user):
+def test_user_remove_revokes_the_token_and_watches_and_lists_leftovers(cluster, add, admin, user):
     with add("eve", "-n", "eve") as eve, add("joe", "-n", "eve") as joe:
         account = {"kubernetes.io/service-account.name": "default"}
         secret = named("Secret", "spare", type="kubernetes.io/service-account-token")
@@ -146,12 +146,12 @@ def test_removing_ends_the_token_and_its_watches_and_names_what_is_left(cluster,
         (("remove", "nobody"), "there is no user nobody"),
     ],
 )
-def test_a_mistake_is_named(user, arguments, why):
+def test_invalid_user_command_arguments_give_an_error_message(user, arguments, why):
     done = user(*arguments)
     assert (done.returncode != 0, done.stdout, why in done.stderr) == (True, "", True)
 
 
-def test_add_replaces_only_a_dead_token(add, admin):
+def test_user_add_replaces_the_token_only_if_it_is_invalid(add, admin):
     with add("dora", "-n", "dora") as first, add("dora", "-n", "dora") as again:
         assert again.get("pods") == first.get("pods")
     path = "/api/v1/namespaces/wherry-users/secrets/dora"
@@ -162,7 +162,7 @@ def test_add_replaces_only_a_dead_token(add, admin):
         assert dora.get("pods") == []
 
 
-def test_fenced_user_deploys_and_lists_a_stack(add, tmp_path):
+def test_namespace_restricted_user_deploys_and_lists_a_stack(add, tmp_path):
     def stack(*words):
         command = [*forks.WHERRY, "stack", *words, f"--kubeconfig={tmp_path}/sam"]
         done = forks.run(command, env=os.environ | {"PATH": path_with_compose()}, timeout=240)

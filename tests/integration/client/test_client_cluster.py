@@ -40,7 +40,7 @@ def run(hollow, *command, cwd=None, **environment):
 
 
 @pytest.mark.needs("jq")
-def test_the_page_runs_as_written(hollow, tmp_path):
+def test_grpc_page_examples_run_as_documented(hollow, tmp_path):
     if not (GRPC_TOOLS / "project/node_modules").exists():
         missing("grpcurl and grpc-js", "run scripts/programs")
     for program in re.findall(r"(?s)```python\n(.*?)```", PAGE):
@@ -64,7 +64,7 @@ def test_the_page_runs_as_written(hollow, tmp_path):
 
 
 @pytest.mark.parametrize("protocol", ["grpc", "rest"])
-def test_both_protocols_give_the_same_results(hollow, namespace, protocol):
+def test_rest_and_grpc_give_the_same_results(hollow, namespace, protocol):
     config = replace(kubeconfig.load(hollow.kubeconfig), namespace=namespace)
     with Client(config, protocol=protocol, field_manager="me") as cluster:
         [created] = cluster.create(config_map("a", n="1"))
@@ -154,7 +154,7 @@ def test_a_pod_rereads_its_token_in_a_second_event_loop(hollow, namespace, tmp_p
     asyncio.run(cluster.close())
 
 
-def test_threads_forks_and_an_unclosed_client(hollow):
+def test_client_handles_threads_forks_and_exit_without_close(hollow):
     program = """if True:
         import os
         from concurrent.futures import ThreadPoolExecutor
@@ -191,7 +191,7 @@ def test_threads_forks_and_an_unclosed_client(hollow):
     assert output.split() == ["True", "3", "ADDED"], output
 
 
-def test_a_dropped_watch_and_client_are_closed(hollow):
+def test_garbage_collected_watch_and_client_are_closed(hollow):
     def watches():
         return re.findall(r'longrunning.*"grpc".*', hollow.metrics("apiserver"))
 
@@ -211,7 +211,7 @@ def test_a_dropped_watch_and_client_are_closed(hollow):
     until(lambda: not thread.is_alive(), timeout_s=20)
 
 
-def test_settings_that_cannot_work_are_named(hollow, tmp_path):
+def test_bad_client_settings_give_a_clear_error(hollow, tmp_path):
     config = kubeconfig.load(hollow.kubeconfig)
     for change, message in [
         ({"ca": TestPki(tmp_path).admin().ca}, "does not trust"),
@@ -233,7 +233,7 @@ def test_settings_that_cannot_work_are_named(hollow, tmp_path):
         cluster.list("pods")
 
 
-def test_it_can_be_turned_off(tmp_path):
+def test_disabled_public_grpc_makes_the_client_suggest_rest(tmp_path):
     with hollow_cluster(tmp_path, "--kube-apiserver-arg", "public-grpc=false") as off:
         with (
             Client(off.kubeconfig) as cluster,

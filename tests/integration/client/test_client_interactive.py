@@ -60,7 +60,7 @@ def test_a_log_comes_in_lines_of_a_bounded_length() -> None:
     ],
     ids=["success", "exit code", "not started", "cut"],
 )
-def test_a_terminal_carries_keys_size_output_and_the_end(status, end) -> None:
+def test_exec_terminal_carries_input_resize_output_and_exit_code(status, end) -> None:
     heard = []
 
     async def runtime(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -139,7 +139,7 @@ def master(tmp_path):
     return serving
 
 
-def test_the_client_moves_to_a_listed_server_that_proves_to_be_an_api_server(master) -> None:
+def test_client_fails_over_only_to_a_verified_api_server(master) -> None:
     async def story() -> None:
         async with (
             master("127.0.0.1") as (first, config),
@@ -162,7 +162,7 @@ def test_the_client_moves_to_a_listed_server_that_proves_to_be_an_api_server(mas
     run(story())
 
 
-def test_the_client_follows_the_kubeconfig_unless_it_names_another_user(master) -> None:
+def test_client_reloads_the_kubeconfig_unless_its_user_changed(master) -> None:
     async def story() -> None:
         async with (
             master("127.0.0.1") as (first, config),
@@ -183,7 +183,7 @@ def test_the_client_follows_the_kubeconfig_unless_it_names_another_user(master) 
     run(story())
 
 
-def test_a_move_ends_the_watches_of_the_former_server() -> None:
+def test_failover_ends_watches_on_the_previous_server() -> None:
     silent = ScriptedServer(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", echo=True)
 
     async def story() -> None:

@@ -107,7 +107,7 @@ def write_kubeconfig(path: Path, cluster: dict, user: dict) -> Path:
 
 
 @story
-async def test_a_kubeconfig_with_a_prefix_a_key_and_impersonation(tmp_path):
+async def test_kubeconfig_path_prefix_client_key_and_impersonation_are_used(tmp_path):
     pki = TestPki(tmp_path)
     ann = pki.files("ann")
     (tmp_path / "saved.crt").write_text(f"# Büro\n{pki.ca.read_text()}", "utf-16", newline="\r\n")
@@ -173,7 +173,7 @@ async def test_connections_are_reused_until_the_certificate_changes(tmp_path):
 
 
 @story
-async def test_an_exec_plugin_runs_once_then_after_401_and_expiry(tmp_path):
+async def test_exec_plugin_reruns_only_after_401_or_credential_expiry(tmp_path):
     pki, good = TestPki(tmp_path), {"Bearer 1"}
 
     def answer(request):
@@ -207,7 +207,7 @@ async def test_an_exec_plugin_runs_once_then_after_401_and_expiry(tmp_path):
 
 
 @story
-async def test_an_exec_plugin_that_fails(tmp_path):
+async def test_failing_exec_plugin_gives_a_clear_error(tmp_path):
     prints(tmp_path, clientKeyData="k")
     for failing, message in (
         (plugin(tmp_path, "exit 3"), "failed with exit code 3"),
@@ -222,7 +222,7 @@ async def test_an_exec_plugin_that_fails(tmp_path):
 
 
 @story
-async def test_a_list_comes_in_pages_and_whole_after_a_compaction(tmp_path):
+async def test_paginated_list_falls_back_to_a_full_list_after_compaction(tmp_path):
     compacted = False
 
     def answer(request):
@@ -259,7 +259,7 @@ async def test_a_watch_yields_its_events_before_its_error(tmp_path):
 
 
 @story
-async def test_refusals_of_a_proxy(tmp_path):
+async def test_plain_text_429_and_503_responses_map_to_typed_errors(tmp_path):
     async with scripted(b"HTTP/1.1 429 No\r\nRetry-After: 3\r\n\r\nslow down") as api:
         with pytest.raises(TooManyRequestsError, match="HTTP 429: slow down") as refused:
             await api.get(NODE, "a")
@@ -274,7 +274,7 @@ async def test_refusals_of_a_proxy(tmp_path):
 
 
 @story
-async def test_no_answer_is_unavailable(tmp_path):
+async def test_malformed_or_truncated_response_raises_unavailable(tmp_path):
     cut = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"
     for answer in (*NONSENSE, cut, b"HTTP/1.1 200 OK\r\n\r\n<html>"):
         async with scripted(answer) as api:
@@ -323,7 +323,7 @@ async def test_a_bad_name_or_header_is_not_sent(tmp_path):
 
 
 @story
-async def test_the_example_of_the_manual(tmp_path):
+async def test_documented_client_example_prints_the_documented_output(tmp_path):
     page = (ROOT / "docs/kit-reference.md").read_text()
     example, printed = re.findall(r"```(?:python)?\n(.*?)```", page.split("## Wherry's")[1], re.S)[
         :2

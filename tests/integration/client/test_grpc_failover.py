@@ -51,7 +51,7 @@ def test_draining_ends_watches_and_calls_go_to_the_other_server(pki: TestPki) ->
     in_loop(main)
 
 
-def test_a_server_whose_store_is_away_is_left(pki: TestPki) -> None:
+def test_client_fails_over_from_a_server_that_lost_its_store(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki, 2) as pair, client(pki, [d.address for d in pair]) as api:
             [first] = [d for d in pair if d.address == api.server]
@@ -85,7 +85,7 @@ def test_a_write_that_may_have_happened_is_not_sent_again(pki: TestPki) -> None:
     in_loop(main)
 
 
-def test_nobody_there_is_told_in_time_and_a_restart_is_noticed(pki: TestPki) -> None:
+def test_unreachable_server_fails_promptly_and_client_reconnects_later(pki: TestPki) -> None:
     async def main() -> None:
         (port,) = claim(1)  # for the one that comes back
         door = await Door(pki, port).start()
@@ -114,7 +114,7 @@ async def until_served(api: GrpcApi) -> None:
             return
 
 
-def test_a_hanging_handler_meets_the_deadline(pki: TestPki) -> None:
+def test_call_to_a_hung_handler_fails_at_the_deadline(pki: TestPki) -> None:
     async def main() -> None:
         async with doors(pki) as [door], client(pki, [door.address], timeout_s=0.4) as api:
             door.verbs.hold.clear()
@@ -196,7 +196,9 @@ def test_a_dead_master_is_noticed_within_seconds(
     in_loop(main)
 
 
-def test_the_only_server_may_pause_after_it_has_missed_a_ping(pki: TestPki, tmp_path: Path) -> None:
+def test_client_tolerates_pauses_of_the_only_server_after_a_missed_ping(
+    pki: TestPki, tmp_path: Path
+) -> None:
     async def main() -> None:
         async with child(pki, tmp_path) as (process, address), client(pki, [address]) as api:
             first = aiter(api.watch(CONFIG_MAP, revision=1))
@@ -215,7 +217,7 @@ def test_the_only_server_may_pause_after_it_has_missed_a_ping(pki: TestPki, tmp_
     in_loop(main)
 
 
-def test_a_client_learns_from_its_file_of_a_server_that_came_later(
+def test_client_discovers_a_new_server_from_its_endpoints_file(
     pki: TestPki, tmp_path: Path
 ) -> None:
     async def main() -> None:
@@ -241,7 +243,7 @@ def test_a_client_learns_from_its_file_of_a_server_that_came_later(
     in_loop(main)
 
 
-def test_a_server_that_is_slow_at_handshakes_gets_the_time_it_needs(pki: TestPki) -> None:
+def test_server_with_slow_handshakes_is_eventually_connected(pki: TestPki) -> None:
     """Were it left after the same two seconds each time, it would only ever begin handshakes."""
 
     async def main() -> None:

@@ -81,7 +81,7 @@ def with_client(tmp_path: Path, run: Callable[[Client], Awaitable[None]]) -> Non
     in_loop(main)
 
 
-def test_calls_under_way_end_where_they_began_and_watches_end(tmp_path: Path) -> None:
+def test_certificate_renewal_lets_in_flight_calls_finish_and_ends_watches(tmp_path: Path) -> None:
     async def run(client: Client) -> None:
         verbs = client.door.verbs
         watch = aiter(client.api.watch(CONFIG_MAP, revision=1))
@@ -109,7 +109,7 @@ def test_calls_under_way_end_where_they_began_and_watches_end(tmp_path: Path) ->
     with_client(tmp_path, run)
 
 
-def test_a_key_without_its_certificate_is_not_taken_into_use(tmp_path: Path) -> None:
+def test_renewed_key_is_not_used_until_its_certificate_is_written(tmp_path: Path) -> None:
     async def run(client: Client) -> None:
         assert await client.shown() == "first"
         write_certificate = client.renew_key("second")
@@ -125,7 +125,7 @@ def test_a_key_without_its_certificate_is_not_taken_into_use(tmp_path: Path) -> 
     with_client(tmp_path, run)
 
 
-def test_who_is_refused_shows_the_renewed_certificate(tmp_path: Path) -> None:
+def test_unauthorized_call_is_retried_with_the_renewed_certificate(tmp_path: Path) -> None:
     async def run(client: Client) -> None:
         verbs = client.door.verbs
         assert await client.shown() == "first"
@@ -144,7 +144,7 @@ def test_who_is_refused_shows_the_renewed_certificate(tmp_path: Path) -> None:
     with_client(tmp_path, run)
 
 
-def test_who_has_nothing_newer_to_show_is_told(tmp_path: Path) -> None:
+def test_unauthorized_is_raised_if_no_valid_newer_certificate_exists(tmp_path: Path) -> None:
     async def run(client: Client) -> None:
         assert await client.shown() == "first"
         client.door.gate.expired = {"first", "second"}
@@ -160,7 +160,7 @@ def test_who_has_nothing_newer_to_show_is_told(tmp_path: Path) -> None:
     with_client(tmp_path, run)
 
 
-def test_a_task_that_is_cancelled_while_the_certificate_is_renewed_is_cancelled(
+def test_cancellation_during_certificate_renewal_is_not_swallowed(
     tmp_path: Path,
 ) -> None:
     async def run(client: Client) -> None:

@@ -15,7 +15,7 @@ from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
 
-def test_writes_are_refused_one_by_one_and_a_server_without_its_store_is_left(tmp_path):
+def test_batched_writes_fail_individually_and_fail_over_on_store_loss(tmp_path):
     pki = TestPki(tmp_path)
     tls = pki.admin()
 

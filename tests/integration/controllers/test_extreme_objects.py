@@ -21,7 +21,7 @@ def children(pid):
 
 
 @pytest.mark.release
-def test_no_object_of_one_namespace_stops_a_process_or_a_neighbour(tmp_path):
+def test_extreme_objects_crash_no_process_and_spare_other_namespaces(tmp_path):
     flags = ("--enable=ingress,alerts", "--nodes=2")
     with (
         lasting_cluster(tmp_path / "data", claim_row(len(PORTS) + 2), *flags) as up,

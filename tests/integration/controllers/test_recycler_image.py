@@ -6,7 +6,7 @@ from support.waiting import until
 IMAGE = "does-not-exist/own:1"  # a hollow node never starts it, so the pod stays
 
 
-def test_the_recycler_has_the_image_of_the_flag(tmp_path):
+def test_recycler_pod_uses_the_image_given_by_the_flag(tmp_path):
     spec = {
         "capacity": {"storage": "1Gi"},
         "accessModes": ["ReadWriteOnce"],

@@ -31,7 +31,7 @@ def tell(*arguments: str, story: str = "rollout") -> str:
     return told.stdout
 
 
-def test_a_rollout_keeps_its_promises_while_masters_die() -> None:
+def test_rollout_invariants_hold_while_masters_die() -> None:
     seeds = sized(1, release=4)
     assert len(tell(f"1-{seeds}").splitlines()) == seeds
 
@@ -48,7 +48,7 @@ def test_jobs_count_each_pod_once_while_masters_die() -> None:
 
 
 @pytest.mark.release
-def test_a_seed_tells_the_same_story_in_another_process() -> None:
+def test_same_seed_gives_the_same_trace_in_another_process() -> None:
     first = tell("7", "--nodes-die", "--trace")
     assert first.count("kill") > 5
     assert tell("7", "--nodes-die", "--trace") == first

@@ -11,14 +11,14 @@ FAULTS = 50
 
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.release)])
-def test_nothing_is_lost_under_random_faults(seed: int) -> None:
+def test_no_acknowledged_write_is_lost_under_random_faults(seed: int) -> None:
     story = world_soak.run(seed, FAULTS)
     assert story.faults.total() == FAULTS
     assert story.collected
     assert story.ledger.acknowledged
 
 
-def test_it_fails_if_the_namespace_controller_trusts_its_cache(
+def test_soak_detects_a_namespace_controller_that_trusts_its_cache(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A mutation, as those of `store_mutations`: the live read is switched off."""
@@ -33,7 +33,7 @@ def test_it_fails_if_the_namespace_controller_trusts_its_cache(
     assert caught.value.__notes__[0].startswith("replay: scripts/soak world --start ")
 
 
-def test_a_write_that_the_history_lacks_is_lost() -> None:
+def test_soak_reports_an_acknowledged_write_missing_from_history() -> None:
     meta = {"name": "a", "uid": "1", "resourceVersion": "7"}
     ledger = Ledger(acknowledged=[{"kind": "Secret", "metadata": meta}])
     with pytest.raises(BrokenPromiseError, match="Secret a at revision 7 is lost"):

@@ -152,7 +152,7 @@ def test_another_host_or_origin_is_refused_even_with_the_key(served, path, heade
 
 
 @pytest.mark.parametrize("key", ["", "&key=", "&key=wrong", "&key=%C3%BC"])
-def test_a_socket_needs_the_key(served, key):
+def test_websocket_and_polling_need_the_access_key(served, key):
     assert ask(served, f"{SOCKET}websocket{key}", **UPGRADE)[0] == 403
     assert ask(served, f"{SOCKET}polling{key}")[0] == 403
     assert ask(served, f"/_wherry/key?code={key}")[2] == b""
@@ -198,7 +198,7 @@ def wherry(*arguments, before="pass"):
     return [sys.executable, "-c", code, *map(str, arguments)]
 
 
-def test_what_keeps_the_command_from_starting_is_one_line(cluster, served):
+def test_dashboard_startup_errors_are_one_line_messages(cluster, served):
     flags = ("dashboard", "--kubeconfig", cluster.kubeconfig)
     for command, message in (
         (wherry(*flags, before="sys.modules['nicegui'] = None"), "needs the extra 'dashboard'"),
@@ -232,7 +232,7 @@ def test_the_browser_gets_a_code_that_works_once_and_ctrl_c_ends_quietly(cluster
 # The views
 
 
-def test_context_usage_pod_template_and_log_download(cluster, page):
+def test_dashboard_shows_usage_and_pod_template_and_downloads_logs(cluster, page):
     sized = deployment("sized", "shop", replicas=1)
     sized["spec"]["template"]["spec"]["containers"][0] |= {
         "ports": [{"containerPort": 8000}],
@@ -291,7 +291,7 @@ def test_a_table_is_live_and_is_used_by_keyboard(cluster, page):
     expect(page.get_by_role("searchbox")).to_have_value("tier=web")
 
 
-def test_what_was_broken_and_repaired_is_explained_in_the_past(cluster, page):
+def test_past_view_explains_a_problem_that_was_since_fixed(cluster, page):
     cluster.apply(deployment("cart", "past", "does-not-exist/cart", 1))
     go(page, "/?ns=past")
     problem = page.locator(".w-problem", has_text="does-not-exist/cart").first
@@ -376,7 +376,7 @@ def test_a_new_token_in_the_kubeconfig_is_used_without_a_restart(cluster, browse
         expect(page.locator(".w-bar")).to_contain_text("system:serviceaccount:shop:second")
 
 
-def test_helm_releases_and_volumes_have_pages(cluster, page):
+def test_helm_releases_and_volumes_have_dashboard_pages(cluster, page):
     chart = {"metadata": {"name": "blog", "version": "1.2.3", "appVersion": MARKUP}}
     record = json.dumps({"info": {}, "chart": chart, "config": {"password": "hunter2"}})
     data = {"release": base64.b64encode(gzip.compress(record.encode())).decode()}
@@ -412,7 +412,7 @@ def test_the_history_can_leave_out_the_status(page):
     expect(page.locator(".w-change .w-badge", has_text="status")).to_have_count(0)
 
 
-def test_markup_stays_text(cluster, page):
+def test_html_in_object_fields_is_escaped(cluster, page):
     schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     column = {"name": MARKUP, "type": "string", "jsonPath": ".spec.note"}
     version = {"name": "v1", "served": True, "storage": True, "additionalPrinterColumns": [column]}
@@ -508,7 +508,7 @@ def test_a_reload_keeps_the_key_the_view_and_the_theme(page):
 
 
 @pytest.mark.release
-def test_nothing_is_wider_than_a_phone(page):
+def test_pages_fit_a_phone_screen_width(page):
     page.set_viewport_size({"width": 360, "height": 720})
     for url, last in (
         ("/?ns=*", ".w-node"),
@@ -563,7 +563,7 @@ def viewer(cluster, cable, browser, tmp_path_factory):
         yield page, received
 
 
-def test_a_viewer_gets_a_working_page_and_nothing_more(cluster, viewer):
+def test_viewer_role_gets_a_working_page_without_forbidden_data(cluster, viewer):
     page, received = viewer
     go(page, "/")
     expect(page.locator(".w-state")).to_contain_text("Forbidden")
@@ -589,7 +589,7 @@ def test_a_viewer_gets_a_working_page_and_nothing_more(cluster, viewer):
     assert [word for word in HIDDEN if any(word in frame for frame in received)] == []
 
 
-def test_the_page_says_that_the_api_is_away_and_recovers(cluster, cable, viewer):
+def test_page_reports_an_api_outage_and_recovers(cluster, cable, viewer):
     page, _ = viewer
     go(page, "/configmaps?ns=shop&q=!kube-root")
     cluster.apply(thing("v1", "ConfigMap", "before", "shop"))
@@ -611,7 +611,7 @@ def test_the_page_says_that_the_api_is_away_and_recovers(cluster, cable, viewer)
 
 
 @pytest.mark.release
-def test_from_the_wheel_without_node_js(cluster, browser, tmp_path):
+def test_dashboard_runs_from_the_wheel_without_node_js(cluster, browser, tmp_path):
     """The new environment borrows this one's libraries, but not its link to the checkout."""
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path]
     subprocess.run(build, cwd=ROOT, check=True)

@@ -74,7 +74,7 @@ def with_two_revisions(cluster, kind, name: str, space: str):
 @pytest.mark.parametrize(
     "kind", [kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET], ids=lambda kind: kind.kind
 )
-def test_a_rollback_does_what_its_command_does(cluster, space, kind):
+def test_rollback_button_matches_the_kubectl_command_it_shows(cluster, space, kind):
     results = []
     for name in ("ours", "theirs"):
         obj, revisions = with_two_revisions(cluster, kind, name, space)
@@ -91,7 +91,7 @@ def test_a_rollback_does_what_its_command_does(cluster, space, kind):
     assert "hostname" not in results[0][0]
 
 
-def test_no_action_hits_a_later_object_of_the_same_name(cluster, space):
+def test_actions_do_not_affect_a_recreated_object_of_the_same_name(cluster, space):
     kind = kinds.DEPLOYMENT
     seen, revisions = with_two_revisions(cluster, kind, "web", space)
     cluster.delete("deployment/web", namespace=space)
@@ -107,7 +107,7 @@ def test_no_action_hits_a_later_object_of_the_same_name(cluster, space):
     assert cluster.get("deployment/web", namespace=space)["spec"] == later["spec"]
 
 
-def test_yaml_may_bring_its_namespace_and_definition_and_a_dry_run_stores_nothing(cluster):
+def test_yaml_may_include_its_namespace_and_crd_and_dry_run_stores_nothing(cluster):
     widget = "{apiVersion: example.com/v1, kind: Widget, metadata: {name: a, namespace: new}}"
     namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: new}}"
     typo = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, date: {}}"
@@ -196,7 +196,7 @@ def test_buttons_show_their_command_and_ask_first(cluster, space, page):
     assert confirmed("Delete", f"delete deployment/web -n {space}") == []
 
 
-def test_the_editor_keeps_the_change_of_another_and_asks_about_a_conflict(cluster, space, page):
+def test_editor_merges_concurrent_changes_and_prompts_on_conflict(cluster, space, page):
     cluster.apply(named("ConfigMap", "c", data={"a": "1", "b": "1"}), namespace=space)
     go(page, f"/configmaps/{space}/c?tab=edit")
     page.locator(".cm-line", has_text="a: '1'").click()
@@ -219,7 +219,7 @@ def test_the_editor_keeps_the_change_of_another_and_asks_about_a_conflict(cluste
     assert cluster.get("configmap/c", namespace=space)["data"] == {"a": "10", "b": "2"}
 
 
-def test_an_edit_outlasts_a_look_at_another_tab_and_a_reload(cluster, space, page):
+def test_unsaved_edit_survives_a_tab_switch_and_a_reload(cluster, space, page):
     data = {"binary": "/w==", "crlf": "YQ0K"}
     cluster.apply(named("Secret", "s", data=data, stringData={"a": "one"}), namespace=space)
     go(page, f"/secrets/{space}/s?tab=edit")
@@ -246,7 +246,7 @@ def test_an_edit_outlasts_a_look_at_another_tab_and_a_reload(cluster, space, pag
     expect(page.locator(".w-view")).not_to_contain_text("not saved")
 
 
-def test_run_now_makes_the_job_that_its_command_makes(cluster, space, page):
+def test_cron_job_run_now_creates_the_same_job_as_kubectl(cluster, space, page):
     pod = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "a"}]}}
     template = {"metadata": {"labels": {"a": "b"}}, "spec": {"template": pod}}
     spec = {"schedule": "0 0 1 1 *", "jobTemplate": template}
@@ -271,7 +271,7 @@ def test_run_now_makes_the_job_that_its_command_makes(cluster, space, page):
     assert made[0] == made[1]
 
 
-def test_a_name_with_markup_is_text_in_diff_command_dialog_and_timeline(cluster, space, page):
+def test_html_in_a_name_is_escaped_in_diff_command_dialog_and_timeline(cluster, space, page):
     quoted = MARKUP.replace("'", "''")
     go(page, f"/deploy?ns={space}&by=yaml")
     role = f"apiVersion: {RBAC}/v1\nkind: Role\nmetadata:\n  name: '{quoted}'\n"
@@ -297,7 +297,7 @@ def test_a_name_with_markup_is_text_in_diff_command_dialog_and_timeline(cluster,
     expect(page.locator("img")).to_have_count(0)
 
 
-def test_the_picture_of_a_packet_ends_at_the_policy_that_drops_it(cluster, space, page):
+def test_packet_path_diagram_ends_at_the_denying_network_policy(cluster, space, page):
     service = named("Service", "web", spec={"selector": {"app": "web"}, "ports": [{"port": 80}]})
     deny = named("NetworkPolicy", "deny", "networking.k8s.io/v1", spec={"podSelector": {}})
     cluster.apply(
@@ -314,7 +314,7 @@ def test_the_picture_of_a_packet_ends_at_the_policy_that_drops_it(cluster, space
     expect(page.locator("img")).to_have_count(0)
 
 
-def test_pages_of_what_the_cluster_lacks_are_not_offered(page):
+def test_pages_of_unavailable_features_are_hidden(page):
     for path, said in (("/mesh", "The mesh is off"), ("/inside/masters", "does not show")):
         go(page, path)
         expect(page.locator(".w-state")).to_contain_text(said)
@@ -322,7 +322,7 @@ def test_pages_of_what_the_cluster_lacks_are_not_offered(page):
     expect(page.locator(".w-nav").get_by_text(re.compile("^(Mesh|Masters)$"))).to_have_count(0)
 
 
-def test_a_drain_asks_about_bare_pods_and_waits_for_the_budget(cluster, space, page):
+def test_drain_prompts_about_bare_pods_and_waits_for_the_pdb(cluster, space, page):
     pod = named(
         "Pod", "bare", spec={"nodeName": "node-1", "containers": [{"name": "c", "image": "a"}]}
     )

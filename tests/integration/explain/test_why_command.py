@@ -36,7 +36,7 @@ def kubeconfig(path: Path, server: str, cluster: Any, user: Any) -> Path:
     return path
 
 
-def test_with_files_and_with_data(tmp_path: Path) -> None:
+def test_why_works_with_kubeconfig_file_paths_and_inline_data(tmp_path: Path) -> None:
     async def main() -> None:
         async with running_apiserver(TestPki(tmp_path)) as running:
             api = LocalApi(running.registry, User("admin", ("system:masters",)))

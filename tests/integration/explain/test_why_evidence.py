@@ -66,7 +66,7 @@ def using(name: str, kind: str = "configMapRef") -> list[Json]:
     return [{"name": "main", "image": "web", "envFrom": [{kind: {"name": name}}]}]
 
 
-def test_a_crash_loop_is_one_cause_with_one_key(cluster: Cluster) -> None:
+def test_crash_loop_is_reported_as_one_problem_with_a_stable_key(cluster: Cluster) -> None:
     crashing = {"run-seconds": "8", "exit-code": "1", "ready-after": "4"}
     cluster.apply(workload("web", replicas=3, hollow=crashing), service("web"))
     cluster.advance(70)
@@ -94,7 +94,7 @@ def test_a_cron_job_is_broken_until_a_job_succeeds(cluster: Cluster) -> None:
     assert listed(cluster) == []
 
 
-def test_a_lost_node_is_one_cause(cluster: Cluster) -> None:
+def test_lost_node_is_reported_as_one_root_cause(cluster: Cluster) -> None:
     cluster.apply(workload("web", replicas=2, affinity=APART), service("web"))
     cluster.apply(workload("db", kind="StatefulSet", replicas=4), service("db"))
     cluster.advance(10)
@@ -105,7 +105,7 @@ def test_a_lost_node_is_one_cause(cluster: Cluster) -> None:
         assert listed(cluster) == [f"node/{node}/NodeNotReady"]
 
 
-def test_nothing_is_broken_in_a_rollout_a_retried_job_or_a_drain(cluster: Cluster) -> None:
+def test_rollout_job_retry_and_drain_are_not_reported_as_problems(cluster: Cluster) -> None:
     def stays_quiet() -> None:
         for _ in range(6):
             assert listed(cluster) == []
@@ -130,7 +130,7 @@ def test_nothing_is_broken_in_a_rollout_a_retried_job_or_a_drain(cluster: Cluste
     assert run(cluster.kubeconfig, "why --exit-code").exit_code == 4
 
 
-def test_a_stuck_rollout_is_broken_in_the_list_too(cluster: Cluster) -> None:
+def test_stuck_rollout_appears_in_the_problem_list(cluster: Cluster) -> None:
     gated = workload("gated", readinessGates=[{"conditionType": "example.test/registered"}])
     gated["spec"]["progressDeadlineSeconds"] = 15
     cluster.apply(gated, service("gated"), workload("web", replicas=2, affinity=APART))
@@ -153,7 +153,7 @@ def test_a_stuck_rollout_is_broken_in_the_list_too(cluster: Cluster) -> None:
         why(cluster, "-n typo")
 
 
-def test_an_intended_state_is_left_out_and_another_is_not(cluster: Cluster) -> None:
+def test_intended_annotation_hides_only_the_reasons_it_lists(cluster: Cluster) -> None:
     def mark(what: str, reasons: str) -> None:
         cluster.patch(what, {"metadata": {"annotations": {"wherry.io/intended": reasons}}})
 
@@ -171,7 +171,7 @@ def test_an_intended_state_is_left_out_and_another_is_not(cluster: Cluster) -> N
         assert (answer["state"], answer["intended"]) == ("fine", True)
 
 
-def test_the_history_tells_what_was_changed_and_lost(cluster: Cluster) -> None:
+def test_why_uses_history_to_report_changed_and_deleted_objects(cluster: Cluster) -> None:
     settings = made("ConfigMap", "settings", data={"PASSWORD": "old-word"})
     cluster.apply(settings, workload("stale", containers=using("settings")), workload("web"))
     cluster.apply(workload("gone"), service("gone"), workload("often"))
@@ -210,7 +210,7 @@ def test_the_history_tells_what_was_changed_and_lost(cluster: Cluster) -> None:
     assert "created by system:apiserver" in made_by_server.output
 
 
-def test_a_viewer_gets_only_what_kubectl_gives(cluster: Cluster) -> None:
+def test_why_reveals_nothing_beyond_the_viewers_rbac_permissions(cluster: Cluster) -> None:
     """Each `hidden` is in a place that the role `view` in `default` does not open."""
     logs = "\x1b[2Jpassword refused\nlookup db.other.svc.cluster.local: no such host"
     said = {"app=web": logs, "app=login": "wrong password"}

@@ -49,11 +49,11 @@ def kubectl_why(
     return subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
 
 
-def test_a_small_set_of_situations(world: World) -> None:
+def test_why_diagnoses_sample_failures_on_real_kubernetes(world: World) -> None:
     play(world, [each for each in BROKEN if each.name in SMALL_SET])
 
 
-def test_the_list_says_once_what_kubernetes_does_not_tell(world: World) -> None:
+def test_why_notes_information_missing_on_kubernetes_only_once(world: World) -> None:
     text = world.why("default", "-A -v")
     assert "service/search has no endpoints" in text
     assert text.count("Kubernetes does not report this") == 1
@@ -61,7 +61,9 @@ def test_the_list_says_once_what_kubernetes_does_not_tell(world: World) -> None:
     assert "kube-system" not in text
 
 
-def test_the_plugin_with_an_exec_plugin_behind_a_proxy(world: World, tmp_path: Path) -> None:
+def test_why_plugin_works_with_exec_credentials_behind_a_proxy(
+    world: World, tmp_path: Path
+) -> None:
     config = yaml.safe_load(world.client.kubeconfig.read_text())
     cluster = config["clusters"][0]["cluster"]
     port = int(cluster["server"].rpartition(":")[2])

@@ -70,7 +70,7 @@ def on_terminal(kubeconfig: Path, words: str, **variables: str) -> str:
         os.close(theirs)
 
 
-def test_help_and_version_are_its_own(kubeconfig: Path) -> None:
+def test_help_and_version_name_kubectl_why(kubeconfig: Path) -> None:
     text = why(kubeconfig, "--help").stdout
     examples = text.partition("Examples:\n")[2].partition("\n\n")[0].splitlines()
     assert examples
@@ -88,7 +88,7 @@ def test_help_and_version_are_its_own(kubeconfig: Path) -> None:
         ("pod/web svc/search", 0, ["pod/web", "service/search"]),
     ],
 )
-def test_kinds_selectors_and_several_objects(
+def test_why_accepts_kinds_selectors_and_several_objects(
     kubeconfig: Path, words: str, code: int, subjects: list[str]
 ) -> None:
     done = why(kubeconfig, f"{words} -o json --exit-code")
@@ -98,13 +98,13 @@ def test_kinds_selectors_and_several_objects(
 
 
 @pytest.mark.parametrize("words", ["pod/web -l app=web", "pod/web large", "-l app==(", "pods,"])
-def test_arguments_that_contradict_or_cannot_be_read(kubeconfig: Path, words: str) -> None:
+def test_conflicting_or_malformed_arguments_exit_with_2(kubeconfig: Path, words: str) -> None:
     done = why(kubeconfig, words)
     assert (done.returncode, done.stdout) == (2, "")
     assert done.stderr.startswith("error: ")
 
 
-def test_a_selector_without_objects_does_not_say_that_all_is_well(kubeconfig: Path) -> None:
+def test_selector_matching_nothing_prints_no_resources_found(kubeconfig: Path) -> None:
     assert why(kubeconfig, "pods -l app=wbe").stdout == "No resources found in namespace default.\n"
 
 
@@ -122,7 +122,9 @@ def test_a_terminal_gets_colour_and_wrapping(kubeconfig: Path) -> None:
     assert plain.split() == why(kubeconfig, "pods").stdout.split()
 
 
-def test_no_warning_about_a_serial_number_of_zero(kubeconfig: Path, tmp_path: Path) -> None:
+def test_certificate_with_serial_number_zero_prints_no_warning(
+    kubeconfig: Path, tmp_path: Path
+) -> None:
     new = "openssl req -x509 -newkey rsa:2048 -nodes -set_serial 0 -subj /CN=ca -keyout key"
     ca = subprocess.run(new.split(), cwd=tmp_path, capture_output=True, check=True).stdout
     secret = made("Secret", "ca", data={"tls.crt": base64.b64encode(ca).decode()})
@@ -188,7 +190,7 @@ def test_requests_do_not_grow_with_the_cluster() -> None:
     assert large.round_trips < 30
 
 
-def test_a_metrics_server_that_is_down_does_not_end_the_list() -> None:
+def test_problem_list_works_while_the_metrics_server_is_down() -> None:
     class WithoutMetrics(CountingReader):
         def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
             if kind.group == "metrics.k8s.io":
@@ -228,7 +230,7 @@ def stand_in_server(answer: Any, use: Any) -> None:
     asyncio.run(main())
 
 
-def test_lists_are_read_side_by_side() -> None:
+def test_kinds_are_listed_concurrently() -> None:
     kinds, all_there = KINDS[:4], asyncio.Barrier(4)
 
     async def answer(_path: bytes) -> tuple[int, bytes]:
@@ -243,7 +245,7 @@ def test_lists_are_read_side_by_side() -> None:
 
 
 @pytest.mark.parametrize(("check", "is_named"), [("etcd", True), ("informer-sync", False)])
-def test_a_lost_quorum_is_named(check: str, is_named: bool) -> None:
+def test_lost_store_quorum_is_reported(check: str, is_named: bool) -> None:
     async def answer(_path: bytes) -> tuple[int, bytes]:
         response = health_response("readyz", {"ping": "", check: "no leader"}, QueryParameters(""))
         return response.status, response.body

@@ -18,7 +18,7 @@ def why(kubeconfig: Path, words: str) -> str:
     return CliRunner().invoke(command, arguments, catch_exceptions=False).output
 
 
-def test_each_cause_is_named() -> None:
+def test_why_names_the_cause_of_each_sample_problem() -> None:
     with QuickCluster(nodes=2) as cluster:
         admin = cluster.kubeconfig
         assert why(admin, "-A") == "Nothing is wrong in the cluster.\n"

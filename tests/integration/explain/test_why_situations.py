@@ -18,7 +18,7 @@ from support.why.play import World, play
 
 
 @pytest.mark.release
-def test_on_wherry() -> None:
+def test_why_names_each_cause_and_a_working_fix_on_wherry() -> None:
     with QuickCluster(nodes=len(NODES), history=True) as cluster:
 
         def tick() -> None:
@@ -32,7 +32,7 @@ def test_on_wherry() -> None:
 
 
 @pytest.mark.release
-def test_on_kubernetes(tmp_path: Path) -> None:
+def test_why_names_each_cause_and_a_working_fix_on_kubernetes(tmp_path: Path) -> None:
     with kubernetes(tmp_path) as world:
         play(world, (*BROKEN, *HEALTHY))
         play(world, DISRUPTIVE)

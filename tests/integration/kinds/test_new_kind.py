@@ -36,7 +36,7 @@ in_world(story)
 """
 
 
-def test_a_kind_with_its_schema_in_its_row_is_stored_and_described(tmp_path: Path) -> None:
+def test_new_kind_defined_in_one_file_is_stored_and_described(tmp_path: Path) -> None:
     (tmp_path / "widget.py").write_text(FILE)
     done = subprocess.run(
         [sys.executable, "-c", USER, str(tmp_path)],

@@ -68,7 +68,7 @@ SIZED = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 CHUNKED = b"HTTP/1.1 201 Created\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n3;x=y\r\n ho\r\n0\r\n\r\n"
 
 
-def test_answers_of_both_framings_on_one_connection(
+def test_content_length_and_chunked_responses_share_a_connection(
     contexts: tuple[ssl.SSLContext, ssl.SSLContext],
 ) -> None:
     assert ask(contexts, SIZED, CHUNKED, SIZED) == [
@@ -88,7 +88,7 @@ def test_answers_of_both_framings_on_one_connection(
     ],
     ids=["half, then closed", "half, then silent", "not HTTP", "silence"],
 )
-def test_half_an_answer_is_no_answer(
+def test_truncated_response_is_an_error(
     contexts: tuple[ssl.SSLContext, ssl.SSLContext], answer: bytes, hang: bool, why: str
 ) -> None:
     (said,) = ask(contexts, answer, hang=hang)

@@ -16,5 +16,5 @@ def test_git_for_windows_checks_out_scripts_that_bash_can_run(tmp_path):
         run(["bash", "-n", str(tmp_path / script)])
 
 
-def test_git_ignores_the_keys_of_the_guests():
+def test_git_ignores_the_vagrant_admin_kubeconfig():
     assert run([*GIT, "check-ignore", ".vagrant/admin.kubeconfig"])

@@ -35,7 +35,7 @@ def refusal(home: Path, *arguments: str, **variables: str) -> str:
     return done.stderr
 
 
-def test_each_engine_has_its_reason(tmp_path: Path) -> None:
+def test_error_says_why_each_container_engine_is_unusable(tmp_path: Path) -> None:
     engine(tmp_path, "docker", {"ServerErrors": ["Is the docker daemon running?"]})
     said = refusal(tmp_path, "local", "create")
     assert "Is the docker daemon running?" in said
@@ -49,7 +49,7 @@ def test_a_rootless_engine_is_refused_before_anything_is_made(tmp_path: Path, pr
     assert (tmp_path / "calls").read_text().splitlines() == ["info --format={{json .}}"]
 
 
-def test_a_context_of_another_cluster_stays(tmp_path: Path) -> None:
+def test_kubeconfig_context_of_another_cluster_is_not_overwritten(tmp_path: Path) -> None:
     engine(tmp_path, "docker", {})
     (tmp_path / ".kube").mkdir()
     text = "contexts: [{name: wherry-local, context: {cluster: c, user: u}}]\n"
@@ -65,7 +65,7 @@ def test_a_failed_build_names_what_it_needs(tmp_path: Path) -> None:
     assert "network create" not in (tmp_path / "calls").read_text()
 
 
-def test_an_image_that_is_neither_a_file_nor_in_the_engine(tmp_path: Path) -> None:
+def test_image_load_reports_an_image_missing_as_file_and_in_the_engine(tmp_path: Path) -> None:
     engine(tmp_path, "podman", ROOTLESS["podman"])
     (tmp_path / "config").write_text(
         "current-context: c\ncontexts: [{name: c, context: {cluster: c, user: u}}]\n"
@@ -77,7 +77,7 @@ def test_an_image_that_is_neither_a_file_nor_in_the_engine(tmp_path: Path) -> No
     assert "'shop.tar' does not exist" in refusal(tmp_path, *load, "shop.tar")
 
 
-def test_the_build_gets_the_names_of_the_proxy_s_variables_and_not_their_values(
+def test_build_gets_proxy_variable_names_but_not_their_values(
     tmp_path: Path,
 ) -> None:
     engine(tmp_path, "docker", {})
@@ -88,7 +88,7 @@ def test_the_build_gets_the_names_of_the_proxy_s_variables_and_not_their_values(
     assert "secret" not in calls
 
 
-def test_deleting_nothing_succeeds_on_request(tmp_path: Path) -> None:
+def test_deleting_a_missing_cluster_succeeds_with_ignore_not_found(tmp_path: Path) -> None:
     engine(tmp_path, "docker", {})
     (tmp_path / "team.yaml").write_text("name: team\nnodes: 2\n")
     delete = ("local", "delete", f"--config={tmp_path}/team.yaml")
@@ -96,7 +96,7 @@ def test_deleting_nothing_succeeds_on_request(tmp_path: Path) -> None:
     assert wherry(tmp_path, *delete, "--ignore-not-found").returncode == 0
 
 
-def test_a_mount_in_a_file_begins_at_its_folder_and_must_exist(tmp_path: Path) -> None:
+def test_mount_path_is_relative_to_the_config_file_and_must_exist(tmp_path: Path) -> None:
     engine(tmp_path, "docker", {})
     (tmp_path / "team.yaml").write_text("mount: [./src:/src]\n")
     said = refusal(tmp_path, "local", "create", f"--config={tmp_path}/team.yaml")

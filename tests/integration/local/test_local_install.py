@@ -98,7 +98,9 @@ def user() -> Iterator[User]:
 
 
 @pytest.mark.parametrize("tool", LINES)
-def test_an_install_line_brings_the_dashboard(user: User, cluster: QuickCluster, tool: str) -> None:
+def test_documented_install_commands_include_the_dashboard(
+    user: User, cluster: QuickCluster, tool: str
+) -> None:
     user.type(LINES[tool])
     user.list_clusters_as_root()
     user.see_dashboard(cluster)
@@ -112,7 +114,7 @@ def test_an_install_line_brings_the_dashboard(user: User, cluster: QuickCluster,
         ("python3 -m venv ~/python && ~/python/bin/pip install .", " -m pip install "),
     ],
 )
-def test_the_advice_for_a_missing_extra_works(
+def test_suggested_command_installs_the_missing_dashboard_extra(
     user: User, cluster: QuickCluster, install: str, advised: str
 ) -> None:
     user.type(install)

@@ -60,7 +60,7 @@ def secret(name: str) -> dict[str, Any]:
     return {"metadata": {"name": name}, "data": {"k": base64.b64encode(b"hidden").decode()}}
 
 
-def test_a_running_master_is_saved_and_comes_back_on_an_empty_machine(tmp_path: Path) -> None:
+def test_backup_of_a_running_master_restores_on_an_empty_machine(tmp_path: Path) -> None:
     old, new, file, port = tmp_path / "old", tmp_path / "new", tmp_path / "b.tar", first_port()
     keys = write_config(tmp_path, key("k"), IDENTITY)
     assert run("status", "--data-dir", old)[0] == 3

@@ -32,7 +32,7 @@ def test_the_api_answers_at_the_extra_addresses_only(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["0.0.0.0", "vpn.example.org", "fd00::1", "100.64.0.1/32", ""])  # noqa: S104
-def test_anything_but_one_address_is_refused(tmp_path, text):
+def test_extra_bind_address_must_be_one_ipv4_address(tmp_path, text):
     with pytest.raises(ConfigError, match="give one IPv4 address of this machine"):
         machine_of(
             build_settings({"name": "m", "extra-bind-address": [text]}), tmp_path, "127.0.0.1"

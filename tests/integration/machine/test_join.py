@@ -81,7 +81,7 @@ def api_of(cluster: HollowCluster, directory: Path, name: str) -> GrpcApi:
     return GrpcApi([cluster.grpc], ca=pki / "ca.crt", cert=cert, key=key, rng=Random(1))
 
 
-def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_join_makes_a_machine_a_node(cluster: HollowCluster, tmp_path: Path) -> None:
     argv = arguments(cluster, tmp_path)
     done = join(argv)
     assert done.returncode == 0, done.stderr
@@ -107,7 +107,9 @@ def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> Non
     asyncio.run(main())
 
 
-def test_no_node_gets_a_host_of_the_api_server(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_node_certificate_cannot_contain_an_api_server_host_name(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     theirs = certificate_hosts(cluster.pki("apiserver.crt").read_bytes())
     name = next(
         h for h in theirs if h[0].isalpha() and not h.startswith(("kubernetes", "localhost"))
@@ -119,7 +121,9 @@ def test_no_node_gets_a_host_of_the_api_server(cluster: HollowCluster, tmp_path:
     assert certificate_hosts((tmp_path / "pki/agent-n1.crt").read_bytes()) == ("n1",)
 
 
-def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_joined_node_starts_with_its_issued_certificates_and_settings(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     named = ["--name", "n2"]  # it stays Ready for a while: no other machine can be n2 then
     assert join([*arguments(cluster, tmp_path), *named, "--proxy-mode", "nftables"]).returncode == 0
     assert "proxy-mode: nftables" in (tmp_path / "machine.yaml").read_text()
@@ -149,7 +153,7 @@ def ready(cluster: HollowCluster, name: str) -> bool:
 
 
 @pytest.mark.parametrize("count", [1, 2, 4, 6, 8])
-def test_killed_in_the_middle_the_next_run_completes_it(
+def test_killed_join_is_completed_by_the_next_run(
     cluster: HollowCluster, tmp_path: Path, count: int
 ) -> None:
     argv, pki = arguments(cluster, tmp_path), tmp_path / "pki"
@@ -176,13 +180,13 @@ def refused(argv: list[str], directory: Path) -> str:
     return done.stderr
 
 
-def test_a_token_that_nobody_knows(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_unknown_join_token_is_rejected(cluster: HollowCluster, tmp_path: Path) -> None:
     _, _, ca_hash = token(cluster).split(".")
     argv = arguments(cluster, tmp_path, f"abcdef.0123456789abcdef.{ca_hash}")
     assert "the cluster does not accept the token abcdef: Unauthorized" in refused(argv, tmp_path)
 
 
-def test_a_token_that_has_expired(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_expired_join_token_is_rejected(cluster: HollowCluster, tmp_path: Path) -> None:
     fields = {
         "token-id": "aaaaaa",
         "token-secret": "0123456789abcdef",
@@ -207,14 +211,18 @@ def test_a_token_that_has_expired(cluster: HollowCluster, tmp_path: Path) -> Non
     check_joined(cluster, tmp_path)
 
 
-def test_another_cluster_than_the_tokens(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_join_rejects_a_cluster_whose_ca_hash_differs_from_the_tokens(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     directory = tmp_path / "d"
     argv = arguments(cluster, directory, token(cluster).rpartition(".")[0] + "." + "0" * 64)
     assert "this is not the cluster that the token is for" in refused(argv, directory)
     assert not directory.exists()
 
 
-def test_servers_that_do_not_answer(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_join_to_an_unreachable_server_fails_and_writes_nothing(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     directory = tmp_path / "d"
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
@@ -227,7 +235,9 @@ def test_servers_that_do_not_answer(cluster: HollowCluster, tmp_path: Path) -> N
     assert not directory.exists()
 
 
-def test_a_name_that_the_certificate_does_not_have(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_join_rejects_a_server_name_missing_from_its_certificate(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     server = f"https://127.1:{cluster.ports['secure']}"  # 127.0.0.1, by another name
     said = refused(arguments(cluster, tmp_path, server=server), tmp_path)
     assert f"{server} presents a certificate that is not for this name" in said
@@ -246,7 +256,9 @@ class LateClock(SystemClock):
         return super().now() + self._by_s
 
 
-def test_a_node_renews_its_certificates_as_itself(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_node_renews_its_certificates_with_its_own_identity(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     assert join(arguments(cluster, tmp_path)).returncode == 0
     subjects = node_certificate_subjects("n1", "127.0.0.1")
     pairs = KeyPairFiles(tmp_path / "pki")
@@ -275,7 +287,7 @@ def test_a_node_renews_its_certificates_as_itself(cluster: HollowCluster, tmp_pa
     asyncio.run(main())
 
 
-def test_what_everybody_may_read(cluster: HollowCluster) -> None:
+def test_anonymous_user_can_read_only_the_cluster_info_config_map(cluster: HollowCluster) -> None:
     url = "/api/v1/namespaces/kube-public/configmaps"
     status, info = cluster.ask(f"{url}/cluster-info", user=None)
     assert status == 200

@@ -104,7 +104,7 @@ class Master:
                 process.wait(DOWN_S)
 
 
-def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp_path):
+def test_cluster_on_etcd_runs_the_readme_example_and_restores_a_backup(etcd, tmp_path):
     master, file = Master(tmp_path / "m1"), tmp_path / "b.tar"
     with master.up(*etcd.flags):
         assert until(lambda: master.kubectl("apply", "-f", str(ROOT / "examples/mistakes.yaml")))
@@ -139,7 +139,7 @@ def test_a_new_cluster_runs_the_readmes_shop_and_is_saved_and_restored(etcd, tmp
 
 
 @pytest.mark.release
-def test_a_cluster_moves_and_follows_a_restore_of_etcd(etcd, tmp_path):
+def test_cluster_migrates_to_etcd_and_survives_an_etcd_restore(etcd, tmp_path):
     master = Master(tmp_path / "m1")
     with master.up():
         version = master.create("before")
@@ -175,7 +175,7 @@ def test_a_cluster_moves_and_follows_a_restore_of_etcd(etcd, tmp_path):
 
 
 @pytest.mark.release
-def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
+def test_status_rotation_history_and_nightly_archive_work_on_etcd(etcd, tmp_path):
     master = Master(tmp_path / "m1")
     with master.up():
         pass
@@ -226,7 +226,7 @@ def test_status_rotation_history_and_the_nightly_archive(etcd, tmp_path):
         master.says("wherry.crt expired at 19")
 
 
-def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
+def test_wrong_etcd_tls_files_are_reported_and_windows_files_are_accepted(etcd, tmp_path):
     ours = TlsFiles(*(etcd.directory / name for name in ("wherry.crt", "wherry.key", "ca.crt")))
     other = create_ca("other", now_s=SystemClock().now())
     (tmp_path / "other.crt").write_bytes(other.certificate)
@@ -254,7 +254,7 @@ def test_wrong_files_are_named_and_those_of_windows_are_read(etcd, tmp_path):
 
 
 @pytest.mark.release
-def test_cluster_goes_on_with_the_last_member_of_etcd(tmp_path):
+def test_cluster_recovers_from_the_last_surviving_etcd_member(tmp_path):
     hosts = {f"e{n}": Host(f"127.0.0.{n}", ()) for n in (1, 2, 3)}
     master = Master(tmp_path / "m1")
     with etcd_of_page(tmp_path / "etcd", hosts) as etcd, master.up(*etcd.flags):

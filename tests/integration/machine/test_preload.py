@@ -20,7 +20,7 @@ print(*sorted({"pyroute2", "wherry.kinds.catalogue"} & sys.modules.keys()))
 @pytest.mark.parametrize(
     ("role", "loaded"), [("node", "pyroute2"), ("master", "wherry.kinds.catalogue")]
 )
-def test_each_role_shares_its_own_large_modules(role: str, loaded: str) -> None:
+def test_each_role_preloads_only_the_modules_its_processes_share(role: str, loaded: str) -> None:
     argv = [sys.executable, "-c", PROGRAM, role]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False)
     assert (done.stdout.strip(), done.stderr) == (loaded, "")

@@ -79,7 +79,7 @@ def both_exist(folder):
     return all((folder / "backups" / name / "config").exists() for name in ("masters", "volumes"))
 
 
-def test_s3_and_a_second_run(cluster, wherry, tmp_path):
+def test_recovery_setup_works_on_s3_and_can_be_rerun(cluster, wherry, tmp_path):
     file = tmp_path / "recovery.yaml"
     with serving("s3", tmp_path / "s3", "--auth-key=KEY,SECRET") as address:
         location = f"s3:http://{address}/backups"
@@ -110,7 +110,7 @@ def test_s3_and_a_second_run(cluster, wherry, tmp_path):
 
 
 @pytest.mark.release
-def test_rest_server_with_a_private_authority(cluster, wherry, tmp_path):
+def test_recovery_setup_works_on_a_rest_server_with_a_private_ca(cluster, wherry, tmp_path):
     tls = f"--cert={cluster.pki('apiserver.crt')}", f"--key={cluster.pki('apiserver.key')}"
     with serving("restic", tmp_path / "rest", "--user=me", "--pass=sesame", *tls) as address:
         location = f"rest:https://me:sesame@{address}/backups"
@@ -122,7 +122,7 @@ def test_rest_server_with_a_private_authority(cluster, wherry, tmp_path):
 
 @pytest.mark.release
 @pytest.mark.needs("ssh", "ssh-keygen")
-def test_sftp(wherry, tmp_path):
+def test_recovery_setup_works_on_sftp(wherry, tmp_path):
     for name in ("user", "host"):
         subprocess.run(["ssh-keygen", "-qN", "", "-ted25519", "-f", tmp_path / name], check=True)
     keys = f"--key={tmp_path}/host", f"--authorized-keys={tmp_path}/user.pub"
@@ -138,7 +138,7 @@ def test_sftp(wherry, tmp_path):
 
 
 @pytest.mark.release
-def test_a_share_and_a_run_that_was_killed(cluster, wherry, tmp_path):
+def test_recovery_setup_works_on_a_share_and_resumes_after_a_kill(cluster, wherry, tmp_path):
     share, file = tmp_path / "backups", tmp_path / "file"
     assert "mount the share there" in wherry("setup", share, file, code=2)
     share.mkdir()
@@ -152,7 +152,7 @@ def test_a_share_and_a_run_that_was_killed(cluster, wherry, tmp_path):
     assert file.read_text() == first
 
 
-def test_the_file_of_another_cluster_is_kept(cluster, wherry, tmp_path):
+def test_setup_does_not_overwrite_another_clusters_recovery_file(cluster, wherry, tmp_path):
     """An owner who means to restore must not make an empty cluster the newest backup."""
     other = {"cluster": "x", "location": "/a", "mastersPassword": "b", "volumesPassword": "c"}
     (tmp_path / "file").write_text(text := yaml.safe_dump(other))
@@ -177,7 +177,7 @@ def test_a_location_of_an_earlier_release_is_verified_only_when_asked(cluster, w
 
 
 @pytest.mark.release
-def test_a_claims_last_backup_is_that_of_the_location(cluster, wherry, tmp_path):
+def test_pvc_last_backup_annotation_follows_the_backup_location(cluster, wherry, tmp_path):
     first, empty = (tmp_path / name for name in ("first", "empty"))
     for folder in (first, empty):
         folder.mkdir()

@@ -196,7 +196,7 @@ def short(revision):
 
 
 @pytest.mark.parametrize("revision", released.ALL, ids=short)
-def test_a_data_directory_opens(saved_by, revision, tmp_path):
+def test_data_directory_of_each_release_opens(saved_by, revision, tmp_path):
     saved = saved_by(revision)
     with lasting_cluster(copy_of(saved, tmp_path), saved.port, NAME) as cluster:
         # The release's certificates: its kubeconfigs keep working.
@@ -204,7 +204,7 @@ def test_a_data_directory_opens(saved_by, revision, tmp_path):
 
 
 @pytest.mark.parametrize("revision", released.ALL, ids=short)
-def test_a_snapshot_is_restored(saved_by, revision, tmp_path):
+def test_snapshot_of_each_release_is_restored(saved_by, revision, tmp_path):
     saved = saved_by(revision)
     data = copy_of(saved, tmp_path, "store")
     peer = ports_from(saved.port)["peer"]
@@ -219,7 +219,7 @@ def test_a_snapshot_is_restored(saved_by, revision, tmp_path):
 
 @pytest.mark.parametrize("archive", ["running.tar", "stopped.tar"])
 @pytest.mark.parametrize("revision", WITH_BACKUP_AND_HISTORY, ids=short)
-def test_a_backup_is_restored(saved_by, revision, archive, tmp_path):
+def test_backup_of_each_release_is_restored(saved_by, revision, archive, tmp_path):
     saved = saved_by(revision)
     wherry("restore", saved.folder / archive, f"--data-dir={tmp_path / 'data'}")
     with lasting_cluster(tmp_path / "data", saved.port, NAME) as cluster:
@@ -227,7 +227,7 @@ def test_a_backup_is_restored(saved_by, revision, archive, tmp_path):
 
 
 @pytest.mark.parametrize("revision", WITH_BACKUP_AND_HISTORY, ids=short)
-def test_a_history_is_read(saved_by, revision, tmp_path):
+def test_history_of_each_release_is_readable(saved_by, revision, tmp_path):
     saved = saved_by(revision)
     with lasting_cluster(copy_of(saved, tmp_path), saved.port, NAME) as cluster:
         until(lambda: cluster.ask(CHANGES)[0] == 200, "the history")

@@ -23,7 +23,7 @@ class Deaf:
         pass
 
 
-def test_each_connection_has_the_files_as_they_are_then(tmp_path: Path) -> None:
+def test_each_new_connection_uses_the_current_certificate_files(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "own.crt", tmp_path / "own.key", tmp_path / "ca.crt")
     network, now_s = CertificateReloadingNetwork(files), SystemClock().now()
 

@@ -86,7 +86,7 @@ def test_removed_user_stays_out_after_an_interrupted_restore(master, backup, mon
     assert users_in(master.store) == {"ann"}
 
 
-def test_scheduled_snapshot_stands_in_for_a_damaged_store(master, backup):
+def test_restore_uses_a_scheduled_snapshot_if_the_current_store_is_damaged(master, backup):
     master.save_snapshot(master.directory / "snapshots/noon.snap")
     next(master.store.glob("*.snap")).write_bytes(b"damaged")
     assert "unknown: the present state" in master.run("restore", backup)
@@ -94,13 +94,13 @@ def test_scheduled_snapshot_stands_in_for_a_damaged_store(master, backup):
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff\0: ["])
-def test_damaged_present_does_not_stop_a_restore(master, backup, content):
+def test_damaged_current_data_does_not_stop_a_restore(master, backup, content):
     for path in (*files_in(master.directory), master.directory / "machine.yaml"):
         path.write_bytes(content)
     assert "has access: user bob" in master.run("restore", backup)
 
 
-def test_empty_machine_names_all_users(master, backup):
+def test_restore_on_an_empty_machine_lists_all_users_with_access(master, backup):
     shutil.rmtree(master.directory)
     assert "has access: user ann\n  has access: user bob\n" in master.run("restore", backup)
 
@@ -117,7 +117,7 @@ def test_snapshot_restore_compares_with_the_old_store(master, tmp_path, aside):
 
 
 @pytest.mark.usefixtures("backup")
-def test_members_agree_if_only_one_knows_of_a_removed_user(master, tmp_path):
+def test_user_removal_known_to_one_member_reaches_all_after_restore(master, tmp_path):
     async def check(members):
         members.start_all()
         accounts = Range(b"/registry/serviceaccounts/", b"/registry/serviceaccounts0")
@@ -197,7 +197,7 @@ def test_restore_asks_only_on_a_terminal(
     assert (done.returncode == 0, TODAY not in read_values(master.store)) == (restores, restores)
 
 
-def test_restore_plans_again_after_the_answer(master, backup):
+def test_restore_recomputes_its_plan_after_confirmation(master, backup):
     keyboard, terminal = os.openpty()
     command = [sys.executable, "-m", "wherry.cli", "restore", backup]
 
@@ -230,7 +230,7 @@ def test_restore_plans_again_after_the_answer(master, backup):
 
 
 @needs_etcd
-def test_newer_etcd_is_kept_or_replaced_only_by_choice(master, etcd, tmp_path):
+def test_restore_onto_newer_etcd_data_needs_an_explicit_keep_or_replace(master, etcd, tmp_path):
     master.run("restore", master.back_up(), *etcd.flags)
     backup = master.back_up()
     etcd.shell(f"etcdctl put /registry/{TODAY} x; etcdctl del /registry/{next(iter(BOB))}")
@@ -261,7 +261,7 @@ def test_newer_etcd_is_kept_or_replaced_only_by_choice(master, etcd, tmp_path):
 
 
 @needs_etcd
-def test_takeover_sets_aside_the_empty_cluster_of_an_older_release(master, etcd, tmp_path):
+def test_etcd_takeover_moves_aside_an_empty_local_store(master, etcd, tmp_path):
     master.run("restore", before_move := master.back_up(), *etcd.flags)
     emptied = StoppedMaster(tmp_path / "emptied")
     emptied.write({"namespaces/kube-system": stored("another")})
@@ -271,7 +271,7 @@ def test_takeover_sets_aside_the_empty_cluster_of_an_older_release(master, etcd,
 
 
 @needs_etcd
-def test_takeover_needs_the_newest_encryption_key(master, etcd, tmp_path):
+def test_etcd_takeover_needs_the_newest_encryption_key(master, etcd, tmp_path):
     master.use_keys(write_config(tmp_path, key("old")))
     master.write(BOB | user("ann"))
     backup = master.back_up()
@@ -286,7 +286,7 @@ def test_takeover_needs_the_newest_encryption_key(master, etcd, tmp_path):
 
 
 @needs_etcd
-def test_takeover_with_a_backup_from_before_encryption(master, etcd, tmp_path):
+def test_etcd_takeover_from_a_pre_encryption_backup_needs_the_key_file(master, etcd, tmp_path):
     backup, file = master.back_up(), write_config(tmp_path, key("new"))
     master.use_keys(file)
     master.write(BOB | user("ann"))
@@ -304,7 +304,7 @@ def test_takeover_with_a_backup_from_before_encryption(master, etcd, tmp_path):
 
 
 @needs_etcd
-def test_etcd_that_was_left_does_not_pass_for_the_present(master, etcd):
+def test_abandoned_etcd_data_is_not_treated_as_current_state(master, etcd):
     master.run("restore", master.back_up(), *etcd.flags)
     master.run("restore", backup := master.back_up(), "--datastore-endpoint=")
     shutil.rmtree(master.directory)
@@ -316,7 +316,7 @@ def test_etcd_that_was_left_does_not_pass_for_the_present(master, etcd):
 
 
 @needs_etcd
-def test_store_from_etcd_begins_after_the_entry_of_an_empty_log(master, etcd):
+def test_store_restored_from_etcd_starts_above_raft_index_1(master, etcd):
     master.run("restore", master.back_up(), *etcd.flags)
     assert "reverted" not in master.run("restore", master.back_up(), "--datastore-endpoint=")
     assert inspect(master.store).newest.index > 1

@@ -10,7 +10,7 @@ from wherry.machine.step_back.rollback import pin_pod_security_labels
 NAMESPACES = "/api/v1/namespaces"
 
 
-def test_label_keeps_the_level_that_was_enforced(tmp_path):
+def test_rollback_keeps_the_enforced_pod_security_level_as_a_label(tmp_path):
     plugin = {"name": "PodSecurity", "configuration": {"defaults": {"enforce": "restricted"}}}
     head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration"}
     (config := tmp_path / "admission.json").write_text(json.dumps(head | {"plugins": [plugin]}))

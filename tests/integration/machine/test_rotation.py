@@ -36,7 +36,7 @@ class LateError(Exception):
     """The certificate ended before it was renewed."""
 
 
-def test_a_client_goes_on_with_the_new_certificate(tmp_path: Path) -> None:
+def test_client_keeps_working_with_a_renewed_certificate(tmp_path: Path) -> None:
     pki = TestPki(tmp_path)
     cert, key = tmp_path / "c.crt", tmp_path / "c.key"
 
@@ -77,7 +77,7 @@ def test_a_client_goes_on_with_the_new_certificate(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-def test_a_node_outlives_its_certificates(tmp_path: Path) -> None:
+def test_node_renews_its_certificates_before_they_expire(tmp_path: Path) -> None:
     for number, attempt in enumerate(attempts(pause_s=0.1)):  # a renewal passes five processes
         try:
             outlives(tmp_path / str(number), LIFE_S)

@@ -30,7 +30,7 @@ async def accept_everybody(reader: asyncio.StreamReader, writer: asyncio.StreamW
 
 
 @pytest.mark.parametrize("credential", RotatedCredential)
-def test_a_server_that_has_not_forgotten_holds_the_rotation_up(
+def test_rotation_waits_while_the_api_server_accepts_the_old_credential(
     tmp_path: Path, credential: RotatedCredential
 ) -> None:
     clock, pairs = SystemClock(), KeyPairFiles(tmp_path / "pki")

@@ -13,7 +13,7 @@ def run(*words: object) -> "subprocess.CompletedProcess[str]":
     return forks.run(argv, timeout=180)
 
 
-def test_the_refusal_is_in_the_report(tmp_path: Path) -> None:
+def test_status_reports_why_wherry_up_refused_to_start(tmp_path: Path) -> None:
     assert run("up", "--data-dir", tmp_path, "--role", "node").returncode == 2
     text = run("status", "--data-dir", tmp_path)
     assert (text.returncode, "is no node of a cluster yet" in text.stdout) == (2, True), text.stdout
@@ -21,6 +21,6 @@ def test_the_refusal_is_in_the_report(tmp_path: Path) -> None:
     assert (report["status"], report["lastExit"]["reason"]) == ("CRITICAL", "refused")
 
 
-def test_a_directory_that_cannot_be_examined_is_json_too(tmp_path: Path) -> None:
+def test_status_of_a_missing_directory_is_unknown_in_json(tmp_path: Path) -> None:
     done = run("status", "--data-dir", tmp_path / "none", "-o", "json")
     assert (done.returncode, json.loads(done.stdout)["status"]) == (3, "UNKNOWN")

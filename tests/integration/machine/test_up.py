@@ -21,7 +21,7 @@ def shell(script: str, environment: dict[str, str]) -> str:
     return done.stdout
 
 
-def test_what_is_printed_leads_to_the_cluster_also_after_a_move(tmp_path: Path) -> None:
+def test_printed_kubectl_command_works_even_after_an_address_change(tmp_path: Path) -> None:
     directory, users = tmp_path / "it's my cluster", tmp_path / "config"
     directory.mkdir()
     environment = {**os.environ, "KUBECONFIG": str(users)}

@@ -65,7 +65,7 @@ def settings(directory: Path) -> dict[Path, bytes]:
     return {p: p.read_bytes() for p in paths if p.is_file() and p.suffix != ".revision"}
 
 
-def test_a_directory_has_one_wherry_up_and_one_name(tmp_path: Path) -> None:
+def test_data_directory_rejects_a_second_wherry_up_and_a_new_name(tmp_path: Path) -> None:
     directory, port = tmp_path / "d", first_port()
     with started(directory, port, "--name", "first") as process:
         before = settings(directory)
@@ -98,7 +98,7 @@ def node(hollow: HollowCluster, tmp_path: Path) -> MachineConfig:
     return machine
 
 
-def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
+def test_invalid_dns_flag_is_fatal_and_not_retried(tmp_path: Path) -> None:
     host, ports = ClusterHost("n1", "127.0.0.1"), ports_from(first_port())
     node = MachineConfig(host, tmp_path, ports, frozenset({"node"}), "cri")
     dns = plan_processes(replace(node, arguments={"dns": ("--upstrem=127.0.0.1",)}))[-1]
@@ -108,7 +108,7 @@ def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
             uvloop.run(asyncio.wait_for(supervisor.run(), DEADLINE_S))
 
 
-def test_dns_waits_for_its_port_and_says_so_once(
+def test_dns_retries_a_busy_port_and_warns_once(
     node: MachineConfig, caplog: pytest.LogCaptureFixture
 ) -> None:
     port, dns = claim_row(1), plan_processes(node)[-1]
@@ -147,7 +147,9 @@ def test_dns_waits_for_its_port_and_says_so_once(
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_the_problem_of_a_process_outlasts_its_silence(caplog: pytest.LogCaptureFixture) -> None:
+def test_reported_problem_stays_open_while_its_process_is_unreachable(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def main() -> None:
         health, port, why = Health(), claim_row(1), ["the disk is full; free space"]
         health.add_problem("space", lambda: next(iter(why), None))

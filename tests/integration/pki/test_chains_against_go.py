@@ -101,7 +101,7 @@ def test_no_chain_is_accepted_that_go_refuses(go_refusal):
 
 
 @pytest.mark.parametrize("legacy", LegacyCaller)
-def test_the_exception_adds_exactly_what_the_release_accepted(legacy):
+def test_legacy_mode_accepts_exactly_the_chains_the_old_release_did(legacy):
     added = 0
     for seed in range(sized(CHAINS // 4, release=CHAINS)):
         case = generate(seed)

@@ -133,7 +133,7 @@ def test_a_memory_connection_verifies_without_an_explicit_handshake(use):
 
 
 @pytest.mark.parametrize("legacy", [None, *LegacyCaller])
-def test_a_connection_needs_a_host_and_a_certificate(legacy):
+def test_connection_needs_a_host_name_and_a_server_certificate(legacy):
     client = verifying_context(BUNDLE, legacy=legacy)
     assert d.refusal(client, d.server_showing(d.leaf(CA, {d.NAMES: d.names("")})), None)
     anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -222,7 +222,7 @@ def test_the_rest_client_verifies_on_every_route(proxy, loop, version, system_ca
 
 
 @pytest.mark.parametrize("legacy", [None, *LegacyCaller])
-def test_the_systems_cas_count_only_without_a_bundle(system_ca, legacy):
+def test_system_cas_are_trusted_only_without_a_ca_bundle(system_ca, legacy):
     system, server = verifying_context(None, legacy=legacy), d.server_showing(d.leaf(system_ca))
     assert not d.refusal(system, server)
     assert "not other.test" in d.refusal(system, server, "other.test")
@@ -235,7 +235,7 @@ def test_the_systems_cas_count_only_without_a_bundle(system_ca, legacy):
 
 @pytest.mark.parametrize("key", ["SECP256R1", "RSA2048", "Ed25519"])
 @pytest.mark.parametrize("legacy", LegacyCaller)
-def test_a_common_name_alone_works_only_where_it_did_and_warns_once(legacy, key, caplog):
+def test_common_name_without_san_works_only_in_legacy_mode_and_warns_once(legacy, key, caplog):
     host = f"{legacy.name}.{key}.test".lower()
     fields = {"subject": d.name(host), "key": d.private_key(0, key)}
     old, forged = (d.server_showing(d.leaf(by, {d.NAMES: None}, **fields)) for by in (CA, FORGER))
@@ -249,7 +249,7 @@ def test_a_common_name_alone_works_only_where_it_did_and_warns_once(legacy, key,
     assert "Kubernetes refuse it: x509: certificate is not valid for any names" in caplog.text
 
 
-def test_a_server_cannot_make_the_search_long():
+def test_certificate_chain_search_is_bounded():
     client = verifying_context(BUNDLE)
     twins = [d.ca("loop", extensions={d.NAMES: d.names(f"n{n}")}) for n in range(20)]
     assert "limit reached" in d.refusal(client, d.server_showing(d.leaf(twins[0]), *twins))
@@ -262,7 +262,7 @@ def test_a_server_cannot_make_the_search_long():
 @pytest.mark.parametrize("label", [b"PRIVATE KEY", b"RSA PRIVATE KEY", b"EC PRIVATE KEY"])
 @pytest.mark.parametrize("form", ["PKCS8", "TraditionalOpenSSL"])
 @pytest.mark.parametrize("kind", ["SECP256R1", "RSA2048"])
-def test_a_client_keys_label_does_not_matter(kind, form, label):
+def test_client_key_is_read_regardless_of_its_pem_label(kind, form, label):
     user, server = d.leaf(CA, key=d.private_key(0, kind)), d.server_showing(d.leaf(CA))
     server.verify_mode = ssl.CERT_REQUIRED
     server.load_verify_locations(cadata=BUNDLE.decode())
@@ -274,7 +274,7 @@ def test_a_client_keys_label_does_not_matter(kind, form, label):
 
 
 @pytest.mark.parametrize("key", [b"no key", d.key_pem(FORGER.key)], ids=["text", "another's"])
-def test_an_unusable_client_key_is_named(key):
+def test_unusable_client_key_raises_a_config_error(key):
     credentials = StaticCredentials(certificate=GOOD.sign(), key=key)
     with (
         serving(d.server_showing(GOOD)) as (address, _),

@@ -22,7 +22,7 @@ def samples(text):
     ]
 
 
-def test_each_series_comes_once_and_a_process_that_fails_is_named(monkeypatch):
+def test_merged_metrics_deduplicate_series_and_report_process_readiness(monkeypatch):
     monkeypatch.setattr("wherry.process.health.PROBE_S", 120)
 
     async def main():
@@ -43,6 +43,6 @@ def test_each_series_comes_once_and_a_process_that_fails_is_named(monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["store", "=1", "a=0", "a=70000", 'a"b=1', "a=x"])
-def test_a_wrong_flag_is_refused(text):
+def test_metrics_of_flag_must_be_name_equals_port(text):
     with pytest.raises(ConfigError, match="expected NAME=PORT"):
         NeighbourFlags(metrics_of=(text,)).ports()

@@ -44,7 +44,7 @@ spares[2].dismiss()
 """
 
 
-def test_a_fork_looks_like_a_new_interpreter(tmp_path: Path) -> None:
+def test_preforked_child_behaves_like_a_new_interpreter(tmp_path: Path) -> None:
     """The spare of `a` is dead, `b` is killed once, and the third spare is never needed."""
     (tmp_path / "child.py").write_text(CHILD)
     argv = [sys.executable, "-c", SUPERVISOR]
@@ -56,7 +56,7 @@ def test_a_fork_looks_like_a_new_interpreter(tmp_path: Path) -> None:
     assert lives[0]["same"] == lives[1]["same"] == lives[2]["same"]
 
 
-def test_a_python_without_pidfd_open_has_spares() -> None:
+def test_preforking_works_without_pidfd_open() -> None:
     script = "import os; del os.pidfd_open; import wherry.process.prefork as s\n"
     script += "(spare,) = s.fork_spares(1); spare.dismiss()"
     argv = [sys.executable, "-c", script]

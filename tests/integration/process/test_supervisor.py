@@ -73,7 +73,7 @@ def test_a_killed_child_is_started_again_and_all_are_stopped_at_the_end(tmp_path
     asyncio.run(main())
 
 
-def test_a_child_that_always_fails_is_tried_more_and_more_slowly(
+def test_failing_child_is_restarted_with_growing_backoff(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -92,7 +92,7 @@ def test_a_child_that_always_fails_is_tried_more_and_more_slowly(
     asyncio.run(main())
 
 
-def test_whoever_is_used_ends_last_and_nothing_is_started_while_stopping(tmp_path: Path) -> None:
+def test_children_stop_before_their_dependencies_and_none_is_restarted(tmp_path: Path) -> None:
     """As under systemd, which sends SIGTERM to all processes of a unit by default."""
     says = f"""
 import signal, sys, time
@@ -127,7 +127,7 @@ time.sleep(600)
     asyncio.run(main())
 
 
-def test_children_that_do_not_stop_are_killed_within_a_time_for_all(tmp_path: Path) -> None:
+def test_children_ignoring_sigterm_are_killed_within_a_shared_deadline(tmp_path: Path) -> None:
     deaf = "import signal, time; signal.signal(15, signal.SIG_IGN); print('hello', flush=True); time.sleep(600)"
 
     async def main() -> None:
@@ -151,7 +151,7 @@ def test_children_that_do_not_stop_are_killed_within_a_time_for_all(tmp_path: Pa
     asyncio.run(main())
 
 
-def test_a_wrong_configuration_ends_all_and_says_why(tmp_path: Path) -> None:
+def test_config_error_in_one_child_stops_all_and_is_reported(tmp_path: Path) -> None:
     async def main() -> None:
         sleeper = "import time; time.sleep(600)"
         wrong = "import sys; print('wherry x: no such file'); sys.exit(2)"
@@ -227,7 +227,7 @@ def test_a_restart_on_request_is_no_failure_unless_the_child_then_fails(tmp_path
     asyncio.run(main())
 
 
-def test_the_users_of_a_child_are_started_again_when_it_says_that_they_are_outdated(
+def test_dependents_restart_when_a_child_reports_them_outdated(
     tmp_path: Path,
 ) -> None:
     """They ignore SIGTERM, as an API server does while it finishes requests."""

@@ -45,7 +45,9 @@ async def add_endpoint(api: FakeApi, name: str, address: str, node: str, **condi
     await api.create(kinds.ENDPOINT_SLICE, json.dumps(body).encode(), "default")
 
 
-def test_the_port_follows_its_service(caplog: pytest.LogCaptureFixture) -> None:
+def test_health_check_node_port_tracks_the_services_local_endpoints(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     (port,) = claim(1)
     spec = {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "clusterIP": "10.96.0.5",
             "healthCheckNodePort": port, "ports": [{"port": 80}]}  # fmt: skip

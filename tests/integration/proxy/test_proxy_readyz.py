@@ -9,7 +9,7 @@ from wherry.proxy.lost_masters import probe_readyz
 from wherry.proxy.service_port import ServiceBackend
 
 
-def test_the_status_of_a_server_that_answers_and_none_of_any_other(tmp_path, monkeypatch):
+def test_readyz_returns_the_status_or_none_if_the_server_does_not_answer(tmp_path, monkeypatch):
     tls = server_context(TestPki(tmp_path).files("apiserver", server=True), require_client=False)
 
     async def main():

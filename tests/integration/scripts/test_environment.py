@@ -61,7 +61,7 @@ def python_of_version(minor: int) -> str:
 
 
 @pytest.mark.parametrize("minor", [9, 15])
-def test_without_a_python_that_fits_it_says_how_to_get_one(tmp_path, minor):
+def test_env_script_explains_how_to_get_a_supported_python(tmp_path, minor):
     tree = checkout(tmp_path / "tree")
     path = path_like_macos(tmp_path / "bin", python3=python_of_version(minor))
     made = subprocess.run(
@@ -83,7 +83,7 @@ def test_a_missing_program_is_named_before_anything_is_installed(tmp_path):
     assert (made.returncode, made.stderr) == (1, "scripts/env: cksum is not in PATH; install it\n")
 
 
-def test_its_bounds_are_those_of_the_project():
+def test_env_script_and_pyproject_allow_the_same_python_versions():
     assert 'requires-python = ">=3.11,<3.15"' in (ROOT / "pyproject.toml").read_text()
     assert "(3, 11) <= sys.version_info < (3, 15)" in (ROOT / "scripts/env").read_text()
 
@@ -119,7 +119,7 @@ def test_the_runtime_lock_installs_from_an_empty_cache(tmp_path, installer):
 
 
 @pytest.mark.release
-def test_it_says_why_uv_has_failed_and_that_it_is_still_at_work(tmp_path):
+def test_env_script_reports_uv_failure_and_install_progress(tmp_path):
     tree = checkout(tmp_path / "tree")
     dead = {"UV_DEFAULT_INDEX": "http://127.0.0.1:1/simple", "UV_CACHE_DIR": str(tmp_path / "uv")}
     made = subprocess.run(

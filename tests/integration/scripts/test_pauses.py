@@ -30,7 +30,7 @@ def test_always_late():
 """
 
 
-def test_only_a_pause_earns_a_repeat_and_each_repeat_is_listed(tmp_path: Path) -> None:
+def test_is_retried_only_after_a_machine_pause_and_retries_are_listed(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(TESTS)
     environment = {
         "PATH": os.environ["PATH"],

@@ -10,7 +10,7 @@ SOAKS = sorted(path.stem for path in ROOT.glob("tests/support/soak/[a-z]*.py"))
 
 
 @pytest.mark.parametrize("name", SOAKS)
-def test_a_soak_starts(name):
+def test_each_soak_command_prints_its_help(name):
     argv = [ROOT / "scripts/soak", name, "--help"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert done.stdout.startswith(f"usage: scripts/soak {name} "), done.stderr

@@ -97,7 +97,7 @@ def states(output):
     return {name: state for name, state, *_ in rows if not name.startswith("soak")}
 
 
-def test_a_file_that_belongs_to_no_run_fails_the_run(project):
+def test_file_in_no_suite_fails_the_run(project):
     project.write("tests/slow/test_forgotten.py", "def test_it(): pass")
     assert "belong to no run: tests/slow/test_forgotten.py" in project.run(code=2)
 
@@ -108,7 +108,7 @@ def test_a_failure_in_one_stage_fails_the_run(project):
     assert "FAILED tests/netns/proxy/test_hosts.py" in output.partition("== summary")[2]
 
 
-def test_changed_runs_a_new_files_package_and_names_the_rest(project):
+def test_changed_flag_runs_the_tests_of_a_new_files_package(project):
     assert "nothing has changed since HEAD" in project.run("--changed", code=2)
     project.write("node/wherry/proxy/new.py", "")
     output = project.run("--changed")
@@ -124,7 +124,7 @@ def test_pytest_runs_a_named_file_whole(project):
     assert project.ran() == ["quick"]
 
 
-def test_a_tests_cost_includes_a_process_that_has_left_its_parent(project):
+def test_cpu_time_includes_orphaned_child_processes(project):
     busy = """
 import subprocess, sys
 BURN = "import os, time\\nif os.fork() == 0:\\n  while time.process_time() < 0.5: pass"
@@ -139,7 +139,7 @@ def test_busy(): subprocess.run([sys.executable, "-S", "-c", BURN], capture_outp
     assert cpu_s["test_busy"] > 0.4 > cpu_s["test_hosts"]
 
 
-def test_a_killed_release_run_continues_and_a_mend_repeats_only_its_suites(project):
+def test_killed_release_run_resumes_and_a_fix_reruns_only_affected_suites(project):
     with project.start("--release", HANG="1") as process:
         until(lambda: "hosts" in project.ran(), "the second suite")
         process.kill()

@@ -14,7 +14,7 @@ from wherry.stack.deploy import STACK, list_stack_objects
 RBAC = "rbac.authorization.k8s.io"
 
 
-def test_only_the_right_on_ingresses_may_be_missing():
+def test_finding_stack_objects_tolerates_403_only_for_ingresses():
     async def names(*wanted):
         async with RestApi(load(cluster.kubeconfig_for("ada"))) as api:
             return [

@@ -30,7 +30,7 @@ class End:
         self.ended.set()
 
 
-def test_who_shows_its_certificate_is_not_served_any_more(tmp_path: Path) -> None:
+def test_clients_of_a_removed_ca_are_disconnected_and_rejected(tmp_path: Path) -> None:
     (tmp_path / "old").mkdir()
     (tmp_path / "new").mkdir()
     old, new = TestPki(tmp_path / "old", "old"), TestPki(tmp_path / "new", "new")

@@ -135,7 +135,7 @@ async def handed_over(processes: Processes) -> int:
     ],
     ids=["http", "not msgpack", "too large", "not a request"],
 )
-def test_nonsense_ends_the_connection_and_nothing_else(data: bytes) -> None:
+def test_malformed_input_closes_only_its_own_connection(data: bytes) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
             path = processes.socket("m1").removeprefix("unix://")

@@ -26,7 +26,7 @@ def cluster_id(address: str) -> str:
     return f"{json.loads(listed)['header']['cluster_id']:x}"
 
 
-def test_a_member_of_another_etcd_cluster_is_passed_over() -> None:
+def test_member_of_another_etcd_cluster_is_skipped() -> None:
     async def main() -> None:
         async with etcd_address() as other, etcd_address() as own:
             foreign = EtcdStore([other], Random(), timeout_s=60)

@@ -42,7 +42,7 @@ def test_the_history_is_linearizable_and_watches_are_whole() -> None:
     asyncio.run(main())
 
 
-def test_a_write_that_reaches_no_member_names_the_last_one_asked() -> None:
+def test_unavailable_error_names_the_last_etcd_member_tried() -> None:
     async def main() -> None:
         address = f"127.0.0.1:{claim(1)[0]}"
         store = EtcdStore([address], Random(), timeout_s=1)

@@ -75,7 +75,7 @@ def agreed(doors: list[Door]) -> int:
     return leader
 
 
-def test_every_member_tells_the_same_of_all(doors: list[Door]) -> None:
+def test_all_members_report_the_same_membership_and_kv_hash(doors: list[Door]) -> None:
     for number in range(50):
         doors[0].kv.Put(m.PutRequest(key=b"/k/%d" % number, value=b"v"))
     doors[0].kv.DeleteRange(m.DeleteRangeRequest(key=b"/k/7"))
@@ -92,7 +92,7 @@ def test_every_member_tells_the_same_of_all(doors: list[Door]) -> None:
     assert ids == {door.status().header.member_id for door in doors}
 
 
-def test_the_leader_is_moved(doors: list[Door]) -> None:
+def test_move_leader_transfers_leadership_and_rejects_bad_requests(doors: list[Door]) -> None:
     leader = agreed(doors)
     of = {door.status().header.member_id: door for door in doors}
     target = next(number for number in of if number != leader)
@@ -109,7 +109,7 @@ def test_the_leader_is_moved(doors: list[Door]) -> None:
         attempt.expect(of[target].status().leader == target, "the transferee does not lead")
 
 
-def test_a_learner_comes_and_goes(doors: list[Door], processes: Processes) -> None:
+def test_learner_is_added_and_removed(doors: list[Door], processes: Processes) -> None:
     url = "https://127.0.0.1:9"
     added = doors[1].cluster.MemberAdd(m.MemberAddRequest(peerURLs=[url], isLearner=True))
     assert (added.member.isLearner, list(added.member.peerURLs)) == (True, [url])
@@ -135,7 +135,9 @@ def test_a_learner_comes_and_goes(doors: list[Door], processes: Processes) -> No
     assert {member.name for member in left.members} == set(processes.names)
 
 
-def test_a_snapshot_that_etcdctl_saved_is_one_of_ours(processes: Processes, tmp_path: Path) -> None:
+def test_snapshot_saved_by_etcdctl_is_readable_by_wherry(
+    processes: Processes, tmp_path: Path
+) -> None:
     tls, saved = processes.tls("admin"), tmp_path / "saved"
     flags = ("--cacert", str(tls.ca), "--cert", str(tls.cert), "--key", str(tls.key))
     words = ("--endpoints", processes.etcd("m1"), "snapshot", "save", str(saved))
@@ -159,7 +161,9 @@ def test_a_snapshot_that_etcdctl_saved_is_one_of_ours(processes: Processes, tmp_
 # ---- roles: a node's certificate opens nothing
 
 
-def test_a_nodes_certificate_opens_no_door(processes: Processes, doors: list[Door]) -> None:
+def test_node_certificate_gets_permission_denied_on_the_etcd_api(
+    processes: Processes, doors: list[Door]
+) -> None:
     assert doors
     kubelet = Door(processes, "m1", "nobody")
     for call in (
@@ -188,7 +192,9 @@ def test_a_nodes_certificate_opens_no_door(processes: Processes, doors: list[Doo
 
 
 @pytest.mark.parametrize("who", ["nobody", "admin"])
-def test_members_talk_to_members_only(processes: Processes, doors: list[Door], who: str) -> None:
+def test_peer_port_rejects_non_member_certificates(
+    processes: Processes, doors: list[Door], who: str
+) -> None:
     """Another certificate of the cluster is hung up on, whatever it says that it is."""
     assert doors
 
@@ -211,7 +217,9 @@ def test_members_talk_to_members_only(processes: Processes, doors: list[Door], w
     assert asyncio.run(knock()) == b""
 
 
-def test_without_a_certificate_there_is_no_way_in(processes: Processes, doors: list[Door]) -> None:
+def test_client_without_a_certificate_cannot_connect(
+    processes: Processes, doors: list[Door]
+) -> None:
     assert doors
     ca = processes.tls("admin").ca.read_bytes()
     with grpc.secure_channel(processes.etcd("m1"), grpc.ssl_channel_credentials(ca)) as channel:
@@ -221,7 +229,9 @@ def test_without_a_certificate_there_is_no_way_in(processes: Processes, doors: l
     assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-def test_the_socket_is_its_owners(processes: Processes, doors: list[Door]) -> None:
+def test_unix_socket_is_accessible_only_to_its_owner(
+    processes: Processes, doors: list[Door]
+) -> None:
     assert doors
     status = Path(processes.socket("m1").removeprefix("unix://")).stat()
     assert stat.S_IMODE(status.st_mode) == 0o600

@@ -91,7 +91,7 @@ def processes() -> Iterator[Processes]:
         yield made
 
 
-def test_commands(processes: Processes) -> None:
+def test_etcdctl_commands_print_the_expected_output(processes: Processes) -> None:
     """Each row begins without keys."""
     etcdctl = Etcdctl(processes)
     problems = []
@@ -105,7 +105,7 @@ def test_commands(processes: Processes) -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_watch_and_keep_alive(processes: Processes) -> None:
+def test_etcdctl_watch_and_lease_keep_alive_stream_output(processes: Processes) -> None:
     etcdctl = Etcdctl(processes)
     ok, out = etcdctl("lease grant 60")
     assert ok
@@ -168,7 +168,7 @@ def test_every_member_serves_and_is_listed() -> None:
     asyncio.run(main())
 
 
-def test_a_quota_and_the_way_out_of_its_alarm() -> None:
+def test_quota_alarm_blocks_writes_until_space_is_freed() -> None:
     """As etcd's manual has it: write until it is full, make room; the alarm ends by itself."""
     made = Processes(1, flags=("--quota-backend-bytes", "200000"))
     with contextlib.closing(made):

@@ -181,7 +181,9 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Etcdctl, Et
         )
 
 
-def test_every_command_says_the_same(both: tuple[Etcdctl, Etcdctl]) -> None:
+def test_every_etcdctl_command_prints_the_same_as_against_real_etcd(
+    both: tuple[Etcdctl, Etcdctl],
+) -> None:
     problems = []
     for row in ROWS:
         mine, theirs = (etcdctl(row) for etcdctl in both)
@@ -191,7 +193,7 @@ def test_every_command_says_the_same(both: tuple[Etcdctl, Etcdctl]) -> None:
     assert len(ROWS) > 120
 
 
-def test_protobuf_output(both: tuple[Etcdctl, Etcdctl]) -> None:
+def test_etcdctl_protobuf_output_matches_real_etcd(both: tuple[Etcdctl, Etcdctl]) -> None:
     seen = []
     for etcdctl in both:
         etcdctl(Row("put /p 1"))
@@ -204,13 +206,15 @@ def test_protobuf_output(both: tuple[Etcdctl, Etcdctl]) -> None:
 
 
 @pytest.mark.parametrize("command", DIFFERENT)
-def test_authentication_is_refused_in_words(both: tuple[Etcdctl, Etcdctl], command: str) -> None:
+def test_etcdctl_auth_commands_fail_with_an_explanation(
+    both: tuple[Etcdctl, Etcdctl], command: str
+) -> None:
     said = both[0](Row(command))
     assert said.startswith("1\n")
     assert DIFFERENT[command] in said
 
 
-def test_a_snapshot_is_that_of_our_own_format(both: tuple[Etcdctl, Etcdctl]) -> None:
+def test_saved_snapshot_is_in_wherry_format_not_etcds(both: tuple[Etcdctl, Etcdctl]) -> None:
     """It is for `wherry store snapshot`, not for etcdctl: another format than etcd's."""
     ours, _ = both
     assert "Snapshot saved at" in ours(Row("snapshot save {directory}/another"))
@@ -219,7 +223,9 @@ def test_a_snapshot_is_that_of_our_own_format(both: tuple[Etcdctl, Etcdctl]) -> 
 
 
 @pytest.mark.parametrize("source", [0, 1], ids=["from ours", "to ours"])
-def test_make_mirror(both: tuple[Etcdctl, Etcdctl], source: int) -> None:
+def test_make_mirror_works_between_wherry_and_real_etcd(
+    both: tuple[Etcdctl, Etcdctl], source: int
+) -> None:
     here, there = both[source], both[1 - source]
     here(Row("put /mirror/a 1"))
     destination = there.server

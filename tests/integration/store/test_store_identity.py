@@ -11,7 +11,7 @@ from wherry.store.rpc.net import SocketNetwork
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_a_server_with_a_nodes_certificate_is_not_a_store(tmp_path):
+def test_client_rejects_a_store_presenting_a_node_certificate(tmp_path):
     pki = TestPki(tmp_path)
     node = server_context(pki.files("system:node:minio", server=True))
     network = SocketNetwork(node, client_context(pki.admin()))

@@ -43,7 +43,7 @@ async def serving(directory: Path) -> AsyncIterator[StoreClient]:
     disk.close()
 
 
-def test_writes_watches_and_leases(tmp_path: Path) -> None:
+def test_writes_watches_and_leases_work_on_each_event_loop(tmp_path: Path) -> None:
     async def main() -> None:
         async with serving(tmp_path) as store:
             start = (await store.range(Range(b"/"))).revision

@@ -14,7 +14,7 @@ from wherry.store.rpc.probe import ProbeFailure, probe
 from wherry.store.tools import old_cluster
 
 
-def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -> None:
+def test_stalled_store_is_probed_again_and_a_dead_one_is_not(monkeypatch) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
             seen = []
@@ -42,7 +42,7 @@ def test_a_store_that_stalls_is_asked_again_and_a_dead_one_is_not(monkeypatch) -
     asyncio.run(main())
 
 
-def test_a_majority_that_hangs_may_come_back(monkeypatch) -> None:
+def test_hung_quorum_is_not_assumed_dead(monkeypatch) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
             monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)

@@ -20,7 +20,7 @@ async def _shown(client: StoreClient, within_s: float = 60) -> int:
     return revision
 
 
-def test_who_is_alone_shows_what_was_acknowledged_and_dies_with_it() -> None:
+def test_single_member_shares_its_revision_locally_until_it_dies() -> None:
     processes = Processes(1)
 
     async def main() -> None:
@@ -54,7 +54,7 @@ def test_who_is_alone_shows_what_was_acknowledged_and_dies_with_it() -> None:
         processes.close()
 
 
-def test_one_of_three_has_to_be_asked() -> None:
+def test_member_of_three_shares_no_known_revision_locally() -> None:
     processes = Processes(3)
 
     async def main() -> None:

@@ -138,7 +138,7 @@ def test_a_backup_is_possible_when_the_majority_is_gone() -> None:
     asyncio.run(main())
 
 
-def test_verify_and_dump_look_at_a_running_member() -> None:
+def test_verify_and_dump_work_on_a_running_member() -> None:
     async def main() -> None:
         async with cluster(1) as processes:
             client = processes.client(timeout_s=60)
@@ -177,7 +177,7 @@ async def settled_members(processes: Processes, count: int) -> list[str]:
             await asyncio.sleep(0.2)
 
 
-def test_a_cluster_comes_back_from_one_disk() -> None:
+def test_cluster_is_recovered_from_one_members_disk() -> None:
     async def main() -> None:
         async with cluster(3, flags=("--snapshot-count", "400")) as processes:
             load = Load([processes.client(name, timeout_s=60) for name in processes.names * 4])

@@ -112,7 +112,7 @@ def test_the_first_member_rolled_back_is_stopped_and_its_writes_are_kept(
     asyncio.run(main())
 
 
-def test_old_fellows_do_not_stop_a_member_that_was_recovered_on_purpose(grown: Grown) -> None:
+def test_former_peers_do_not_stop_a_deliberately_recovered_member(grown: Grown) -> None:
     async def main() -> None:
         await grown.grow()
         (grown.directory / "copy").rename(grown.data("m1"))
@@ -129,7 +129,7 @@ def test_old_fellows_do_not_stop_a_member_that_was_recovered_on_purpose(grown: G
     asyncio.run(main())
 
 
-def test_only_a_store_of_its_own_authority_stops_a_lone_member(grown: Grown) -> None:
+def test_only_a_peer_with_a_trusted_store_certificate_stops_a_lone_member(grown: Grown) -> None:
     async def claim(certificate: str, hello: Hello) -> None:
         """Say hello as m2, and wait until m1 ends the connection."""
         context = client_context(grown.tls(certificate), check_hostname=False)

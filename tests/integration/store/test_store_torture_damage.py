@@ -85,7 +85,7 @@ def test_a_flipped_bit_in_the_log_is_refused_with_file_and_offset() -> None:
     asyncio.run(main())
 
 
-def test_a_flipped_bit_in_a_snapshot() -> None:
+def test_corrupt_snapshot_falls_back_to_the_older_one_or_fails() -> None:
     """In the newest: the one before it and the log have everything. In both: refused."""
 
     async def main() -> None:
@@ -133,7 +133,7 @@ async def clocks(count: int) -> AsyncIterator[tuple[Processes, dict[str, Path]]]
 
 
 @pytest.mark.release
-def test_clocks_that_are_set_change_nothing() -> None:
+def test_wall_clock_jumps_do_not_affect_lease_expiry() -> None:
     """By a day, forward under the leader and back under the others: no lease ends early or late."""
 
     async def main() -> None:

@@ -60,7 +60,7 @@ def test_clients_of_the_wrong_role_are_refused() -> None:
     asyncio.run(main())
 
 
-def test_no_door_opens_without_a_certificate_or_in_the_clear() -> None:
+def test_no_port_accepts_plaintext_or_clients_without_a_certificate() -> None:
     async def main() -> None:
         async with cluster(3) as processes:
             anonymous = ssl.create_default_context(cafile=str(processes.tls("m1").ca))

@@ -150,7 +150,7 @@ def ask(server: Server, request: Message) -> str:
     return asked(lambda one: METHODS[type(request)](one)(request), server)
 
 
-def test_the_same_answers_to_random_requests() -> None:
+def test_random_requests_get_the_same_responses_as_from_real_etcd() -> None:
     requests = Requests(Random(SEED))
     everything = RangeRequest(key=b"\0", range_end=b"\0")
     asked_so_far = []

@@ -80,6 +80,6 @@ def test_tls_clients_verify_their_servers(programs: Path) -> None:
     run(programs / "pytest", *alone, "tests/integration/pki/test_server_trust.py")
 
 
-def test_the_kit_runs_a_pod_in_each_fork(programs: Path, tmp_path: Path) -> None:
+def test_kit_runs_a_pod_in_each_cluster_fork(programs: Path, tmp_path: Path) -> None:
     (tmp_path / "test_pod.py").write_text(KIT)
     assert "2 passed in" in run(programs / "pytest", "-q", cwd=tmp_path)

@@ -73,7 +73,7 @@ def unpacked(tmp_path_factory) -> Path:
     return folder / "site"
 
 
-def test_the_wheel_has_the_notice_and_all_that_it_names(unpacked: Path) -> None:
+def test_wheel_contains_the_license_notice_and_every_file_it_names(unpacked: Path) -> None:
     (notice,) = unpacked.glob("wherry-*.dist-info/licenses/third-party/NOTICE.md")
     named = re.findall(r"`(wherry/\S+|\S+\.txt)`", notice.read_text())
     assert len(named) > 20

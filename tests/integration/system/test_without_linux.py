@@ -37,7 +37,7 @@ with Cluster(nodes=1, hollow_rules={RULES!r}) as template, template.fork() as cl
 """
 
 
-def test_the_kit_forks_a_cluster_and_runs_a_job_by_its_rules() -> None:
+def test_kit_forks_a_cluster_and_runs_a_job_without_linux_calls() -> None:
     done = subprocess.run(
         [sys.executable, "-c", KIT], env=WITHOUT_LINUX, capture_output=True, text=True, timeout=300
     )
@@ -46,7 +46,7 @@ def test_the_kit_forks_a_cluster_and_runs_a_job_by_its_rules() -> None:
     assert done.stdout.endswith(" -15\n")
 
 
-def test_up_runs_a_job_by_its_rules_and_leaves_no_process_when_killed(tmp_path: Path) -> None:
+def test_wherry_up_runs_a_hollow_job_and_leaves_no_process_when_killed(tmp_path: Path) -> None:
     directory, log, port = tmp_path / "data", tmp_path / "up.log", first_port()
     (tmp_path / "rules.yaml").write_text(RULES)
     up = [sys.executable, "-m", "wherry.cli", "up", f"--data-dir={directory}"]

@@ -16,7 +16,7 @@ SHOP = f"{NAMESPACES}/shop"
 POD = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
 
 
-def test_by_default_a_suite_finds_only_what_it_made(tmp_path: Path) -> None:
+def test_envtest_cluster_starts_without_nodes_or_extra_objects(tmp_path: Path) -> None:
     old = rsa.generate_private_key(65537, 2048)
     key = old.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     suite = Suite(tmp_path, token_key=key)
@@ -31,7 +31,7 @@ def test_by_default_a_suite_finds_only_what_it_made(tmp_path: Path) -> None:
         assert suite.names("/api/v1/nodes") == []
 
 
-def test_with_gc_dependents_and_namespaces_go_and_no_pod_appears(tmp_path: Path) -> None:
+def test_gc_controllers_delete_dependents_and_namespaces_but_create_no_pods(tmp_path: Path) -> None:
     suite = Suite(tmp_path, "--controllers", "gc")
     with suite.running():
         spec = {"selector": {"a": "b"}, "template": POD | {"metadata": {"labels": {"a": "b"}}}}
@@ -51,7 +51,7 @@ def test_with_gc_dependents_and_namespaces_go_and_no_pod_appears(tmp_path: Path)
         until(lambda: suite.code("GET", SHOP) == 404)
 
 
-def test_with_all_a_pod_runs_and_has_a_log(tmp_path: Path) -> None:
+def test_with_all_controllers_a_pod_runs_and_has_a_log(tmp_path: Path) -> None:
     suite = Suite(tmp_path, "--controllers", "all", "--nodes", "2")
     with suite.running():
         assert suite.names("/api/v1/nodes") == ["node-0", "node-1"]
@@ -61,7 +61,7 @@ def test_with_all_a_pod_runs_and_has_a_log(tmp_path: Path) -> None:
         until(lambda: suite.names(f"{SHOP}/serviceaccounts") == ["default"])
 
 
-def test_both_programs_end_with_a_suite_that_is_killed(tmp_path: Path) -> None:
+def test_etcd_and_apiserver_stand_ins_exit_when_the_suite_is_killed(tmp_path: Path) -> None:
     suite = Suite(tmp_path)
     script = '"$1" "$2" & shift 2; "$@" & wait'
     with subprocess.Popen(["sh", "-c", script, "sh", *suite.etcd, *suite.apiserver]) as test:

@@ -62,7 +62,7 @@ def run(directory, *command, **variables):
     return done.returncode, done.stdout + done.stderr
 
 
-def test_an_operator_that_reorders_variables_at_a_restart_fails(monkeypatch, tmp_path):
+def test_sweep_flags_an_operator_that_reorders_env_vars_on_restart(monkeypatch, tmp_path):
     fault = "crash at patch deployments.apps default/db"
     verdict = swept(REORDERS, monkeypatch, tmp_path, replay=fault, timeout_s=5)
     assert "replaced the pods of deployments.apps default/db once" in verdict.failure
@@ -71,14 +71,16 @@ def test_an_operator_that_reorders_variables_at_a_restart_fails(monkeypatch, tmp
 
 @pytest.mark.release
 @pytest.mark.parametrize(("retry_s", "said"), [(12, ""), (9999, "has not repeated the failed")])
-def test_a_retry_may_come_after_the_timeout(monkeypatch, tmp_path, retry_s, said):
+def test_sweep_accepts_a_late_retry_but_fails_an_operator_that_never_retries(
+    monkeypatch, tmp_path, retry_s, said
+):
     fault = "timeout at create configmaps default/db"
     verdict = swept(RETRIES % retry_s, monkeypatch, tmp_path, replay=fault, timeout_s=8)
     assert (said in verdict.failure, bool(verdict.failure)) == (True, bool(said)), verdict
 
 
 @pytest.mark.release
-def test_a_sweep_of_nothing_fails(tmp_path):
+def test_sweep_that_injected_no_fault_fails(tmp_path):
     operator = f"exec {sys.executable} operator_.py"
     (tmp_path / "operator_.py").write_text(HEAD + "api.get('pods'); signal.pause()")
     code, output = run(tmp_path, "-m", "wherry.cli", "sweep", "--operator", operator, "true")
@@ -88,7 +90,7 @@ def test_a_sweep_of_nothing_fails(tmp_path):
     assert (code, "has tested nothing" in output.splitlines()[-2]) == (1, True), output
 
 
-def test_tests_and_operators_reach_the_cluster_beside_a_dead_proxy(tmp_path):
+def test_tests_and_operators_bypass_a_dead_http_proxy(tmp_path):
     itself = """
 def test_operator(wherry_cluster):
     import sys

@@ -80,7 +80,7 @@ def names(items):
     return [each["metadata"]["name"] for each in items]
 
 
-def test_refused_writes_are_not_applied_and_a_lost_reply_is(cluster, faults, alice):
+def test_throttled_writes_are_not_applied_but_lost_reply_writes_are(cluster, faults, alice):
     throttle = faults.inject("throttle", "create", "cm", times=2)
     faults.inject("timeout", name="a")
     lost = faults.inject("lost-reply", "create", "ConfigMap", nth=2)
@@ -92,7 +92,7 @@ def test_refused_writes_are_not_applied_and_a_lost_reply_is(cluster, faults, ali
     assert (throttle.count, lost.count) == (2, 1)
 
 
-def test_a_conflict_needs_a_resource_version_and_comes_with_an_event(cluster, faults, alice):
+def test_injected_conflict_needs_a_resource_version_and_emits_a_watch_event(cluster, faults, alice):
     cluster.apply(config_map("a"))
     conflict = faults.inject("conflict")
     patch = ({"data": {"x": "1"}}, "application/merge-patch+json")
@@ -107,7 +107,7 @@ def test_a_conflict_needs_a_resource_version_and_comes_with_an_event(cluster, fa
     assert now == read
 
 
-def test_watches_are_late_cut_and_expired(cluster, faults, alice):
+def test_watch_faults_delay_cut_and_expire_watches(cluster, faults, alice):
     cluster.apply(config_map("a"))
     late = alice.watch()
     assert next(late) == ("ADDED", "a")
@@ -132,7 +132,9 @@ def test_watches_are_late_cut_and_expired(cluster, faults, alice):
 
 
 @pytest.mark.parametrize("streamed", [False, True])
-def test_an_expired_version_stays_expired_and_a_new_list_helps(cluster, faults, alice, streamed):
+def test_expired_resource_version_keeps_getting_410_until_a_relist(
+    cluster, faults, alice, streamed
+):
     def listed():
         if not streamed:
             return int(alice.ask("GET", MINE)[1]["metadata"]["resourceVersion"])
@@ -155,7 +157,7 @@ def test_an_expired_version_stays_expired_and_a_new_list_helps(cluster, faults, 
     assert [first_event(new), first_event(old)] == [("ADDED", "b"), ("ERROR", 410)]
 
 
-def test_only_reads_that_allow_it_are_stale(cluster, faults, alice):
+def test_stale_read_fault_affects_only_reads_that_allow_stale_data(cluster, faults, alice):
     cluster.apply(config_map("old"))
     then = faults.revision()
     cluster.delete("cm/old")
@@ -182,7 +184,7 @@ def test_only_reads_that_allow_it_are_stale(cluster, faults, alice):
         assert [next(changes), next(changes)] == [("DELETED", "old"), ("ADDED", "new")]
 
 
-def test_a_crash_comes_between_two_writes(cluster):
+def test_crash_fault_kills_the_operator_between_two_writes(cluster):
     operator = cluster.run([*app_suite.COMMAND, "crash"])
     pid = operator.pid
     crash = cluster.faults.inject("crash", "create", "secrets")
@@ -200,7 +202,7 @@ def test_the_sweep_sees_each_custom_object_once(cluster):
     assert [resource for resource, _ in seen["objects"]].count("apps.example.com") == 1
 
 
-def test_mistakes_of_a_test_are_named(faults):
+def test_invalid_fault_arguments_give_a_clear_error(faults):
     for mistake, message in [
         (lambda: faults.inject("timeout", "create", "nothing"), 'resource type "nothing"'),
         (lambda: faults.inject("timeout", "update", "cm/status"), "no subresource 'status'"),
@@ -234,7 +236,7 @@ def run_pytest(directory, bug, *arguments):
     return done.returncode, done.stdout + done.stderr
 
 
-def test_the_sweep_finds_the_one_write_after_which_a_crash_hurts(tmp_path):
+def test_sweep_finds_the_write_after_which_a_crash_breaks_the_operator(tmp_path):
     arguments = ["app_suite.py::test_create", "--wherry-sweep-only=crash"]
     code, output = run_pytest(tmp_path, "crash", *arguments, "-o", "wherry_sweep_timeout=5")
     assert code == 1, output
@@ -278,7 +280,7 @@ def test_the_sweep_finds_a_planted_bug_and_its_line_replays_it(tmp_path, bug, fa
 
 
 @pytest.mark.release
-def test_an_operator_that_exits_is_restarted_and_must_then_stay(tmp_path):
+def test_exited_operator_is_restarted_and_must_not_keep_exiting(tmp_path):
     fault = "--wherry-fault=timeout at create secrets"
     arguments = ["app_suite.py::test_create", fault, "-o", "wherry_sweep_timeout=5"]
     code, output = run_pytest(tmp_path, "exit", *arguments)

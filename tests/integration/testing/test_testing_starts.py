@@ -95,7 +95,7 @@ if not os.path.exists({str(tmp_path / "ended")!r}):
 
 
 @pytest.mark.parametrize("move", ["advance", "jump"])
-def test_the_clock_stands_until_an_operator_watches(cluster, move):
+def test_virtual_clock_is_paused_until_the_operator_watches(cluster, move):
     def watches():
         return sum("watch=true" in each["target"] for each in cluster.call("log")["requests"])
 
@@ -108,7 +108,7 @@ def test_the_clock_stands_until_an_operator_watches(cluster, move):
         operator.restart()
 
 
-def test_an_operator_that_is_never_quiet_is_named_with_its_writes(cluster):
+def test_wait_quiet_error_lists_the_writes_of_a_busy_operator(cluster):
     cluster.run([sys.executable, "-S", "-P", db_operator.__file__, "restless"])
     db_operator.change(cluster, "web", 0, log="all")
     busiest = r"keeps writing: update apps.example.com/status default/web \(\d+ times\)"
@@ -122,13 +122,13 @@ def test_an_operator_that_is_never_quiet_is_named_with_its_writes(cluster):
         cluster.writes("get")
 
 
-def test_quiet_is_not_that_of_a_dead_operator(cluster):
+def test_wait_quiet_fails_if_the_operator_has_exited(cluster):
     cluster.run(["sh", "-c", "exit 3"])
     with pytest.raises(WaitError, match="operator exited with code 3"):
         cluster.wait_quiet(0.1)
 
 
-def test_a_fork_has_none_of_the_templates_writes():
+def test_forked_cluster_starts_with_an_empty_write_log():
     with QuickCluster(nodes=0) as cluster:
         cluster.apply(app_suite.DEFINITION)
         cluster.run(app_suite.COMMAND)

@@ -74,7 +74,7 @@ def swept(template, tmp_path, monkeypatch):
     "bug",
     [bug if bug in BY_DEFAULT else pytest.param(bug, marks=pytest.mark.release) for bug in BUGS],
 )
-def test_a_fault_shows_its_bug(swept, bug):
+def test_each_fault_type_exposes_its_planted_operator_bug(swept, bug):
     """With `--release`, the sweep must also choose that fault by itself."""
     fault, line = BUGS[bug]
     only = {"only": fault.split()[0]}
@@ -85,7 +85,7 @@ def test_a_fault_shows_its_bug(swept, bug):
     assert line in Path(re.search(r"report: (.*)", found[0])[1]).read_text()
 
 
-def test_an_operator_that_never_rests_fails_unless_its_field_is_ignored(swept):
+def test_operator_that_keeps_writing_fails_unless_its_field_is_ignored(swept):
     verdict = swept("restless", timeout_s=1, settle_s=5)
     assert "does not become idle: it keeps writing: update apps.example.com/status" in (
         verdict.failure
@@ -95,7 +95,7 @@ def test_an_operator_that_never_rests_fails_unless_its_field_is_ignored(swept):
     assert swept("restless", replay="teardown", ignored=ignored).failure == ""
 
 
-def test_a_process_that_is_done_is_not_started_again(template):
+def test_successfully_exited_process_is_not_restarted(template):
     def test(cluster):
         cluster.run(["true"], name="migration")
         db_operator.scenario(cluster, "")
@@ -106,7 +106,7 @@ def test_a_process_that_is_done_is_not_started_again(template):
 
 
 @pytest.mark.release
-def test_no_fault_raises_an_alarm_on_the_right_operator(swept):
+def test_sweep_reports_no_failure_for_a_correct_operator(swept):
     verdict = swept("")
     assert verdict.failure == ""
     runs = int(re.search(r"runs with a fault: (\d+)", verdict.summary)[1])
@@ -139,7 +139,7 @@ def write_first_example(directory):
     return re.search(r"^\$ pytest (.*?)\n(.*?)```", PAGE, re.S | re.M).groups()
 
 
-def test_the_pages_first_example_fails_for_two_passwords(tmp_path):
+def test_first_documented_sweep_example_fails_as_shown(tmp_path):
     command, shown = write_first_example(tmp_path)
     code, output = pytest_in(tmp_path, *shlex.split(command))
     assert code == 1, output
@@ -150,7 +150,7 @@ def test_the_pages_first_example_fails_for_two_passwords(tmp_path):
 
 
 @pytest.mark.release
-def test_the_pages_replay_line_and_its_whole_sweep(tmp_path):
+def test_documented_replay_command_and_full_sweep_behave_as_shown(tmp_path):
     _, shown = write_first_example(tmp_path)
     code, output = pytest_in(tmp_path, *shlex.split(re.search(r"replay: pytest (.*)", shown)[1]))
     assert (code, "differs from" in output, "starts again" in output) == (1, True, True), output
@@ -181,7 +181,7 @@ def test_pytest_shows_a_failed_run_at_once_and_again_at_ctrl_c(tmp_path):
 
 
 @pytest.mark.parametrize("text", blocks("python")[2:], ids=lambda text: re.split(r"\W", text)[1])
-def test_the_pages_tests_pass(template, text):
+def test_fault_injection_examples_in_the_docs_pass(template, text):
     names = {"OPERATOR": app_suite.COMMAND, "APP": app_suite.APP}
     exec(text, names)  # noqa: S102
     with template.fork() as cluster:

@@ -48,7 +48,7 @@ def widget(name, version="v1"):
 # Forks
 
 
-def test_forks_have_the_templates_objects_and_none_of_each_other(template):
+def test_forks_inherit_template_objects_and_are_isolated_from_each_other(template):
     with template.fork() as one, template.fork() as other:
         uids = [fork.apply(widget("both"))[0]["metadata"]["uid"] for fork in (one, other)]
         one.apply(widget("mine"))
@@ -72,7 +72,7 @@ def test_a_template_only_forks_and_has_neither_port_nor_thread(template):
     assert len(list(Path(f"/proc/{template.pid}/task").iterdir())) == 1
 
 
-def test_a_fork_can_be_forked_with_its_date_and_without_its_operators(cluster):
+def test_nested_fork_inherits_the_clock_but_not_the_operators(cluster):
     cluster.apply(widget("inherited"))
     cluster.jump(86_400)
     pid = cluster.run(FOR_EVER).pid
@@ -85,7 +85,7 @@ def test_a_fork_can_be_forked_with_its_date_and_without_its_operators(cluster):
 
 
 @pytest.mark.parametrize("end", [None, signal.SIGTERM, signal.SIGKILL])
-def test_nothing_is_left_however_a_cluster_ends(cluster, end):
+def test_no_process_is_left_however_a_cluster_ends(cluster, end):
     operator = cluster.run(["sh", "-c", "sleep 1000 & echo $!; wait"])
     pids = [cluster.pid, operator.pid, int(until(lambda: operator.output, "a child"))]
     if end:
@@ -126,7 +126,7 @@ def test_advance_runs_cron_jobs_ttls_and_evictions(cluster):
     assert "patient" not in names(cluster.get("pods"))
 
 
-def test_credentials_of_before_and_after_stay_valid_for_years(cluster):
+def test_credentials_stay_valid_across_a_20_year_clock_jump(cluster):
     before = cluster.run(FOR_EVER, service_account="kept/default")
     cluster.jump(20 * 365 * 86_400)
     after = cluster.run(FOR_EVER, service_account="kept/default")
@@ -140,7 +140,7 @@ def test_credentials_of_before_and_after_stay_valid_for_years(cluster):
     cluster.wait("nodes", "condition=Ready")
 
 
-def test_a_watch_lasts_its_real_seconds(cluster):
+def test_watch_timeout_counts_real_time_not_virtual_time(cluster):
     async def watch():
         async with RestApi(load(cluster.kubeconfig)) as api:
             path = "/api/v1/namespaces/default/secrets?watch=1&timeoutSeconds="
@@ -153,7 +153,7 @@ def test_a_watch_lasts_its_real_seconds(cluster):
     asyncio.run(watch())
 
 
-def test_advance_waits_for_an_operator_that_has_news(cluster):
+def test_advance_waits_for_an_operator_that_received_a_watch_event(cluster):
     """The operator is told of a Secret, and does nothing; the clock waits all the same."""
 
     async def watch():
@@ -341,7 +341,7 @@ def test_a_conversion_by_service_reaches_a_local_port(cluster):
 # The report
 
 
-def test_the_report_has_requests_warnings_and_causes(cluster):
+def test_failure_report_lists_requests_warnings_and_causes(cluster):
     operator = cluster.run(["sh", "-c", "echo giving up; exit 1"], service_account="kept/default")
     with Client(operator.kubeconfig) as client, pytest.raises(ForbiddenError):
         client.get("secrets")

@@ -58,7 +58,7 @@ def output_of(operator):
     return operator.output
 
 
-def test_an_operator_logs_in_as_in_a_pod_and_the_machine_is_unchanged(cluster):
+def test_operator_gets_in_cluster_credentials_without_changing_the_host(cluster):
     needs_user_namespaces()
     before = Path(FILES).exists()
     operator = cluster.run([sys.executable, "-S", "-c", IN_CLUSTER], service_account="kept/default")
@@ -91,7 +91,7 @@ assert kr8s.api() is usual
 """
 
 
-def test_in_a_pod_and_after_earlier_use_libraries_reach_only_the_tests_cluster(cluster, template):
+def test_client_libraries_reach_only_the_test_cluster_even_inside_a_pod(cluster, template):
     needs_user_namespaces()
     with template.fork() as own:
         command = [sys.executable, "-Wignore", "-c", IN_A_POD_OF_THE_USUAL_CLUSTER, own.kubeconfig]
@@ -109,14 +109,14 @@ def as_a_user(system):
     return ran.stdout.splitlines()
 
 
-def test_the_files_need_no_root_and_the_operator_keeps_its_uid_and_the_rest_of_run():
+def test_service_account_files_need_no_root_and_keep_uid_and_var_run():
     needs_user_namespaces()
     uid, *lines = as_a_user("allowed")
     assert uid != "0"
     assert lines == [uid, "1234", "system", "/var/run/lock/"]
 
 
-def test_without_namespaces_the_operator_runs_and_its_output_says_what_it_lacks():
+def test_without_user_namespaces_the_operator_runs_with_a_warning():
     uid, said, *lines = as_a_user("refused")
     assert said.startswith(f"wherry: {FILES} is not provided, only $KUBECONFIG")
     assert lines[:2] == [uid, ""]

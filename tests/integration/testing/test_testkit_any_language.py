@@ -121,7 +121,7 @@ def as_pattern(shown: str) -> str:
     [pytest.param(each, marks=[pytest.mark.release] * ("go test" in each)) for each in SHOWN],
     ids=lambda script: "-".join(script.split()[-3:]),
 )
-def test_a_command_of_the_manual_prints_what_it_shows(script, tmp_path):
+def test_documented_commands_print_the_documented_output(script, tmp_path):
     if "node --test" in script and not shutil.which("node"):
         missing("Node.js", "run scripts/packages as root")
     env = environment(tmp_path, kubectl=True, go="go test" in script)
@@ -133,7 +133,7 @@ def test_a_command_of_the_manual_prints_what_it_shows(script, tmp_path):
     assert not (tmp_path / ".kube").exists()
 
 
-def test_the_manuals_code_is_that_of_the_examples():
+def test_documented_go_and_js_snippets_match_the_example_files():
     sources = [path for end in ("go", "mjs") for path in (ROOT / "examples").rglob(f"*.{end}")]
     examples = "".join(path.read_text() for path in sources)
     blocks = re.findall(r"```(?:go|js)\n(.*?)```", "".join(p.read_text() for p in PAGES), re.S)
@@ -142,7 +142,7 @@ def test_the_manuals_code_is_that_of_the_examples():
 
 
 @pytest.mark.release
-def test_go_has_faults_for_a_manager_in_its_process_and_reports_a_failure(tmp_path):
+def test_go_helper_injects_faults_in_process_and_reports_a_failure(tmp_path):
     """Compiling net/http takes half a minute."""
     work = shutil.copytree(ROOT / "examples/go", tmp_path / "work")
     (work / "failing_test.go").write_text(FAILING)
@@ -182,7 +182,7 @@ def test_from_the_wheel_and_without_root_100_parallel_go_tests_have_a_fork_each(
 
 
 @pytest.mark.release
-def test_a_sweep_compares_the_ends_of_a_go_test_and_its_replay_line_repeats_the_run(tmp_path):
+def test_sweep_compares_end_states_of_a_go_test_and_can_replay_a_run(tmp_path):
     work = shutil.copytree(ROOT / "examples/go", tmp_path / "work")
     shutil.copy(ROOT / "tests/support/faults/app_operator.py", work)
     (work / "app.yaml").write_text(DEFINITION)
@@ -208,7 +208,7 @@ def test_a_sweep_compares_the_ends_of_a_go_test_and_its_replay_line_repeats_the_
 
 @pytest.mark.release
 @pytest.mark.needs("node")
-def test_forks_have_what_the_flags_prepare_and_a_failed_javascript_test_has_a_report(tmp_path):
+def test_flags_prepare_forks_and_a_failed_javascript_test_gets_a_report(tmp_path):
     shutil.copy(ROOT / "examples/javascript/wherry.mjs", tmp_path)
     (tmp_path / "a.test.mjs").write_text(PREPARED)
     (tmp_path / "rules.yaml").write_text("rules: [{match: {image: nginx}, exitCode: 3}]")
@@ -226,14 +226,14 @@ def test_forks_have_what_the_flags_prepare_and_a_failed_javascript_test_has_a_re
 
 
 @pytest.mark.release
-def test_the_test_begins_when_the_operator_is_at_work(tmp_path):
+def test_command_starts_only_after_the_operator_is_watching(tmp_path):
     operator = "sleep 1; touch began; kubectl get secrets --watch"
     script = f"wherry test --nodes 0 --operator '{operator}' -- ls began"
     assert shell(script, tmp_path, environment(tmp_path, kubectl=True)) == (0, "began\n")
 
 
 @pytest.mark.release
-def test_a_sweep_that_has_tried_nothing_does_not_pass(tmp_path):
+def test_sweep_without_an_operator_is_a_usage_error(tmp_path):
     code, output = shell("wherry sweep --nodes 0 -- true", tmp_path, environment(tmp_path))
     assert (code, "--operator" in output) == (2, True), output
 

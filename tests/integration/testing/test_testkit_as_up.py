@@ -32,7 +32,7 @@ def managers(obj):
     return {(m["manager"], m.get("subresource", "")) for m in obj["metadata"]["managedFields"]}
 
 
-def test_a_deployment_runs_has_logs_and_takes_its_pods_along(client, ns):
+def test_deployment_runs_has_logs_and_its_deletion_cascades_to_pods(client, ns):
     service = named("Service", "web", spec={"selector": {"app": "web"}, "ports": [{"port": 80}]})
     client.apply(deployment("web", 2), service, namespace=ns)
     web = client.wait("deploy/web", "condition=Available", namespace=ns)
@@ -94,7 +94,7 @@ def test_a_service_account_has_a_token_and_no_rights(client, ns):
     assert base64.b64decode(data["ca.crt"]).decode() == root
 
 
-def test_a_quota_refuses_and_a_namespace_goes_with_its_content(client):
+def test_quota_is_enforced_and_namespace_deletion_removes_its_content(client):
     name = f"t-{secrets.token_hex(3)}"
     quota = named("ResourceQuota", "few", spec={"hard": {"secrets": "0"}})
     client.apply(quota, named("Namespace", name), namespace=name)

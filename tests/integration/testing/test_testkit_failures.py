@@ -24,7 +24,7 @@ def restarts(obj):
     return [each["restartCount"] for each in obj["status"]["containerStatuses"]]
 
 
-def test_a_stopped_node_loses_its_pods_and_confirms_that_when_it_starts(cluster):
+def test_stopped_nodes_pods_are_evicted_and_removed_when_it_restarts(cluster):
     cluster.apply(deployment("web"))
     (first,) = cluster.wait("pods", "condition=Ready")
     node, name = first["spec"]["nodeName"], first["metadata"]["name"]
@@ -89,7 +89,7 @@ def test_crash_ends_containers_and_the_restart_policy_decides(cluster):
         cluster.stop_node("node-3")
 
 
-def test_a_rule_that_matches_no_app_container_is_for_init_containers(cluster):
+def test_hollow_rule_matching_no_app_container_applies_to_init_containers(cluster):
     cluster.set_hollow_rules(
         [
             {"match": {"image": "migrate"}, "exitCode": 1},
@@ -112,7 +112,7 @@ def test_a_rule_that_matches_no_app_container_is_for_init_containers(cluster):
     cluster.wait("pod/failing", "condition=Ready", timeout=0)
 
 
-def test_a_fork_has_fired_the_timers_that_its_date_has_passed(cluster):
+def test_fork_has_already_fired_timers_due_before_its_start_time(cluster):
     cluster.apply(named("Job", "brief", "batch/v1", spec={**JOB, "ttlSecondsAfterFinished": 20}))
     ended = parse_time(cluster.wait("job/brief", "condition=Complete")["status"]["completionTime"])
     cluster.advance(max(0, ended + 19 - cluster.now))
@@ -123,7 +123,7 @@ def test_a_fork_has_fired_the_timers_that_its_date_has_passed(cluster):
         assert fork.get("jobs") == []
 
 
-def test_a_new_cluster_has_fresh_leases_and_no_node_was_missed():
+def test_new_cluster_has_fresh_node_leases_and_no_not_ready_event():
     with QuickCluster(nodes=1) as new:
         now, (lease,) = new.now, new.get("leases", namespace="kube-node-lease")
         assert now - parse_time(lease["spec"]["renewTime"]) < 40

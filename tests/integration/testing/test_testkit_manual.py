@@ -164,7 +164,7 @@ def test_the_page_and_the_metadata_name_the_same_pythons():
 
 
 @pytest.mark.release
-def test_the_operators_page_installs_what_its_first_test_and_the_example_need(tmp_path):
+def test_documented_install_suffices_for_the_first_test_and_example(tmp_path):
     """pip asks the package index."""
     venv.create(tmp_path / "venv", symlinks=True, with_pip=True)
     (tmp_path / "wherry").symlink_to(ROOT)
@@ -197,7 +197,7 @@ with tempfile.TemporaryDirectory() as work:
 
 @pytest.mark.release
 @pytest.mark.needs("make")
-def test_every_command_of_the_envtest_page(tmp_path):
+def test_every_command_of_the_envtest_page_works(tmp_path):
     write(tmp_path / "bin/go", f"#!{sys.executable}{GO}")
     first, with_gc, refused = blocks(ENVTEST)
     (makefile,) = blocks(ENVTEST, "make")

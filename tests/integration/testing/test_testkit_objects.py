@@ -9,7 +9,7 @@ from wherry.api.errors import StatusError
 from wherry.testing import Cluster, WaitError
 
 
-def test_apply_takes_what_get_returned(cluster):
+def test_apply_accepts_objects_returned_by_get(cluster):
     cluster.apply(deployment("web"))
     (listed,), got = cluster.get("deployments"), cluster.get("deploy/web")
     for replicas, obj in enumerate((got, listed), 2):  # `listed` is outdated by then
@@ -26,7 +26,7 @@ def test_patch_refuses_a_misspelt_field(cluster):
             )
 
 
-def test_a_process_that_has_done_its_work_is_no_reason_to_give_up(cluster):
+def test_wait_does_not_abort_when_a_process_exits_successfully(cluster):
     done = cluster.run(["true"])
     until(lambda: done.returncode == 0, "its end")
     with pytest.raises(WaitError, match="not within 0 s"):
@@ -55,7 +55,7 @@ def test_claims_are_bound_by_the_default_provisioner_or_to_a_volume(cluster):
     cluster.wait("pod/p", "condition=Ready")
 
 
-def test_clusters_that_are_no_forks_of_each_other_have_their_own_identity(cluster):
+def test_independent_clusters_share_no_uids_or_token_keys(cluster):
     with Cluster(nodes=0) as other:
         uids = {each.get("ns/kube-system")["metadata"]["uid"] for each in (cluster, other)}
         assert len(uids) == 2

@@ -112,7 +112,7 @@ def test_no_client_library_reaches_the_users_own_cluster(tmp_path):
     assert "3 passed" in ran.stdout, ran.stdout
 
 
-def test_the_manuals_test_passes_a_failure_is_explained_and_other_tests_pay_nothing(tmp_path):
+def test_plugin_runs_the_doc_example_reports_failures_and_is_lazy(tmp_path):
     first = re.findall(r"```python\n(.*?)```", (ROOT / "docs/operators.md").read_text(), re.S)[0]
     for name, text in {"a": UNUSED, "b": first, "c": FAILING}.items():
         (tmp_path / f"test_{name}.py").write_text(text)

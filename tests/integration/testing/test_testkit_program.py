@@ -93,7 +93,7 @@ def test_a_signal_from_the_keyboard_or_from_kill_arrives_once(key, number):
         assert terminal.process.wait(DEADLINE_S) == 7
 
 
-def test_a_signal_between_two_waits_is_passed_on(tmp_path):
+def test_signal_between_two_waits_is_forwarded_to_the_child(tmp_path):
     stop = "lambda: os.path.exists(os.environ['READY']) and os.kill(os.getpid(), 2) or ''"
     interrupting = PARENT.replace("os.environ).code", f"os.environ, {stop}).code")
     counting = (sys.executable, "-S", "-c", COUNTING.replace("15 not in got", "not got"))
@@ -104,7 +104,7 @@ def test_a_signal_between_two_waits_is_passed_on(tmp_path):
         terminal.expect("got [2];")
 
 
-def test_a_stop_that_outlasts_a_wait_is_not_taken_for_a_signal():
+def test_sigstop_during_a_wait_is_not_mistaken_for_a_received_signal():
     """Uninitialized memory often reads as signal 0, so any result of the wait is a failure."""
     watching = "import signal, sys; wait = signal.sigtimedwait\n"
     watching += "signal.sigtimedwait = lambda *given: wait(*given) and sys.exit(9)\n"
@@ -126,7 +126,7 @@ def test_under_nohup_the_program_ignores_sighup_too(tmp_path):
         assert process.wait(DEADLINE_S) == 0
 
 
-def test_the_program_reads_the_terminal_is_suspended_and_ends_a_loop_at_ctrl_c(tmp_path):
+def test_child_reads_the_terminal_and_handles_ctrl_z_and_ctrl_c(tmp_path):
     env = environment(tmp_path) | {"PS1": "prompt> "}
     (tmp_path / "echo").write_text(
         'echo $$ > "$0.pid"; echo ready; while read line; do echo "<$line>"; done'
@@ -157,7 +157,7 @@ def test_the_program_reads_the_terminal_is_suspended_and_ends_a_loop_at_ctrl_c(t
     assert list((tmp_path / "tmp").iterdir()) == []
 
 
-def test_a_failure_has_the_programs_code_and_a_report_and_leaves_nothing(tmp_path):
+def test_failed_run_returns_the_childs_exit_code_reports_and_cleans_up(tmp_path):
     (tmp_path / "leaving").write_text(f"{LEAVING}\nenv; exit 3")
     other = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "HELM_KUBEAPISERVER": "https://127.0.0.1:1"}
     script = "wherry test --operator 'echo no luck' sh leaving"
@@ -181,7 +181,7 @@ def test_nothing_is_left_after_kill_9(tmp_path):
     until(lambda: not list((tmp_path / "tmp").iterdir()), "the removal of all files")
 
 
-def test_a_program_does_not_wait_for_an_operator_that_has_ended(tmp_path):
+def test_program_is_stopped_when_the_operator_exits(tmp_path):
     operator = 'ls "$WHERRY_WEBHOOK_CERT_DIR"; echo "port $WHERRY_WEBHOOK_PORT"; exit 4'
     script = f"wherry test --nodes 0 --forward a/b:9443 --operator '{operator}' -- sleep 1000"
     code, output = shell(script, tmp_path, environment(tmp_path))
@@ -210,7 +210,7 @@ slow = pytest.mark.release
         ),
     ],
 )
-def test_what_cannot_run_is_explained(tmp_path, arguments, code, message):
+def test_startup_failures_give_an_exit_code_and_a_clear_message(tmp_path, arguments, code, message):
     (tmp_path / "pod.yaml").write_text("{apiVersion: v1, kind: Pod, metadata: {name: a}}")
     ended, output = shell(f"wherry test --nodes 0 {arguments}", tmp_path, environment(tmp_path))
     assert (ended, message in output, "Traceback" in output) == (code, True, False), output

@@ -58,7 +58,7 @@ def connect(template, cluster):  # noqa: F811
         yield lambda: stack.enter_context(closing(Connection(path)))
 
 
-def test_the_page_lists_every_call_with_its_arguments():
+def test_reference_lists_every_socket_call_with_its_arguments():
     table = text_of("kit-reference.md").partition("### Calls")[2].partition("\n## ")[0]
     listed = {
         name: [re.findall(r"`(\w+)`", part) for part in arguments.partition("[")[::2]]
@@ -71,7 +71,7 @@ def test_the_page_lists_every_call_with_its_arguments():
     assert listed == {}
 
 
-def test_the_pages_conversation(connect):
+def test_documented_socket_session_gets_the_documented_replies(connect):
     call = connect()
     pairs = re.findall(r"^> (.*)\n< (.*)", text_of("kit-reference.md"), re.MULTILINE)
     for sent, _ in pairs:
@@ -82,7 +82,7 @@ def test_the_pages_conversation(connect):
     assert others == [json.loads(answer) for _, answer in pairs[1:]]
 
 
-def test_a_fork_is_alone_and_without_one_calls_concern_the_shared_cluster(connect, cluster):  # noqa: F811
+def test_calls_target_the_connections_own_fork_or_else_the_shared_cluster(connect, cluster):  # noqa: F811
     one, two, shared = connect(), connect(), connect()
     forked = one("fork")
     two("fork")
@@ -104,7 +104,7 @@ def test_a_fork_is_alone_and_without_one_calls_concern_the_shared_cluster(connec
     assert cluster.get("secret/shared", namespace="kept")
 
 
-def test_objects_pods_and_nodes(connect):
+def test_socket_calls_control_objects_pods_and_nodes(connect):
     call = connect()
     call("rules", rules=[{"match": {"image": "slow"}, "readyAfter": 100}])
     call("apply", manifests=json.dumps(deployment("web", image="slow")))
@@ -126,7 +126,7 @@ def test_objects_pods_and_nodes(connect):
     call("wait", what="deploy/web", until="delete")
 
 
-def test_a_client_that_hangs_up_during_a_call_takes_its_fork_and_operator_along(connect):
+def test_client_disconnect_during_a_call_ends_its_fork_and_operator(connect):
     call = connect()
     kubeconfig = call("fork")["kubeconfig"]
     script = 'echo "$A $KUBECONFIG $PWD"; exec sleep 1000'
@@ -143,7 +143,7 @@ def test_a_client_that_hangs_up_during_a_call_takes_its_fork_and_operator_along(
     until(lambda: is_gone(pid) and not Path(kubeconfig).exists(), "the end of the fork")
 
 
-def test_faults_hit_a_manager_in_the_clients_process_and_nobody_else(connect):
+def test_injected_faults_affect_only_the_named_user(connect):
     call = connect()
     made = call("kubeconfig", user="manager", groups=["system:masters"])
     user = made["user"]
@@ -183,7 +183,7 @@ def test_an_operators_writes_are_counted_and_a_stand_in_answers_its_exec(connect
     assert call("operator")["output"].startswith("asked: ls\n")
 
 
-def test_a_service_accounts_manager_has_its_rights(connect):
+def test_service_account_kubeconfig_has_only_that_accounts_permissions(connect):
     call = connect()
     call("apply", manifests=named("ServiceAccount", "a"))
     made = call("kubeconfig", service_account="a")

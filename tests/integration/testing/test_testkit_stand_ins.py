@@ -166,7 +166,7 @@ def test_the_python_clients_reach_stand_ins_over_websockets(db, echo):
     ]
 
 
-def test_a_rule_gives_a_container_its_log(cluster):
+def test_hollow_rule_sets_a_containers_log_output(cluster):
     cluster.set_hollow_rules([{"match": {"container": "a"}, "logs": "one\r\ngrüß %s\n"}])
     containers = [{"name": name, "image": "app"} for name in "ab"]
     cluster.apply(named("Pod", "p", spec={"containers": containers}))

@@ -71,7 +71,7 @@ def bound_volume(shop: Shop) -> str:
     return shop.get("pvc/data-db-0")["spec"]["volumeName"]
 
 
-def test_last_change_of_a_user_is_taken_back_once(shop):
+def test_undo_reverts_the_last_user_change_only_once(shop):
     shop.apply(deployment("web", image="nginx:1"))
     assert "reverts a creation" in shop.undo("deploy/web", code=2)
     shop.apply(deployment("web", image="nginx:2"))
@@ -88,7 +88,7 @@ def test_last_change_of_a_user_is_taken_back_once(shop):
     assert "by kubernetes-admin (wherry-undo)" in shop.run("history", "deploy/web").text
 
 
-def test_undo_to_a_time_can_be_taken_back(shop):
+def test_undo_to_a_point_in_time_can_itself_be_undone(shop):
     shop.apply(config_map("a", v="1"))
     then = shop.now()
     shop.apply(config_map("a", v="2"), config_map("b"))
@@ -99,7 +99,7 @@ def test_undo_to_a_time_can_be_taken_back(shop):
     assert shop.get("cm/a")["data"] == {"v": "2"}
 
 
-def test_plan_names_what_would_change_the_object_back(shop):
+def test_undo_plan_warns_that_helm_manages_the_object(shop):
     marked = config_map("a", v="1")
     marked["metadata"]["annotations"] = {"meta.helm.sh/release-name": "blog"}
     shop.apply(marked)
@@ -107,7 +107,7 @@ def test_plan_names_what_would_change_the_object_back(shop):
     assert "the Helm release blog manages configmap/a" in shop.undo("cm/a", "--dry-run")
 
 
-def test_namespace_comes_back_with_what_users_wrote(shop):
+def test_deleted_namespace_is_restored_with_its_user_created_objects(shop):
     shop.define()
     shop.patch(f"ns/{shop.name}", FENCED)
     until(lambda: shop.get("quota/wherry-fence"), "the fence's quota")
@@ -153,7 +153,7 @@ def test_namespace_comes_back_with_what_users_wrote(shop):
     assert "Nothing to do" in shop.undo()
 
 
-def test_deletions_just_before_that_of_the_namespace_are_offered(shop):
+def test_undo_offers_objects_deleted_just_before_their_namespace(shop):
     shop.apply(config_map("a"), config_map("b"))
     shop.delete("cm/a")
     assert "deleted 1 object(s)" in shop.undo(code=2)
@@ -163,7 +163,7 @@ def test_deletions_just_before_that_of_the_namespace_are_offered(shop):
     assert shop.get("cm/b")
 
 
-def test_why_names_the_command_for_a_deleted_object(shop):
+def test_why_suggests_the_undo_command_for_a_deleted_object(shop):
     shop.apply(deployment("web"), config_map("a"))
     shop.delete("deploy/web")
     said = shop.run("why", "deploy/web").text
@@ -178,7 +178,7 @@ def test_why_names_the_command_for_a_deleted_object(shop):
     assert "undo" not in shop.run("why", "cm/never").text
 
 
-def test_definition_comes_back_with_its_objects(shop):
+def test_deleted_crd_is_restored_with_its_custom_resources(shop):
     shop.define()
     shop.apply(shop.widget("w", size=3))
     name = f"widgets.{shop.group}"
@@ -200,7 +200,7 @@ def test_service_gets_other_addresses_if_its_own_are_taken(shop):
     assert shop.get("svc/other")["spec"]["clusterIP"] != shop.get("svc/web")["spec"]["clusterIP"]
 
 
-def test_service_that_was_made_anew_gets_its_cluster_ip_if_that_is_free(shop):
+def test_recreated_service_gets_its_old_cluster_ip_if_that_is_free(shop):
     shop.apply(service("web"))
     address = shop.get("svc/web")["spec"]["clusterIP"]
     shop.delete("svc/web")
@@ -212,7 +212,7 @@ def test_service_that_was_made_anew_gets_its_cluster_ip_if_that_is_free(shop):
 
 
 @pytest.mark.release
-def test_load_balancer_gets_its_pool_address(shop):
+def test_restored_load_balancer_gets_its_former_pool_address(shop):
     pool = config_map("wherry-load-balancer", addresses="192.0.2.10-192.0.2.20")
     shop.client.apply(pool, namespace="kube-system")
 
@@ -250,7 +250,7 @@ def test_change_made_meanwhile_is_not_overwritten(shop, change):
 
 
 @pytest.mark.release
-def test_killed_undo_of_a_namespace_goes_on(shop):
+def test_killed_undo_of_a_namespace_resumes_on_rerun(shop):
     shop.apply(*(config_map(f"c{n}") for n in range(20)), binding("alice", "edit"))
     shop.delete()
     words = shop.words("undo", f"ns/{shop.name}", "--yes")
@@ -263,7 +263,7 @@ def test_killed_undo_of_a_namespace_goes_on(shop):
     assert shop.get("rolebinding/alice")
 
 
-def test_nothing_runs_in_a_namespace_whose_policy_is_refused(shop):
+def test_no_workload_is_restored_if_the_network_policy_is_rejected(shop):
     shop.apply(policy("deny"), deployment("web"), binding("alice", "edit"))
     shop.client.delete(f"ns/{shop.name}")  # the command waits for its end
     version = "admissionregistration.k8s.io/v1"
@@ -286,7 +286,7 @@ def test_nothing_runs_in_a_namespace_whose_policy_is_refused(shop):
     assert shop.get("deploy/web")
 
 
-def test_older_password_needs_consent_and_is_never_shown(shop):
+def test_restoring_an_older_secret_needs_consent_and_never_prints_it(shop):
     old = secret("db", "old-one")
     old["metadata"]["annotations"] = {
         "kubectl.kubernetes.io/last-applied-configuration": '{"old-one"}'
@@ -325,7 +325,7 @@ def test_access_that_was_revoked_before_the_deletion_needs_consent(shop):
     assert state() == (["alice", "mallory"], True, False, True)
 
 
-def test_next_owner_of_a_name_gets_nothing_unasked(shop, tmp_path):
+def test_new_owner_of_a_reused_namespace_name_gets_no_old_objects(shop, tmp_path):
     shop.apply(secret("db", "hunter2"), config_map("plans"))
     then = shop.now()
     shop.delete()
@@ -343,7 +343,7 @@ def test_next_owner_of_a_name_gets_nothing_unasked(shop, tmp_path):
     assert password(shop) == "hunter2"
 
 
-def test_fenced_user_undoes_its_own_mistake_and_gains_nothing(shop, tmp_path):
+def test_restricted_user_can_undo_without_gaining_privileges(shop, tmp_path):
     outward = service("out", externalIPs=["192.0.2.99"])
     shop.apply(outward, secret("db", "hunter2"), binding("boss", "admin"))
     shop.delete("svc/out", "secret/db", "rolebinding/boss")
@@ -366,7 +366,7 @@ def test_fenced_user_undoes_its_own_mistake_and_gains_nothing(shop, tmp_path):
     assert shop.get("secret/db") is None
 
 
-def test_removed_user_never_returns(shop, tmp_path):
+def test_undo_never_restores_a_removed_user(shop, tmp_path):
     name = f"eve-{shop.name}"
     shop.add_user(name, "edit", tmp_path / "eve")
     then = shop.now()
@@ -378,7 +378,7 @@ def test_removed_user_never_returns(shop, tmp_path):
     assert name not in str(shop.client.list("sa", namespace="wherry-users"))
 
 
-def test_claim_gets_its_retained_volume_by_the_printed_remedy(shop):
+def test_suggested_command_lets_a_restored_pvc_bind_its_retained_pv(shop):
     volume = database(shop)
     shop.client.delete("pvc/data-db-0", namespace=shop.name)
     remedy = re.search(r"kubectl patch pv (\S+) -p '(.*)'", shop.undo("pvc/data-db-0", code=2))
@@ -390,7 +390,7 @@ def test_claim_gets_its_retained_volume_by_the_printed_remedy(shop):
 
 
 @pytest.mark.release
-def test_claim_that_a_stateful_set_made_anew_gives_way_to_the_former(shop):
+def test_pvc_recreated_by_a_stateful_set_can_be_replaced_by_the_old_one(shop):
     volume = database(shop)
     shop.patch(f"pv/{volume}", {"spec": {"persistentVolumeReclaimPolicy": "Retain"}})
     for replicas in (1, 0):
@@ -404,7 +404,7 @@ def test_claim_that_a_stateful_set_made_anew_gives_way_to_the_former(shop):
     assert bound_volume(shop) == volume
 
 
-def test_terminating_volume_keeps_its_data_by_the_printed_remedy(shop):
+def test_suggested_command_saves_the_data_of_a_terminating_pv(shop):
     volume = database(shop)
     shop.client.delete(f"pv/{volume}")
     said = shop.undo(f"pv/{volume}", code=2)
@@ -418,7 +418,7 @@ def test_terminating_volume_keeps_its_data_by_the_printed_remedy(shop):
     assert bound_volume(shop) == volume
 
 
-def test_new_claim_is_not_given_up_for_data_that_is_gone(shop):
+def test_undo_does_not_suggest_deleting_a_new_pvc_if_old_data_is_gone(shop):
     database(shop)
     shop.patch("sts/db", {"spec": {"replicas": 0}})
     shop.delete("pvc/data-db-0")
@@ -430,7 +430,7 @@ def test_new_claim_is_not_given_up_for_data_that_is_gone(shop):
 
 
 @pytest.mark.release
-def test_what_only_a_controller_has_changed_stays(shop):
+def test_changes_made_only_by_controllers_are_not_undone(shop):
     shop.apply(deployment("web", 1))
     then = shop.now()
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
@@ -444,7 +444,7 @@ def test_what_only_a_controller_has_changed_stays(shop):
     ("typed", "code", "restored"),
     [("n\nn\n", 1, []), ("n\ny\n", 3, ["cm/a"]), ("y\ny\n", 0, ["cm/a", "rolebinding/a"])],
 )
-def test_terminal_is_asked_for_each_consent_and_for_the_plan(shop, typed, code, restored):
+def test_undo_prompts_on_a_terminal_for_each_consent_and_the_plan(shop, typed, code, restored):
     shop.apply(config_map("a"), binding("a", "view"))
     then = shop.now()
     shop.delete("cm/a", "rolebinding/a")
@@ -460,7 +460,7 @@ def test_terminal_is_asked_for_each_consent_and_for_the_plan(shop, typed, code, 
     assert [each for each in ("cm/a", "rolebinding/a") if shop.get(each)] == restored
 
 
-def test_no_pod_starts_on_an_empty_volume_unasked(shop):
+def test_workload_is_not_restored_onto_an_empty_volume_without_consent(shop):
     volume = database(shop)
     shop.delete()
     printed = shop.undo(code=3)
@@ -483,5 +483,5 @@ def test_no_pod_starts_on_an_empty_volume_unasked(shop):
         (["lease/a"], "cannot be undone"),
     ],
 )
-def test_bad_input_is_named(shop, words, message):
+def test_invalid_undo_arguments_give_an_error_message(shop, words, message):
     assert message in shop.undo(*words, code=2)

@@ -34,7 +34,7 @@ def run(*words):
 
 
 @pytest.mark.release
-def test_history_that_cannot_serve_is_named_and_nothing_changes(tmp_path):
+def test_undo_fails_without_changes_if_history_is_off_or_incomplete(tmp_path):
     directory, port = tmp_path / "data", first_port()
     with lasting_cluster(directory, port) as hollow, new_shop(hollow.kubeconfig, directory) as shop:
         shop.apply(config_map("a"), config_map("b"))
@@ -69,7 +69,7 @@ def test_history_that_cannot_serve_is_named_and_nothing_changes(tmp_path):
         assert shop.get("cm/b")["data"]
 
 
-def test_secret_comes_only_from_a_file_with_that_very_version(tmp_path):
+def test_secret_is_restored_only_from_a_backup_with_that_exact_version(tmp_path):
     directory, key = tmp_path / "data", base64.b64encode(bytes(32)).decode()
     (keys := tmp_path / "keys.yaml").write_text(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"

@@ -78,7 +78,7 @@ def content(shop: Shop, what: str) -> dict | None:
 
 
 @pytest.mark.parametrize("seed", [0, 3, *range(4, sized(0, release=60))])
-def test_objects_of_a_time_return(shop, seed):
+def test_undo_to_a_time_restores_objects_after_random_changes(shop, seed):
     rng = Random(seed)
     shop.define()
     names = write_randomly(shop, rng, 30, deletions=0.1)

@@ -50,7 +50,9 @@ def seen(folder: Path, files: dict[str, object]) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("files", [V1, V2], ids=["v1", "v2"])
-def test_size_and_use_are_the_containers(tmp_path: Path, files: dict[str, object]) -> None:
+def test_node_capacity_and_usage_come_from_the_containers_cgroup(
+    tmp_path: Path, files: dict[str, object]
+) -> None:
     assert seen(tmp_path, files) == {"cpu": 500, "memory": 1500 * MIB, **USE}
 
 
@@ -62,10 +64,12 @@ def test_size_and_use_are_the_containers(tmp_path: Path, files: dict[str, object
     ],
     ids=["v1", "v2"],
 )
-def test_without_limits_the_size_is_the_hosts(tmp_path: Path, files: dict[str, object]) -> None:
+def test_without_cgroup_limits_node_capacity_is_the_hosts(
+    tmp_path: Path, files: dict[str, object]
+) -> None:
     cpu = len(os.sched_getaffinity(0)) * 1000
     assert seen(tmp_path, files) == {"cpu": cpu, "memory": HOST_BYTES, **USE}
 
 
-def test_the_real_root_of_v1_is_no_container(tmp_path: Path) -> None:
+def test_cgroup_v1_root_is_not_mistaken_for_a_container(tmp_path: Path) -> None:
     assert seen(tmp_path, V1 | {"memory/release_agent": ""})["memory"] == HOST_BYTES

@@ -57,7 +57,7 @@ def finish(three, process, name):
     assert three.kubectl("m2", "get", "deployment", name, "-n", "shop", ready) == "1"
 
 
-def test_a_frozen_master(three):
+def test_grpc_example_fails_over_from_a_frozen_master(three):
     with waiting_example(three, "frozen") as process:
         os.kill(pid := three.pid("m3", "apiserver"), signal.SIGSTOP)
         try:
@@ -67,13 +67,13 @@ def test_a_frozen_master(three):
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_a_master_that_ends(three, end):
+def test_grpc_example_fails_over_from_a_stopped_or_killed_master(three, end):
     with waiting_example(three, end) as process:
         getattr(three, end)("m3")
         finish(three, process, end)
 
 
-def test_a_master_that_answers_but_has_lost_the_store(three):
+def test_grpc_example_fails_over_from_a_master_that_lost_the_store(three):
     rule = "-p tcp -m multiport --ports 2380,2381 -j DROP"
     with waiting_example(three, "cut") as process:
         three.shell("m3", f"iptables -A INPUT {rule}")
@@ -83,7 +83,7 @@ def test_a_master_that_answers_but_has_lost_the_store(three):
             three.shell("m3", f"iptables -D INPUT {rule}")
 
 
-def test_beside_a_master_and_a_node_from_before_the_public_listener(three, tmp_path):
+def test_grpc_example_works_beside_an_older_master_and_node(three, tmp_path):
     old = released.checkout(released.FIFTH, tmp_path)
     three.stop("m1")
     flags = ("--runtime=hollow", "--nodes=1", "--name=m1", "--address", three.address("m1"))

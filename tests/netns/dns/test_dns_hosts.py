@@ -123,7 +123,7 @@ def test_a_restart_while_no_master_answers_still_resolves(tmp_path: Path) -> Non
     asyncio.run(main())
 
 
-def test_other_names_are_forwarded_and_aliases_followed(tmp_path: Path) -> None:
+def test_external_names_are_forwarded_and_cnames_followed(tmp_path: Path) -> None:
     async def main() -> None:
         api = FakeApi(SystemClock())
         await web_service(api, type="ExternalName", externalName="www.example.org")
@@ -179,7 +179,7 @@ async def example_org(message: bytes, *, tcp: bool) -> bytes | None:
     return bytes(reply.pack())
 
 
-def test_a_firewall_that_drops_what_it_does_not_know_lets_queries_in(tmp_path: Path) -> None:
+def test_dns_queries_pass_a_default_drop_firewall(tmp_path: Path) -> None:
     async def main() -> None:
         api = FakeApi(SystemClock())
         await web_service(api)
@@ -311,7 +311,7 @@ def test_without_nft_the_sockets_take_port_53(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_busy_address_is_named(tmp_path: Path) -> None:
+def test_dns_listen_address_in_use_raises_a_config_error(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
             host = made.hosts[0]

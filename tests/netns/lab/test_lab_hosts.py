@@ -53,7 +53,7 @@ def pair(layout: Layout) -> tuple[Host, Host]:
     return layout.of(Role.MASTER)[0], layout.of(Role.NODE)[0]
 
 
-def test_this_kernel_carries_a_lab() -> None:
+def test_kernel_has_the_features_the_lab_needs() -> None:
     kernel.check()
 
 
@@ -64,7 +64,7 @@ def test_hosts_reach_each_other_and_are_reached_from_the_root_namespace(layout: 
     until(lambda: attempt(from_root).returncode == 0, "an answer", timeout_s=60)
 
 
-def test_a_cut_host_keeps_its_routes_and_comes_back(layout: Layout) -> None:
+def test_disconnected_host_keeps_its_routes_and_can_be_reconnected(layout: Layout) -> None:
     master, node = pair(layout)
     before = attempt(["ip", "-n", layout.netns(node), "route"]).stdout.replace(" linkdown", "")
     network.cut(layout, node)
@@ -77,7 +77,7 @@ def test_a_cut_host_keeps_its_routes_and_comes_back(layout: Layout) -> None:
     until(lambda: reaches(layout, master, node), "an answer", timeout_s=60)
 
 
-def test_another_lab_takes_another_range(layout: Layout) -> None:
+def test_second_lab_gets_a_non_overlapping_ip_range(layout: Layout) -> None:
     taken = network.routed_networks()
     assert layout.network in taken
     assert not ranges.choose(layout.lab, taken).overlaps(layout.network)
@@ -100,7 +100,7 @@ def test_a_killed_process_stays_dead_until_it_is_started(layout: Layout) -> None
     assert processes.state(node, "agent") == (second.pid, State.RUNNING)
 
 
-def test_a_process_that_dies_by_itself_is_dead_and_its_last_words_are_shown(layout: Layout) -> None:
+def test_crashed_process_is_reported_dead_with_its_last_output(layout: Layout) -> None:
     _, node = pair(layout)
     processes = Processes(layout)
     told = layout.data / "told"  # to end: who ends at once may be gone before it is known
@@ -114,7 +114,7 @@ def test_a_process_that_dies_by_itself_is_dead_and_its_last_words_are_shown(layo
     assert "no such flag" in failed.value.details
 
 
-def test_a_reused_pid_is_somebody_else() -> None:
+def test_reused_pid_is_not_mistaken_for_the_original_process() -> None:
     with subprocess.Popen(["sleep", "1000"]) as child:
         try:
             real = identify(child.pid)
@@ -130,7 +130,7 @@ def test_a_reused_pid_is_somebody_else() -> None:
     assert identify(child.pid) is None
 
 
-def test_a_taken_port_is_named_with_its_holder(layout: Layout) -> None:
+def test_process_listening_on_a_port_is_identified(layout: Layout) -> None:
     master, _ = pair(layout)
     assert network.listener(layout, master, 6443) is None
     listen = "import socket,time; s=socket.create_server(('', 6443)); time.sleep(1000)"
@@ -140,7 +140,7 @@ def test_a_taken_port_is_named_with_its_holder(layout: Layout) -> None:
     until(lambda: network.listener(layout, master, 6443) == holder, holder, timeout_s=60)
 
 
-def test_down_removes_a_lab_that_was_left_in_the_middle(layout: Layout) -> None:
+def test_down_cleans_up_a_half_destroyed_lab(layout: Layout) -> None:
     """Processes nobody remembers, mounts, cgroups, a lost state file: all of it goes."""
     _, node = pair(layout)
     orphan = Processes(layout).start(node, "agent", ["sleep", "1000"])
@@ -204,7 +204,7 @@ def test_down_leaves_a_directory_that_no_lab_has_made() -> None:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def test_down_ends_what_has_left_the_network_namespaces(layout: Layout) -> None:
+def test_down_kills_processes_that_left_the_network_namespaces(layout: Layout) -> None:
     """A helper of a container without the pod's network, frozen where cgroups are of version 1."""
     roots = [path.parent for path in Path("/sys/fs/cgroup").glob("*/cgroup.procs")]
     # A new cpuset of version 1 has no processors, and takes no process.
@@ -229,7 +229,7 @@ def test_down_ends_what_has_left_the_network_namespaces(layout: Layout) -> None:
     assert not any(group.exists() for group in groups)
 
 
-def test_pause_ends_when_told_and_reaps_orphans(tmp_path: Path) -> None:
+def test_pause_exits_on_a_signal_and_reaps_orphans(tmp_path: Path) -> None:
     """As process 1 of a PID namespace, where a signal without a handler does nothing."""
     program = tmp_path / "pause"
     program.write_bytes(pause_program())
@@ -253,7 +253,7 @@ def test_pause_ends_when_told_and_reaps_orphans(tmp_path: Path) -> None:
             parent.kill()
 
 
-def test_a_lab_of_before_a_reboot_is_not_up(layout: Layout) -> None:
+def test_lab_from_before_a_reboot_is_not_considered_running(layout: Layout) -> None:
     assert state.running(layout.lab) == layout
     record = state.path(layout.lab)
     record.write_text(record.read_text().replace(state.boot_id(), "another-boot"))
@@ -261,7 +261,7 @@ def test_a_lab_of_before_a_reboot_is_not_up(layout: Layout) -> None:
         state.running(layout.lab)
 
 
-def test_a_lock_is_held_by_one_and_leaves_no_file() -> None:
+def test_lock_is_exclusive_and_leaves_no_file() -> None:
     name = f"test-{secrets.token_hex(3)}"
     file = RUN / f".{name}.lock"
     inside: list[int] = []

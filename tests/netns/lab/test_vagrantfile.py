@@ -60,7 +60,9 @@ def follow_advice(host, project, printed):
     assert READY in host.type(" && ".join(commands), project)
 
 
-def test_up_from_a_subfolder_joins_the_node_and_ends_with_the_proof(host, project, master, node):
+def test_vagrant_up_from_a_subfolder_joins_the_node_and_runs_the_smoke_test(
+    host, project, master, node
+):
     line = "WHERRY_BOX=my/box WHERRY_MIRROR='[fd00::1]:5000 $x' vagrant up"
     printed = host.type(line, project / "scripts")
     *_, proof, last = printed.strip().splitlines()
@@ -108,7 +110,7 @@ def test_the_node_of_a_destroyed_master_is_reported(host, project):
 
 
 @pytest.mark.release
-def test_each_remedy_leads_to_a_cluster(host, project, master, node):
+def test_each_suggested_fix_leads_to_a_working_cluster(host, project, master, node):
     follow_advice(host, project, host.type("vagrant up node", project, code=1))
     follow_advice(host, project, host.type("vagrant halt && vagrant up node", project))
     shutil.rmtree(node)

@@ -32,7 +32,7 @@ def desk(docker: Desk) -> Iterator[Desk]:
     assert docker.leftovers() == []
 
 
-def test_the_manual(desk: Desk) -> None:
+def test_documented_create_stop_start_and_delete_commands_work(desk: Desk) -> None:
     desk.replay("Create a cluster")
     desk.replay("Stop, start and delete it")
 
@@ -41,11 +41,11 @@ def test_a_cluster_from_a_file_is_changed_pruned_and_upgraded(desk: Desk) -> Non
     local_team.live_a_life(desk)
 
 
-def test_a_range_that_is_taken_meanwhile_is_given_up(desk: Desk) -> None:
+def test_create_picks_another_subnet_if_its_choice_is_taken_meanwhile(desk: Desk) -> None:
     local_team.create_while_the_range_is_taken(desk)
 
 
-def test_a_container_of_the_user_keeps_only_the_network(desk: Desk) -> None:
+def test_delete_keeps_only_the_network_that_a_user_container_uses(desk: Desk) -> None:
     local_team.delete_beside_a_guest(desk)
 
 
@@ -53,7 +53,7 @@ def test_clusters_are_created_side_by_side(desk: Desk) -> None:
     local_team.create_side_by_side(desk)
 
 
-def test_a_master_and_a_node(desk: Desk) -> None:
+def test_master_and_node_cluster_runs_a_loaded_image(desk: Desk) -> None:
     desk.run("wherry", "local", "create", "--nodes=1", "--publish=8081:30080")
     desk.run("wherry", "image", "load", "busybox:1")
     desk.run("kubectl", "apply", "-f-", stdin=shop("node-1", "master-1"))

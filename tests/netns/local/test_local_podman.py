@@ -36,7 +36,7 @@ def desk(podman: Desk) -> Iterator[Desk]:
 
 
 @pytest.mark.release
-def test_one_node_as_the_manual_has_it(desk: Desk) -> None:
+def test_documented_single_node_cluster_works_on_podman(desk: Desk) -> None:
     desk.replay("Create a cluster")
     desk.run("kubectl", "run", "long-name", "--image=localhost/shop:1")
     desk.wait("Running", "kubectl", "get", "pod", "long-name")
@@ -68,12 +68,12 @@ def test_one_node_as_the_manual_has_it(desk: Desk) -> None:
 
 
 @pytest.mark.release
-def test_a_range_that_is_taken_meanwhile_is_given_up(desk: Desk) -> None:
+def test_create_picks_another_subnet_if_its_choice_is_taken_meanwhile(desk: Desk) -> None:
     local_team.create_while_the_range_is_taken(desk)
 
 
 @pytest.mark.release
-def test_a_container_of_the_user_keeps_only_the_network(desk: Desk) -> None:
+def test_delete_keeps_only_the_network_that_a_user_container_uses(desk: Desk) -> None:
     local_team.delete_beside_a_guest(desk)
 
 
@@ -128,7 +128,7 @@ def test_a_cluster_of_the_fifth_release_is_started_upgraded_and_deleted(
 
 
 @pytest.mark.release
-def test_three_masters_and_two_nodes(desk: Desk) -> None:
+def test_cluster_of_three_masters_and_two_nodes_survives_a_stopped_master(desk: Desk) -> None:
     desk.replay("Stop a master")
     with on_demand.built(ingress.RECIPE) as (layout, tags):
         archive = f"docker-archive:{desk.folder}/haproxy.tar:{ingress.NAME}"
@@ -164,7 +164,7 @@ def test_three_masters_and_two_nodes(desk: Desk) -> None:
 
 
 @pytest.mark.release
-def test_the_dashboard_the_registry_and_the_commands_inside(desk: Desk) -> None:
+def test_dashboard_registry_and_in_container_commands_work(desk: Desk) -> None:
     desk.run("wherry", "local", "create", "--registry", "5001")
     desk.engine("push", "--tls-verify=false", "busybox:1", "localhost:5001/shop:2")
     desk.run("kubectl", "run", "pushed", "--image=localhost:5001/shop:2", "--", "sleep", "1d")
@@ -215,7 +215,7 @@ def test_a_node_without_a_volume_is_not_ready_and_reports_its_limits(desk: Desk)
 
 
 @pytest.mark.release
-def test_sigterm_a_taken_port_and_a_kubeconfig_with_other_contexts(desk: Desk) -> None:
+def test_create_handles_sigterm_a_taken_port_and_other_kubeconfig_contexts(desk: Desk) -> None:
     create = [desk.folder / "enter", "wherry", "local", "create", "--nodes=1", "-p", "8080:80"]
     with subprocess.Popen(create, stderr=subprocess.PIPE, text=True) as ended:
         assert any(line.startswith("joining node-1") for line in ended.stderr)

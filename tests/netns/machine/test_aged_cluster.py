@@ -10,7 +10,7 @@ from support.search import sized
 
 
 @pytest.mark.release
-def test_it_restarts_pages_its_lists_is_restored_and_takes_a_new_master(tmp_path: Path) -> None:
+def test_large_cluster_restarts_paginates_restores_and_adds_a_master(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as three:
         life = Life(three, scale=1, pods=sized(300, release=2_000))
         life.live()

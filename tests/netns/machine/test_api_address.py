@@ -144,7 +144,7 @@ class Faults:
 
 
 @pytest.mark.release
-def test_the_address_moves_to_a_master_that_serves(tmp_path: Path) -> None:
+def test_api_address_fails_over_to_a_healthy_master(tmp_path: Path) -> None:
     flags = ("--api-address", ADDRESS)
     with machines(tmp_path, 4) as made:
         three(made, *flags)
@@ -174,7 +174,7 @@ def test_the_address_moves_to_a_master_that_serves(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("loss", "mend"), [("kill", "restart"), ("freeze", "thaw"), ("cut", "heal")]
 )
-def test_a_go_watcher_at_the_address_goes_on(tmp_path: Path, loss: str, mend: str) -> None:
+def test_go_watcher_survives_api_address_failover(tmp_path: Path, loss: str, mend: str) -> None:
     flags = ("--api-address", ADDRESS)
     with machines(tmp_path, 4) as made:
         three(made, *flags)
@@ -216,7 +216,7 @@ def test_a_rotation_moves_the_address_before_it_restarts_an_api_server(tmp_path:
     ],
 )
 @pytest.mark.release
-def test_an_address_that_cannot_work_is_refused(tmp_path: Path, value: str, said: str) -> None:
+def test_unusable_api_address_is_rejected(tmp_path: Path, value: str, said: str) -> None:
     with machines(tmp_path, 1) as made:
         made.shell("m1", "ip address add 192.168.78.50/24 dev eth0")
         own = ("--data-dir", str(made.data("m1")), "--name", "m1", "--address", "192.168.78.1")
@@ -251,7 +251,7 @@ def watched_master(made: Machines) -> str:
 
 @pytest.mark.release
 @pytest.mark.needs("haproxy")
-def test_the_manuals_load_balancer(tmp_path: Path) -> None:
+def test_documented_haproxy_load_balancer_works(tmp_path: Path) -> None:
     page = (ROOT / "docs/load-balancer.md").read_text().partition("### Without ARP")[2]
     page = page.replace("192.168.56.20", "192.168.78.4").replace("192.168.56.1", "192.168.78.")
     flags = re.search(r"`(--tls-san \S+)`", page)[1].split()

@@ -68,14 +68,14 @@ def come_back(made: Machines, heading: str, masters: Sequence[str], file: Path) 
     until(lambda: not made.not_ready("m1"), "all nodes")
 
 
-def test_one_master(tmp_path: Path) -> None:
+def test_documented_restore_of_one_master_works(tmp_path: Path) -> None:
     with machines(tmp_path, 1) as made:
         first(made)
         come_back(made, "Restore one master", ["m1"], tmp_path / "now.snap")
 
 
 @pytest.mark.release
-def test_three_masters(tmp_path: Path) -> None:
+def test_documented_restore_of_three_masters_works(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         first(made)
         made.become_master("m2", "m1")
@@ -89,7 +89,7 @@ def test_three_masters(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-def test_the_backup_of_a_joined_master_is_a_lone_one_that_others_join(tmp_path: Path) -> None:
+def test_joined_masters_backup_restores_as_a_single_joinable_master(tmp_path: Path) -> None:
     with machines(tmp_path, 2) as made:
         file, data = str(tmp_path / "m2.tar"), ("--data-dir", str(made.data("m2")))
         first(made)

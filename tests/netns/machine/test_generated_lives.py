@@ -19,7 +19,7 @@ revocations.revocations = lambda *_, **__: {}
 """
 
 
-def test_short_life_with_a_removed_user_and_a_killed_restore_holds(tmp_path):
+def test_invariants_hold_after_a_user_removal_and_a_killed_restore(tmp_path):
     life = live(tmp_path, partial(choose_steps, 1197, 2))
     assert life.violation is None, life.script
     assert [step.name for step in life.steps[-2:]] == ["remove-user", "restore"]
@@ -33,7 +33,7 @@ def test_status_is_not_ok_just_after_a_rotation_was_killed(tmp_path):
 
 
 @pytest.mark.release
-def test_script_of_a_failing_life_fails_until_the_fault_is_gone(tmp_path, monkeypatch):
+def test_replay_script_of_a_failed_scenario_fails_until_the_bug_is_fixed(tmp_path, monkeypatch):
     """The fault is planted by a Python whose start takes the revocations out of every restore."""
     (faulty := tmp_path / "python").write_text(
         f'#!/bin/sh\nPYTHONPATH={tmp_path}:$PYTHONPATH exec {sys.executable} "$@"\n'

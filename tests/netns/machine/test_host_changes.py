@@ -77,7 +77,7 @@ def runtime_pid(master: System) -> str:
     return master.run("systemctl", "show", "--value", "--property=MainPID", "wherry-containerd")
 
 
-def test_packages_are_upgraded_under_requests(machines: Machines):
+def test_host_package_upgrade_does_not_interrupt_requests(machines: Machines):
     master = machines.found()
     run_pod(
         master,

@@ -109,7 +109,7 @@ def test_the_manuals_drop_in_adds_a_runtime(machines: Machines) -> None:
     master.run("test", "-e", "/run/nvidia-ran")
 
 
-def test_a_drop_in_that_containerd_refuses_is_taken_back(machines: Machines) -> None:
+def test_containerd_drop_in_that_it_rejects_is_rolled_back(machines: Machines) -> None:
     master = machines.found()
     config, path = "/etc/wherry/containerd.toml", "/etc/wherry/containerd.toml.d/bad.toml"
     before = master.run("cat", config)

@@ -48,7 +48,9 @@ def there_and_back(machines: Machines, system: System, *, merges: bool = False) 
 
 
 @pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH, released.FIFTH])
-def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revision: str) -> None:
+def test_settings_survive_upgrade_and_rollback_on_masters_and_nodes(
+    machines: Machines, revision: str
+) -> None:
     master = machines.found(*FLAGS, revision=revision)
     node = machines.join(master, NODE, revision=revision)
     there_and_back(machines, master)
@@ -65,7 +67,7 @@ def test_a_master_a_joined_node_and_a_restored_master(machines: Machines, revisi
 
 @pytest.mark.needs("skopeo")
 @pytest.mark.parametrize("revision", [released.FOURTH, released.FIFTH])
-def test_a_backup_location_goes_on_and_restores(
+def test_backup_location_of_an_old_release_still_works_and_restores(
     machines: Machines, revision: str, tmp_path: Path
 ) -> None:
     machines.site.serve_backups()

@@ -53,7 +53,7 @@ def move(system: System, old: object, new: str) -> None:
     sh(system, f"ip route replace default via {OUTSIDE}")
 
 
-def test_every_command_knows_the_installation_and_a_purge_leaves_the_owners_files(
+def test_commands_use_installed_settings_and_purge_keeps_user_files(
     machines: Machines,
 ) -> None:
     master = machines.site.boot(MASTER)
@@ -99,7 +99,7 @@ def test_every_command_knows_the_installation_and_a_purge_leaves_the_owners_file
     sh(master, f"ls -d {' '.join(named)}")
 
 
-def test_ready_is_said_only_after_a_pod_and_a_lookup(machines: Machines) -> None:
+def test_install_reports_ready_only_after_a_trial_pod_and_dns_lookup(machines: Machines) -> None:
     master = machines.site.boot(MASTER)
     said = master.install(installer=machines.installer(), mirror=False)
     assert "warning: no pod was tried" in said
@@ -173,7 +173,7 @@ def follow(asked: System, fragment: str, systems: dict[str, System]) -> None:
         wait_well(system)
 
 
-def test_the_advice_for_installed_masters_ends_its_state(machines: Machines) -> None:
+def test_suggested_commands_fix_setting_mismatches_on_installed_masters(machines: Machines) -> None:
     first = machines.found("--role=master", "--enable=logging", "--disable=servicelb")
     second = machines.join(first, NODE, "master")
     third = machines.join(first, NODE_2, "master")

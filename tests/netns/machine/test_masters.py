@@ -38,7 +38,7 @@ def refused(four: Machines, name: str, token: str, through: str, *flags: str) ->
     return done.stderr
 
 
-def test_one_master_becomes_three_and_the_first_is_lost(four: Machines) -> None:
+def test_cluster_grows_to_three_masters_and_survives_losing_the_first(four: Machines) -> None:
     node = four.token("m1")
     four.done("m4", *four.join_words("m4", node, "m1"))
     four.up("m4", "--runtime", "hollow")
@@ -85,7 +85,7 @@ def test_one_master_becomes_three_and_the_first_is_lost(four: Machines) -> None:
 
 
 @pytest.mark.release
-def test_a_join_that_was_killed_is_repeated(four: Machines) -> None:
+def test_killed_master_join_can_be_rerun(four: Machines) -> None:
     token = four.token("m1", "--role", "master")
     words = four.join_words("m2", token, "m1", "--role", "master")
     pki = four.data("m2") / "pki"
@@ -142,7 +142,7 @@ def test_the_first_master_dies_during_a_join_and_starts_with_its_old_command_lin
     assert names(four.kubectl("m1", "get", "deployments", "-o", "name")) == {"web"}
 
 
-def test_what_is_refused(four: Machines) -> None:
+def test_master_join_rejects_wrong_tokens_and_addresses(four: Machines) -> None:
     node = (four.data("m1") / "join.token").read_text().strip()
     assert "this token can only join a node" in refused(four, "m2", node, "m1")
     other = four.token("m1", "--role", "master")

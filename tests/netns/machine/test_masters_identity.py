@@ -98,7 +98,7 @@ def test_a_master_that_fails_its_first_start_does_not_vote(tmp_path: Path) -> No
 
 
 @pytest.mark.release
-def test_a_master_that_a_learner_blocks_says_so_and_is_not_ready(tmp_path: Path) -> None:
+def test_master_blocked_by_another_learner_reports_it_and_is_not_ready(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         first(made)
         assert join(made, "m3", "m1").returncode == 0
@@ -157,7 +157,7 @@ def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -
 
 
 @pytest.mark.release
-def test_the_others_rejoin_a_recovered_master_while_one_of_them_runs(three: Machines) -> None:
+def test_other_masters_rejoin_a_recovered_master_while_one_still_runs(three: Machines) -> None:
     assert three.kubectl("m3", "create", "configmap", "before")
     three.stop("m1")
     three.stop("m3")

@@ -24,7 +24,7 @@ def create(made: Machines, name: str, config_map: str) -> None:
     until(lambda: made.kubectl(name, "create", "configmap", config_map), f"{name} takes writes")
 
 
-def test_the_first_master_rolled_back_to_its_time_alone_rejoins(tmp_path: Path) -> None:
+def test_first_master_rolled_back_to_its_single_member_state_rejoins(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         flags = ("--role", "master", "--name", "m1", "--address", made.address("m1"))
         made.up("m1", *flags)

@@ -85,7 +85,7 @@ def encryption(directory: Path, *providers: object) -> tuple[str, str]:
 
 
 @pytest.mark.release
-def test_a_new_master_gets_the_settings_and_is_refused_with_harmful_ones(
+def test_new_master_inherits_settings_and_conflicting_ones_are_rejected(
     three: Machines, tmp_path: Path
 ) -> None:
     manifests = three.data("m1") / "manifests"

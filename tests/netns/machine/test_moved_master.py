@@ -67,14 +67,14 @@ def moved(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 @pytest.mark.release
-def test_a_node_that_joined_by_name_follows(moved: Site) -> None:
+def test_node_joined_by_host_name_follows_the_masters_new_address(moved: Site) -> None:
     assert "- m:6444\n" in (moved.folder / "n1/machine.yaml").read_text()
     known = moved.folder / "n1/apiservers"
     with moved.up("n1", "--ports-from=20000"):
         until(lambda: known.read_text().split() == [f"{NEW}:6444", "m:6444"], known)
 
 
-def test_a_node_can_have_the_former_address_and_not_the_present_one(moved: Site) -> None:
+def test_node_may_take_the_masters_old_address_but_not_its_current_one(moved: Site) -> None:
     assert "may not serve at" in moved.join("n2", NEW).stderr
     # The former address leaves the Endpoints of the Service kubernetes with its lease.
     until(lambda: moved.join("n3", OLD).returncode == 0, "a join", timeout_s=60)

@@ -23,7 +23,9 @@ pytestmark = [*MARKS, pytest.mark.needs("skopeo")]
 
 M1, M2, M3 = (Guest(f"m{number}", 10 + number) for number in (1, 2, 3))
 SOCKET = "--socket=/var/lib/wherry/store.sock"
-SERVICE = {"wherry up*": "the service runs it; tests/netns/machine/test_masters*.py type it"}
+SERVICE = {
+    "wherry up*": "the service runs it; tests/netns/machine/test_commands_of_the_masters_page_work_as_documented*.py type it"
+}
 OF_MASTERS = (
     *("backup.md#every-day", "backup.md#back-up-a-master", "backup.md#restore-a-backup"),
     *("emergencies.md#save-a-snapshot-now", "emergencies.md#restore-one-master"),
@@ -94,7 +96,7 @@ def repository(machines: Machines) -> str:
     return f"file://localhost{place}"  # pipx needs a host
 
 
-def test_machines(machines: Machines) -> None:
+def test_commands_of_the_machines_page_work_as_documented(machines: Machines) -> None:
     page, pipx = Page("machines.md", "installation.md"), machines.installer()
     page.words = {"192.168.1.10": str(MASTER.address), "REPOSITORY": repository(machines)}
     master, node, second = map(machines.site.boot, (MASTER, NODE, NODE_2))
@@ -174,7 +176,7 @@ def test_machines(machines: Machines) -> None:
     )
 
 
-def test_masters(machines: Machines) -> None:
+def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> None:
     page, pipx = (
         Page("masters.md", "emergencies.md#a-master-runs-another-cluster"),
         machines.installer(),
@@ -254,7 +256,7 @@ def test_masters(machines: Machines) -> None:
             **SERVICE,
             **PIPX,
             "wherry volume *": "test_step_back_installed.py types it",
-            "wherry join *": "not for installed machines; test_masters*.py type it",
+            "wherry join *": "not for installed machines; test_commands_of_the_masters_page_work_as_documented*.py type it",
         }
     )
 
@@ -288,7 +290,7 @@ def daily_backup(page: Page, m1: System) -> None:
     assert "wherry-backup" not in m1.run("sh", "-c", "systemctl list-timers; ls -R /etc/systemd")
 
 
-def test_backup(machines: Machines) -> None:
+def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> None:
     page, pipx = Page(*OF_MASTERS), machines.installer()
     m1 = machines.site.boot(M1)
     drop_in = '[plugins."io.containerd.grpc.v1.cri"]\nmax_concurrent_downloads = 7\n'
@@ -358,7 +360,7 @@ def test_backup(machines: Machines) -> None:
     page.check(PIPX)
 
 
-def test_a_lost_majority(machines: Machines) -> None:
+def test_documented_recovery_from_lost_quorum_works(machines: Machines) -> None:
     page, m1 = Page("emergencies.md#the-majority-is-lost"), machines.site.boot(M1)
     machines.install(m1)
     m2, m3 = (machines.join(m1, guest, "master") for guest in (M2, M3))
@@ -383,7 +385,7 @@ def example(page: Page) -> str:
     return re.search(r"```yaml\n(.*?)```", page.text, re.DOTALL)[1]
 
 
-def test_registries(machines: Machines) -> None:
+def test_commands_of_the_registries_page_work_as_documented(machines: Machines) -> None:
     page, master = Page("registries.md"), machines.site.boot(MASTER)
     master.install(mirror=False, installer=machines.installer())
 
@@ -418,7 +420,7 @@ def test_registries(machines: Machines) -> None:
     )
 
 
-def test_encryption(machines: Machines) -> None:
+def test_commands_of_the_encryption_page_work_as_documented(machines: Machines) -> None:
     page, master = Page("encryption.md"), machines.found("--snapshot-interval=0")
     master.kubectl("create", "secret", "generic", "old", "--from-literal=password=in-clear-4711")
     search = ("grep", "-rlaE", "in-clear-4711|aW4tY2xlYXItNDcxMQ", "/var/lib/wherry/store")
@@ -454,7 +456,7 @@ def test_encryption(machines: Machines) -> None:
     page.check({"etcdctl *": "`compact` and `defrag` are for a real etcd"})
 
 
-def test_upgrades(machines: Machines) -> None:
+def test_commands_of_the_upgrades_page_work_as_documented(machines: Machines) -> None:
     page, master = (
         Page("upgrades.md", "../CHANGELOG.md#from-an-early-build-of-010"),
         machines.found(),

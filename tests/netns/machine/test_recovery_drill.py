@@ -166,7 +166,7 @@ def refused(system: System, *flags: str) -> str:
     return done.stderr
 
 
-def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> None:
+def test_surviving_node_keeps_its_newer_files_after_a_restore(here: Site, tmp_path: Path) -> None:
     """Only the master is lost. The location is a share, and the first restore is killed."""
     owner = Owner(here)
     master, _ = two_machines(here, owner)
@@ -205,7 +205,9 @@ def test_a_node_that_lives_keeps_its_newer_files(here: Site, tmp_path: Path) -> 
     assert "needs an empty machine" in refused(master)
 
 
-def test_without_images_it_does_not_wait_and_a_dump_is_named(here: Site, tmp_path: Path) -> None:
+def test_restore_without_images_does_not_wait_and_reports_a_dump(
+    here: Site, tmp_path: Path
+) -> None:
     """The saved master ran no pods, so its archive has no registry mirror."""
     owner, master = Owner(here), here.boot(MASTER)
     master.install("--role=master", "--enable=backup", mirror=False)
@@ -260,7 +262,9 @@ table netdev watch {
 """
 
 
-def test_a_rehearsal_changes_nothing_and_reaches_nobody(here: Site, tmp_path: Path) -> None:
+def test_restore_rehearsal_changes_nothing_and_is_network_isolated(
+    here: Site, tmp_path: Path
+) -> None:
     """The location is a REST server that only /etc/hosts names."""
     owner, folder = Owner(here), here.layout.data / "rest"
     folder.mkdir()

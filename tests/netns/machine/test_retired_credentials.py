@@ -91,7 +91,7 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
 
 
 @pytest.mark.release
-def test_a_restored_master_leaves_the_api_address_to_the_majority(tmp_path: Path) -> None:
+def test_restored_master_leaves_the_api_address_to_the_quorum(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         owner = Owner(made)
         made.done("m1", "backup", str(made.data("old.tar")), "--data-dir", str(made.data("m1")))

@@ -84,7 +84,7 @@ def test_a_leaked_kubeconfig_and_join_token_are_refused(made: Machines) -> None:
 
 
 @pytest.mark.release
-def test_a_node_that_is_off_is_waited_for_or_joins_again(made: Machines) -> None:
+def test_rotation_waits_for_an_offline_node_or_the_node_must_rejoin(made: Machines) -> None:
     become_node(made, "m2")
     made.stop("m2")
     before = (made.data("m1") / "pki/ca.crt").read_bytes()
@@ -112,7 +112,7 @@ def test_a_node_that_is_off_is_waited_for_or_joins_again(made: Machines) -> None
 
 
 @pytest.mark.release
-def test_masters_that_are_down_or_older_are_waited_for(made: Machines, tmp_path: Path) -> None:
+def test_rotation_waits_for_down_or_older_masters(made: Machines, tmp_path: Path) -> None:
     made.become_master("m2", "m1")
     made.become_master("m3", "m1", "node")
     leaked, unused = leak(made, "m1"), made.token("m1", "--role", "master")
@@ -145,7 +145,7 @@ def test_masters_that_are_down_or_older_are_waited_for(made: Machines, tmp_path:
 
 
 @pytest.mark.release
-def test_a_node_joins_after_the_authority_was_signed_anew(made: Machines) -> None:
+def test_node_joins_after_the_ca_certificate_was_reissued(made: Machines) -> None:
     made.stop("m1")
     shutil.move(made.data("m1") / "pki/ca.crt", made.data("m1").with_name("ca.crt"))
     start_first(made)

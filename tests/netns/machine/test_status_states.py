@@ -432,7 +432,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
     "name",
     [pytest.param(one, marks=() if one in BY_DEFAULT else pytest.mark.release) for one in STATES],
 )
-def test_a_bad_state_is_named_and_its_remedy_ends_it(shared: Shared, name: str) -> None:
+def test_status_reports_each_bad_state_and_its_advice_fixes_it(shared: Shared, name: str) -> None:
     owner = shared.take()
     with closing(STATES[name](owner)) as story:
         next(story)

@@ -182,7 +182,7 @@ def containers(master: System) -> str:
     return "\n".join(sorted(master.run(*ctr).splitlines()))
 
 
-def test_pods_notice_no_upgrade_and_no_broken_version(machines: Machines) -> None:
+def test_pods_are_unaffected_by_an_upgrade_or_a_broken_version(machines: Machines) -> None:
     master = machines.found(revision=PREVIOUS)
     start_client(master)
     in_database(master, "echo rows | tee /db/file")
@@ -288,7 +288,7 @@ def test_a_node_works_while_its_api_server_does_not_start(machines: Machines) ->
     assert serving_copy(master) == good
 
 
-def test_only_the_owner_goes_back_from_a_newer_store_format(machines: Machines) -> None:
+def test_rollback_from_a_newer_store_format_must_be_explicit(machines: Machines) -> None:
     master = machines.found()
     assert "no earlier copy" in refused(master, "wherry", "--rollback")
     old = serving_copy(master)

@@ -138,7 +138,7 @@ async def answers(place: Place, address: str, want: str) -> bool:
     return await place.ask(address, 8081) == want
 
 
-def test_what_leaves_the_pod_network_is_masqueraded(tmp_path: Path) -> None:
+def test_traffic_leaving_the_pod_network_is_masqueraded(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
             overlay_lab(tmp_path, "vxlan", hosts=3) as (made, nodes, _),
@@ -156,7 +156,7 @@ def test_what_leaves_the_pod_network_is_masqueraded(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_drift_in_any_table_is_repaired(tmp_path: Path) -> None:
+def test_drift_in_routes_neighbours_or_fdb_is_repaired(tmp_path: Path) -> None:
     async def main() -> None:
         async with overlay_lab(tmp_path, "vxlan") as (_made, nodes, _):
             host, mac = nodes[0].place, vtep_mac(IPv4Address("192.168.77.2"))
@@ -210,7 +210,7 @@ def test_host_gw_routes_return_with_the_underlay(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_node_that_leaves_is_taken_out_of_the_tables(tmp_path: Path) -> None:
+def test_routes_to_a_removed_node_are_deleted(tmp_path: Path) -> None:
     async def main() -> None:
         async with overlay_lab(tmp_path, "vxlan", hosts=3) as (_made, nodes, api):
             host = nodes[0].place

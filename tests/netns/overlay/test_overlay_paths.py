@@ -74,7 +74,7 @@ def test_a_kernel_without_wireguard_says_so_and_keeps_no_open_tunnel(tmp_path: P
     asyncio.run(main())
 
 
-def test_a_new_pod_wakes_nobody_but_a_change_of_the_underlay_does(tmp_path: Path) -> None:
+def test_underlay_change_triggers_a_resync_but_a_new_pod_does_not(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
             (host,) = made.hosts

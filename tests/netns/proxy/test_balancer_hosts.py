@@ -90,7 +90,7 @@ async def _story(made: Lab, api: FakeApi, tasks: asyncio.TaskGroup) -> None:
     running[second].cancel()
 
 
-def test_the_address_moves_to_a_node_that_can_serve_it(tmp_path: Path) -> None:
+def test_load_balancer_ip_fails_over_to_a_node_that_can_serve_it(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
             lab(tmp_path, 3) as made,

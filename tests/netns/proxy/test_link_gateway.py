@@ -102,7 +102,7 @@ class Cluster:
             yield
 
 
-def test_from_the_token_to_the_end_of_a_link(tmp_path: Path) -> None:
+def test_wireguard_link_lifecycle_from_join_token_to_teardown(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 3) as made, AsyncExitStack() as stack:
             east, west, former = (Cluster(host, tmp_path) for host in made.hosts)

@@ -219,7 +219,7 @@ async def _a_new_pod_is_isolated_at_once(w: World, conflist: bytes) -> None:
     assert not any(await tracked())
 
 
-def test_policies_decide_who_reaches_whom(
+def test_network_policies_allow_and_deny_pod_to_pod_traffic(
     tmp_path_factory: pytest.TempPathFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story(w: World, tasks: asyncio.TaskGroup) -> None:

@@ -14,7 +14,7 @@ from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import PROGRAMS
 
 
-def test_a_host_that_drops_what_comes_in_still_answers_for_its_services(tmp_path: Path) -> None:
+def test_host_with_input_drop_policy_still_serves_its_services(tmp_path: Path) -> None:
     """The API server on a master, asked by a pod of that master."""
 
     async def main() -> None:
@@ -32,7 +32,9 @@ def test_a_host_that_drops_what_comes_in_still_answers_for_its_services(tmp_path
 
 
 @pytest.mark.parametrize("mode", PROGRAMS)
-def test_cluster_ip_node_port_and_hairpin(tmp_path: Path, mode: str) -> None:
+def test_cluster_ip_node_port_and_hairpin_traffic_reach_endpoints(
+    tmp_path: Path, mode: str
+) -> None:
     async def main() -> None:
         async with world(tmp_path, mode) as w:
             h1, h2, h3 = w.hosts
@@ -59,7 +61,9 @@ def test_cluster_ip_node_port_and_hairpin(tmp_path: Path, mode: str) -> None:
 
 
 @pytest.mark.parametrize("mode", PROGRAMS)
-def test_affinity_refusal_and_local_policy(tmp_path: Path, mode: str) -> None:
+def test_session_affinity_no_endpoint_reject_and_local_policy_work(
+    tmp_path: Path, mode: str
+) -> None:
     async def main() -> None:
         async with world(tmp_path, mode) as w:
             h1, h2, h3 = w.hosts
@@ -142,7 +146,7 @@ async def udp_ask(client: socket.socket, address: str, port: int) -> str:
         return type(error).__name__
 
 
-def test_a_tcp_client_leaves_an_endpoint_that_never_answered(tmp_path: Path) -> None:
+def test_unanswered_tcp_syn_is_retried_on_another_endpoint(tmp_path: Path) -> None:
     """One connection is asked for, and the endpoint is lost: what is sent again goes elsewhere."""
 
     async def main() -> None:
@@ -165,7 +169,7 @@ def test_a_tcp_client_leaves_an_endpoint_that_never_answered(tmp_path: Path) -> 
     asyncio.run(main())
 
 
-def test_a_tcp_connection_that_stands_keeps_its_endpoint(tmp_path: Path) -> None:
+def test_established_tcp_connection_keeps_its_removed_endpoint(tmp_path: Path) -> None:
     """A pod that is no endpoint any more finishes what it began."""
 
     async def main() -> None:
@@ -192,9 +196,7 @@ def test_a_tcp_connection_that_stands_keeps_its_endpoint(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_the_kernel_leaves_unanswered_udp_out_of_the_tcp_entries(
-    tmp_path: Path, monkeypatch
-) -> None:
+def test_conntrack_dump_for_tcp_excludes_unreplied_udp_entries(tmp_path: Path, monkeypatch) -> None:
     """VXLAN leaves such an entry for each connection; to decode them all held up the next rules."""
     decoded, decode = [], nfct_msg.decode
 

@@ -29,7 +29,7 @@ async def apply(iptables: Iptables, rules: RuleSet, owned: tuple[str, ...]) -> l
 
 
 @pytest.mark.parametrize("variant", ["nft", "legacy"])
-def test_what_is_rendered_is_what_iptables_prints(tmp_path: Path, variant: str) -> None:
+def test_rendered_rules_match_iptables_save_output(tmp_path: Path, variant: str) -> None:
     """The diff compares text: a rule that is printed otherwise would be rewritten for ever."""
 
     async def main() -> None:
@@ -66,7 +66,7 @@ def test_what_is_rendered_is_what_iptables_prints(tmp_path: Path, variant: str) 
 
 
 @pytest.mark.parametrize("kind", ["fake", "nft", "legacy"])
-def test_iptables_contract(tmp_path: Path, kind: str) -> None:
+def test_fake_and_real_iptables_behave_the_same(tmp_path: Path, kind: str) -> None:
     """The promises that callers rely on, of the real thing and of the fake."""
 
     async def main() -> None:

@@ -36,7 +36,9 @@ class Recorded(HostThread):
 
 @pytest.mark.parametrize("family", FACTS)
 @pytest.mark.parametrize(("mode", "many"), [("nftables", 500), ("iptables", 500), ("iptables", 0)])
-def test_updates_leave_nothing_to_repair(tmp_path, monkeypatch, mode, many, family) -> None:
+def test_incremental_updates_leave_nothing_for_a_resync_to_repair(
+    tmp_path, monkeypatch, mode, many, family
+) -> None:
     """This also shows that every rule is rendered as the kernel's tools print it."""
     monkeypatch.setattr("wherry.proxy.iptables.proxier.MANY", many)
 
@@ -104,7 +106,7 @@ def test_a_host_without_default_route_gets_a_route_for_each_range(tmp_path: Path
     asyncio.run(main())
 
 
-def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> None:
+def test_mode_change_and_cleanup_remove_only_the_proxys_own_rules(tmp_path: Path) -> None:
     async def state(host: Place) -> str:
         saves = "iptables-nft-save; ip6tables-nft-save; iptables-legacy-save; ip6tables-legacy-save"
         return await host.sh("sh", "-ec", f"{saves}; nft list tables; ip route; ip -6 route")

@@ -22,7 +22,7 @@ def init_packet(source_port: int, port: int) -> bytes:
     return head + struct.pack("<I", crc ^ 0xFFFFFFFF) + chunk
 
 
-def test_the_first_packet_reaches_the_target_port(tmp_path: Path) -> None:
+def test_sctp_init_packet_reaches_the_target_port(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 2) as made, cluster(made, 2) as w:
             await w.service("signal", "10.96.0.20", port={"protocol": "SCTP"})

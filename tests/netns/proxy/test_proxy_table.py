@@ -178,7 +178,9 @@ async def holds(
 
 
 @pytest.mark.parametrize("backend", ["vxlan", "host-gw"])
-def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
+def test_documented_service_reachability_table_holds_in_both_proxy_modes(
+    tmp_path: Path, backend: str
+) -> None:
     async def main() -> None:
         async with lab(tmp_path, 3) as made, cluster(made, 2, backend=backend, dual=True) as w:
             places = dict(zip(HEAD[2:], (w.client, w.b, *made.hosts), strict=True))

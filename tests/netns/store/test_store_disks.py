@@ -18,7 +18,7 @@ from wherry.store.kv import NoSpaceError, Put
 FLAGS = ("--snapshot-count", "400")
 
 
-def test_power_loss_of_the_leader_then_of_all(tmp_path: Path) -> None:
+def test_power_loss_of_leader_or_all_members_loses_no_acknowledged_write(tmp_path: Path) -> None:
     """What was acknowledged is on the disks, though their page caches are gone."""
 
     async def main() -> None:
@@ -43,7 +43,7 @@ def test_power_loss_of_the_leader_then_of_all(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_full_disk_stops_its_member_alone(tmp_path: Path, monkeypatch) -> None:
+def test_full_disk_stops_only_its_own_member(tmp_path: Path, monkeypatch) -> None:
     """It says what is full and ends; the others go on; with room again it comes back."""
     # While another member lags, the majority needs the full one, and writes are refused.
     monkeypatch.setattr(recorder, "UNANSWERED", (*recorder.UNANSWERED, NoSpaceError))
@@ -74,7 +74,7 @@ def test_a_full_disk_stops_its_member_alone(tmp_path: Path, monkeypatch) -> None
     asyncio.run(main())
 
 
-def test_an_fsync_that_fails_is_the_last(tmp_path: Path) -> None:
+def test_member_stops_at_the_first_fsync_failure(tmp_path: Path) -> None:
     """The process ends at the first error; nothing that it did not sync was acknowledged."""
 
     async def main() -> None:

@@ -46,7 +46,7 @@ def test_kill_9_storms_lose_nothing(count: int) -> None:
     assert not left_behind()
 
 
-def test_sigstop_of_leader_and_follower() -> None:
+def test_sigstop_of_leader_or_follower_keeps_the_history_linearizable() -> None:
     """For seconds: longer than an election, so that the one that wakes up was deposed."""
 
     async def main() -> None:

@@ -22,7 +22,7 @@ async def term(processes: Processes, name: str) -> int:
         await client.close()
 
 
-def test_an_isolated_leader() -> None:
+def test_isolated_leader_serves_nothing_and_rejoins_after_healing() -> None:
     """It must neither acknowledge nor answer reads; the others go on, and it comes back."""
 
     async def main() -> None:
@@ -44,7 +44,7 @@ def test_an_isolated_leader() -> None:
     assert not left_behind()
 
 
-def test_half_cut_links() -> None:
+def test_one_way_partitions_keep_the_store_consistent() -> None:
     """First the leader is deaf, then a follower is; a deaf follower must depose nobody."""
 
     async def main() -> None:
@@ -82,7 +82,7 @@ async def no_election_by_a_deaf_follower(
     return while_deaf == before == await term(processes, first)
 
 
-def test_two_of_three_that_hear_only_the_third() -> None:
+def test_cluster_serves_with_one_link_down_between_three_members() -> None:
     """One link is down: whoever leads, the cluster serves, and elections end."""
 
     async def main() -> None:
@@ -98,7 +98,7 @@ def test_two_of_three_that_hear_only_the_third() -> None:
     asyncio.run(main())
 
 
-def test_a_bridge_between_two_halves_of_five() -> None:
+def test_five_members_serve_when_only_one_bridges_a_partition() -> None:
     """m1 m2 | m3 | m4 m5, where only m3 reaches everybody: it, or one of its halves, leads."""
 
     async def main() -> None:
@@ -113,7 +113,7 @@ def test_a_bridge_between_two_halves_of_five() -> None:
     asyncio.run(main())
 
 
-def test_loss_and_slow_links() -> None:
+def test_store_stays_consistent_under_packet_loss_and_slow_links() -> None:
     """A tenth of all packets is lost, then all links are narrow and queue: slow, and right."""
 
     async def main() -> None:

@@ -69,7 +69,7 @@ def test_a_node_refuses_add_ons(flag: str, tmp_path: Path) -> None:
     assert "is a flag of the masters" in str(CliRunner().invoke(command, arguments).exception)
 
 
-def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
+def test_disabling_an_add_on_empties_only_its_own_manifest_file(
     tmp_path: Path,
 ) -> None:
     directory = tmp_path / "manifests"
@@ -92,7 +92,7 @@ def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_manifests_as_windows_editors_save_them(encoding: str) -> None:
+def test_manifests_with_windows_encodings_and_crlf_are_read(encoding: str) -> None:
     (plain,) = addons.find_addons(["plain"])
     clean = addons.joined_manifest(plain)
     for path in plain.folder.glob("manifests/*.yaml"):
@@ -100,7 +100,7 @@ def test_manifests_as_windows_editors_save_them(encoding: str) -> None:
     assert addons.joined_manifest(plain) == clean
 
 
-def test_a_manifest_that_is_no_text_is_named_and_changes_nothing(tmp_path: Path) -> None:
+def test_undecodable_manifest_is_reported_and_changes_nothing(tmp_path: Path) -> None:
     (plain,), directory = addons.find_addons(["plain"]), tmp_path / "manifests"
     addons.write_manifests(directory, [plain])
     (plain.folder / "manifests/b.yaml").write_bytes("# Büro".encode("cp1252"))
@@ -109,7 +109,7 @@ def test_a_manifest_that_is_no_text_is_named_and_changes_nothing(tmp_path: Path)
     assert named(directory / "wherry-plain.yaml") == ["plain-a", "plain-b"]
 
 
-def test_an_emptied_manifest_does_not_have_its_objects_deleted() -> None:
+def test_empty_manifest_is_an_error_instead_of_deleting_its_objects() -> None:
     (plain,) = addons.find_addons(["plain"])
     (plain.folder / "manifests/b.yaml").write_text("\n")
     with pytest.raises(ConfigError, match=r"b\.yaml is empty"):
@@ -143,7 +143,7 @@ def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) 
     addons.ensure_addon_certificates(on)
 
 
-def test_masters_whose_certificates_are_older_than_the_process_of_ingress_start(
+def test_master_starts_although_the_ingress_certificate_is_missing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     masters = (HOST, ClusterHost("n", "127.0.0.2"))
@@ -160,7 +160,7 @@ def test_masters_whose_certificates_are_older_than_the_process_of_ingress_start(
     assert "addon-ingress.crt is missing" in caplog.text
 
 
-def test_a_backup_and_its_restore_keep_the_names(tmp_path: Path) -> None:
+def test_backup_and_restore_keep_the_enabled_add_ons(tmp_path: Path) -> None:
     write_last_start(
         tmp_path, settings.parse_up_arguments(["--enable=tiny,plain"]), HOST, ready=True
     )

@@ -25,7 +25,7 @@ from wherry.http.message import Limits, RemoteClient, Request
 from wherry.http.parser import RequestParser
 
 
-def test_the_checkpoint_gives_back_what_it_took(tmp_path: Path) -> None:
+def test_disk_checkpoint_round_trips_pods_and_config_maps(tmp_path: Path) -> None:
     async def main() -> None:
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
         made = pod({"volumes": [{"name": "v", "configMap": {"name": "m"}}]})
@@ -59,7 +59,7 @@ def request(target: str, method: str = "GET", headers: str = "") -> ParsedReques
     return ParsedRequest(found[0])
 
 
-def test_a_request_is_read() -> None:
+def test_http_request_is_parsed_into_method_path_query_and_headers() -> None:
     got = request("/exec/ns/p/c?command=sh&command=-c%20x&input=1&tty=true&e=")
     assert (got.method, got.parts) == ("GET", ["exec", "ns", "p", "c"])
     assert got.query_values("command") == ["sh", "-c x"]
@@ -110,7 +110,7 @@ class FlakyApi(FakeApi):
         return await super().patch(*args, **options)
 
 
-def test_statuses_are_gathered_retried_and_followed_by_the_deletion() -> None:
+def test_status_writes_are_batched_retried_and_followed_by_pod_deletion() -> None:
     async def main() -> None:
         api = FlakyApi(virtual_loop.VirtualClock())
         body = {"metadata": {"name": "p"}, "spec": {"nodeName": "n"}}
@@ -139,7 +139,7 @@ def test_statuses_are_gathered_retried_and_followed_by_the_deletion() -> None:
     virtual_loop.run(main())
 
 
-def test_a_stale_revision_makes_the_worker_look_again() -> None:
+def test_status_write_conflict_notifies_the_pod_worker() -> None:
     async def main() -> None:
         api = FakeApi(virtual_loop.VirtualClock())
         body = {"metadata": {"name": "p"}, "spec": {"nodeName": "n"}}

@@ -34,7 +34,7 @@ configs:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_static_pod_is_the_same_however_it_is_saved(encoding: str) -> None:
+def test_static_pod_parses_the_same_in_any_encoding_and_line_ending(encoding: str) -> None:
     pod = static_pod(f"---\n# mine\n{POD}".replace("\n", "\r\n").encode(encoding), "n1", {})
     assert pod == static_pod(POD.encode(), "n1", {})
     assert (pod.metadata.key, pod.is_static, pod.is_critical) == ("default/web-n1", True, True)
@@ -56,12 +56,12 @@ def test_a_static_pod_is_the_same_however_it_is_saved(encoding: str) -> None:
         (f"{POD}  imagePullSecrets: [{{name: s}}]", "static pods may not reference secrets"),
     ],
 )
-def test_what_is_no_static_pod(text: str, why: str) -> None:
+def test_invalid_static_pod_manifest_is_rejected(text: str, why: str) -> None:
     with pytest.raises(ConfigError, match=re.escape(why)):
         static_pod(text.encode(), "n1", {})
 
 
-def test_mirrors_keep_their_order_and_logins_their_server() -> None:
+def test_registry_mirrors_keep_their_order_and_credentials_their_server() -> None:
     registries = parse_config(REGISTRIES, Registries)
     files = render(registries, str.encode)
     hosts = tomllib.loads(files["docker.io/hosts.toml"].decode())["host"]
@@ -90,12 +90,12 @@ def test_mirrors_keep_their_order_and_logins_their_server() -> None:
         ("configs: {'*': {auth: {username: u}}}", "any registry"),
     ],
 )
-def test_what_is_no_registries_yaml(text: str, why: str) -> None:
+def test_invalid_registries_yaml_is_rejected(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         parse_config(text.encode(), Registries)
 
 
-def test_env_files(tmp_path: Path) -> None:
+def test_env_file_is_parsed_with_comments_quotes_and_crlf(tmp_path: Path) -> None:
     (tmp_path / "good").write_text("\ufeff# x\r\n\r\n A='1' # y\r\nB='$A\n#2'\nA='3'")
     assert read_env_file(tmp_path, "good") == {"A": "1", "B": "$A\n#2"}
     assert read_env_file(tmp_path, "no/file") == {}

@@ -17,7 +17,9 @@ from wherry.agent.node.objects import NodeIdentity
         ({}, False),
     ],
 )
-def test_another_address_or_protocol_is_no_conflict(second: dict[str, str], fits: bool) -> None:
+def test_same_host_port_on_another_ip_or_protocol_is_no_conflict(
+    second: dict[str, str], fits: bool
+) -> None:
     one, other = (
         pod({"containers": [{"name": "c", "image": "i", "ports": [{"hostPort": 80, **port}]}]})
         for port in ({"hostIP": "127.0.0.1"}, second)

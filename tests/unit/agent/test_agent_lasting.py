@@ -43,7 +43,7 @@ def restarts(made: Json) -> int:
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
-def test_a_deleted_node_stays_away_until_its_agent_restarts(nodes, caplog) -> None:
+def test_deleted_node_is_not_recreated_until_its_agent_restarts(nodes, caplog) -> None:
     async def scenario(bench: Bench) -> None:
         await asyncio.sleep(15)
         await bench.api.delete(NODE, NAME)
@@ -76,7 +76,7 @@ def test_a_node_that_is_created_again_gets_heartbeats(away_s: float) -> None:
     play(scenario)
 
 
-def test_a_restart_and_a_lost_lease_keep_what_was_changed_on_the_node() -> None:
+def test_agent_restart_and_lost_lease_keep_user_edits_to_the_node() -> None:
     async def restart(bench: Bench, **labels: str) -> Json:
         await bench.kill()
         taints = ({"key": "new", "effect": "NoSchedule"},)
@@ -103,7 +103,7 @@ def test_a_restart_and_a_lost_lease_keep_what_was_changed_on_the_node() -> None:
     play(scenario)
 
 
-def test_a_runtime_that_is_away_is_a_problem_while_it_lasts() -> None:
+def test_unreachable_runtime_is_reported_until_it_returns() -> None:
     class Away(HollowRuntime):
         message = "no answer"
 
@@ -175,7 +175,7 @@ class Issuer:
         (0, YEAR_S, 1, "2"),
     ],
 )
-def test_a_token_is_renewed_whatever_the_date(skew_s, jump_s, wait_s, token) -> None:
+def test_token_is_renewed_despite_clock_skew_and_jumps(skew_s, jump_s, wait_s, token) -> None:
     async def main() -> str:
         clock = VirtualClock(skew_s=skew_s)
         tokens = TokenSource(Issuer(VirtualClock()), clock)
@@ -213,7 +213,7 @@ def config_map(name: str, namespace: str = "ns", text: str = "1") -> ConfigMap:
     return ConfigMap(metadata=ObjectMeta(name=name, namespace=namespace), data={"a": text})
 
 
-def test_the_largest_object_with_the_longest_name_is_kept(tmp_path: Path) -> None:
+def test_checkpoint_stores_the_largest_object_with_the_longest_name(tmp_path: Path) -> None:
     async def main() -> None:
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
         for length in (172, 173, 253):
@@ -224,7 +224,7 @@ def test_the_largest_object_with_the_longest_name_is_kept(tmp_path: Path) -> Non
     run(main())
 
 
-def test_files_that_cannot_be_read_count_as_missing(tmp_path: Path) -> None:
+def test_unreadable_checkpoint_files_count_as_missing(tmp_path: Path) -> None:
     async def main() -> None:
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
         await checkpoint.save_pod(pod())
@@ -237,7 +237,7 @@ def test_files_that_cannot_be_read_count_as_missing(tmp_path: Path) -> None:
     run(main())
 
 
-def test_failed_writes_are_logged_once_and_repeated(tmp_path: Path, caplog) -> None:
+def test_failed_checkpoint_writes_are_logged_once_and_retried(tmp_path: Path, caplog) -> None:
     async def main() -> None:
         (tmp_path / "checkpoints").touch()
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
@@ -286,7 +286,7 @@ def entries(root: object, *but: object) -> int:
     return count
 
 
-def test_jobs_and_a_crash_loop_leave_nothing_that_grows() -> None:
+def test_job_churn_and_a_crash_loop_leak_no_memory() -> None:
     async def churn(bench: Bench, names: range) -> int:
         for name in map("job-{}".format, names):
             ends = {"wherry.io/hollow-run-seconds": "1"}

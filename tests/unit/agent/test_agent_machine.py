@@ -30,7 +30,7 @@ STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.org\n"
         ),
     ],
 )
-def test_pods_get_servers_that_they_can_reach(
+def test_node_dns_servers_fall_back_to_systemd_resolved_upstreams(
     tmp_path: Path, etc: str, resolved: str | None, servers: tuple[str, ...]
 ) -> None:
     files = tmp_path / "etc", tmp_path / "resolved"
@@ -42,5 +42,5 @@ def test_pods_get_servers_that_they_can_reach(
     )
 
 
-def test_without_a_resolv_conf_there_is_no_server(tmp_path: Path) -> None:
+def test_without_a_resolv_conf_there_is_no_dns_server(tmp_path: Path) -> None:
     assert LinuxMachine(tmp_path, ResolvConf(tmp_path / "none")).dns().servers == ()

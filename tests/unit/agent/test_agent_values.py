@@ -80,7 +80,7 @@ def of_spec(**container: Any) -> tuple[Any, Container]:
         ("100$", "100$"),
     ],
 )
-def test_expansion(text: str, result: str) -> None:
+def test_variable_references_are_expanded(text: str, result: str) -> None:
     assert expand(text, {"A": "1", "B": "2"}) == result
 
 
@@ -94,7 +94,9 @@ def test_expansion(text: str, result: str) -> None:
         ({"fieldRef": {"fieldPath": "spec.nonsense"}}, "unsupported fieldPath: spec.nonsense"),
     ],
 )
-def test_what_is_missing_is_named(source: dict[str, Any], message: str) -> None:
+def test_missing_config_map_secret_or_key_is_named_in_the_error(
+    source: dict[str, Any], message: str
+) -> None:
     made, container = of_spec(env=[{"name": "X", "valueFrom": source}])
     references = ReferencedObjects({"m": ConfigMap()}, {"s": Secret()})
     with pytest.raises(ContainerConfigError) as caught:
@@ -114,7 +116,7 @@ def test_a_secret_that_is_not_text_never_becomes_a_variable(encoded: str) -> Non
     assert environment(*replaced, references, NODE, ()) == {"K": "x", "TEXT": "ä"}
 
 
-def test_env_from_and_order() -> None:
+def test_env_overrides_env_from_and_resolves_in_order() -> None:
     made, container = of_spec(
         envFrom=[
             {"configMapRef": {"name": "m"}},
@@ -149,7 +151,7 @@ def test_env_from_and_order() -> None:
         ("status.podIPs", "10.0.0.2,fd00::2"),
     ],
 )
-def test_fields(path: str, value: str) -> None:
+def test_downward_api_field_refs_resolve_to_pod_fields(path: str, value: str) -> None:
     made = pod(metadata={"labels": {"a.b/c": "1", "q": 'say "hi"'}})
     assert field_value(made, path, NODE, ("10.0.0.2", "fd00::2")) == value
 
@@ -164,7 +166,9 @@ def test_fields(path: str, value: str) -> None:
         ("requests.memory", "1", "0"),
     ],
 )
-def test_resource_fields(resource: str, divisor: str, value: str) -> None:
+def test_resource_field_ref_divides_requests_and_limits_by_the_divisor(
+    resource: str, divisor: str, value: str
+) -> None:
     _, container = of_spec(
         resources={"limits": {"cpu": "1.5", "memory": "64Mi"}, "requests": {"cpu": "250m"}}
     )
@@ -187,7 +191,7 @@ def test_annotations_are_quoted_as_in_go() -> None:
         ({}, {"runAsUser": 7}, 0o400, None),
     ],
 )
-def test_a_token_belongs_to_the_only_user(
+def test_token_file_is_owned_by_the_pods_single_run_as_user(
     of_pod: dict[str, int], of_init: dict[str, int], mode: int, owner: int | None
 ) -> None:
     source = {"projected": {"defaultMode": 0o400, "sources": [{"serviceAccountToken": {}}]}}
@@ -198,13 +202,13 @@ def test_a_token_belongs_to_the_only_user(
     assert files == [VolumeFile("token", b"t", mode, owner)]
 
 
-def test_a_limit_that_is_not_set_is_the_nodes() -> None:
+def test_unset_limit_resolves_to_the_nodes_allocatable() -> None:
     _, container = of_spec()
     assert resource_value(container, "limits.memory", "1Gi", NODE) == "8"
     assert resource_value(container, "limits.cpu", "1", NODE) == "4"
 
 
-def test_service_variables() -> None:
+def test_service_environment_variables_are_generated() -> None:
     def service(namespace: str, name: str, ip: str) -> Service:
         spec = {"clusterIP": ip, "ports": [{"port": 443, "name": "https"}]}
         meta = {"namespace": namespace, "name": name}
@@ -243,7 +247,9 @@ def test_service_variables() -> None:
         ({"requests": {"memory": "1Ki"}}, "Burstable", 999),
     ],
 )
-def test_quality_of_service(resources: dict[str, Any], qos: str, oom: int) -> None:
+def test_qos_class_and_oom_score_follow_from_resources(
+    resources: dict[str, Any], qos: str, oom: int
+) -> None:
     made, container = of_spec(resources=resources)
     assert qos_class(made) == qos
     assert container_resources(made, container, 8 << 30).oom_score_adj == oom
@@ -253,11 +259,13 @@ def test_quality_of_service(resources: dict[str, Any], qos: str, oom: int) -> No
     ("millicores", "shares", "quota"),
     [(0, 2, 0), (1, 2, 1000), (250, 256, 25_000), (4000, 4096, 400_000)],
 )
-def test_cpu(millicores: int, shares: int, quota: int) -> None:
+def test_millicores_convert_to_cpu_shares_and_quota(
+    millicores: int, shares: int, quota: int
+) -> None:
     assert (cpu_shares(millicores), cpu_quota_us(millicores)) == (shares, quota)
 
 
-def test_the_pods_cgroup() -> None:
+def test_pod_cgroup_limits_follow_from_container_resources() -> None:
     limits = {"limits": {"cpu": "500m", "memory": "64Mi"}}
     made = pod(
         {
@@ -323,7 +331,9 @@ SOURCES = ProjectionSources(
         ({"hostPath": {"path": "/x"}}, None),
     ],
 )
-def test_files_of_volumes(source: dict[str, Any], files: list[VolumeFile] | None) -> None:
+def test_volume_sources_render_to_the_expected_files(
+    source: dict[str, Any], files: list[VolumeFile] | None
+) -> None:
     made, of = volume(**source)
     assert render_volume(of, made, SOURCES) == files
 
@@ -349,13 +359,13 @@ def test_files_of_volumes(source: dict[str, Any], files: list[VolumeFile] | None
         ({"configMap": {"name": "m", "items": [{"key": "a", "path": "..d"}]}}, "invalid path: ..d"),
     ],
 )
-def test_volumes_that_cannot_be(source: dict[str, Any], message: str) -> None:
+def test_unrenderable_volume_raises_a_mount_error(source: dict[str, Any], message: str) -> None:
     made, of = volume(**source)
     with pytest.raises(MountError, match=f"^{message}$".replace(".", r"\.")):
         render_volume(of, made, SOURCES)
 
 
-def test_all_that_a_pod_refers_to() -> None:
+def test_referenced_config_maps_secrets_and_tokens_are_collected() -> None:
     made = pod(
         {
             "imagePullSecrets": [{"name": "pull"}],
@@ -424,11 +434,13 @@ CLUSTER = ("ns.svc.cluster.local", "svc.cluster.local", "cluster.local", "exampl
         ),
     ],
 )
-def test_dns(spec: dict[str, Any], settings: DnsSettings) -> None:
+def test_pod_dns_settings_follow_from_dns_policy_and_config(
+    spec: dict[str, Any], settings: DnsSettings
+) -> None:
     assert dns_settings(pod(spec), SETTINGS) == settings
 
 
-def test_sandboxes() -> None:
+def test_sandbox_config_and_hosts_file_follow_from_the_pod() -> None:
     made = pod(
         {
             "hostname": "web",
@@ -462,7 +474,7 @@ def test_sandboxes() -> None:
 IMAGE = Image("sha256:1", ("i:1",))
 
 
-def test_containers() -> None:
+def test_container_config_follows_from_the_container_spec() -> None:
     made, container = of_spec(command=["run", "$(A)"], args=["$$(A)"], tty=True)
     start = StartContainer("c", 2, 20.0)
     config = container_config(made, container, start, IMAGE, {"A": "x"}, (), SETTINGS)
@@ -473,7 +485,7 @@ def test_containers() -> None:
     assert config.security.seccomp == "RuntimeDefault"
 
 
-def test_security() -> None:
+def test_container_security_context_overrides_the_pods() -> None:
     whole = {"runAsUser": 5, "fsGroup": 7, "supplementalGroups": [8], "runAsGroup": 6}
     own = {
         "runAsUser": 9,
@@ -506,7 +518,9 @@ def test_security() -> None:
         ({"runAsUser": 1}, IMAGE, ""),
     ],
 )
-def test_run_as_non_root(context: dict[str, Any], image: Image, message: str) -> None:
+def test_run_as_non_root_rejects_a_container_running_as_root(
+    context: dict[str, Any], image: Image, message: str
+) -> None:
     made, container = of_spec(securityContext={"runAsNonRoot": True, **context})
     if not message:
         assert (
@@ -518,7 +532,7 @@ def test_run_as_non_root(context: dict[str, Any], image: Image, message: str) ->
     assert message in str(caught.value)
 
 
-def test_admission() -> None:
+def test_node_admission_checks_pod_count_host_ports_and_node_selector() -> None:
     identity = NodeIdentity("n", "192.0.2.1", max_pods=1)
     node = msgspec.convert({"metadata": {"name": "n", "labels": {"disk": "ssd"}}}, Node)
     port = {"containers": [{"name": "c", "image": "i", "ports": [{"hostPort": 80}]}]}
@@ -547,7 +561,9 @@ def test_admission() -> None:
         ("----", [None, None, False, False]),
     ],
 )
-def test_probe_thresholds(answers: str, verdicts: list[bool | None]) -> None:
+def test_probe_verdict_follows_success_and_failure_thresholds(
+    answers: str, verdicts: list[bool | None]
+) -> None:
     counter = ProbeCounter(success_threshold=2, failure_threshold=3)
     got = []
     for answer in answers:
@@ -566,7 +582,7 @@ def test_probe_thresholds(answers: str, verdicts: list[bool | None]) -> None:
         ("nginx@sha256:abc", "IfNotPresent"),
     ],
 )
-def test_default_pull_policy(image: str, policy: str) -> None:
+def test_default_pull_policy_follows_from_the_image_tag(image: str, policy: str) -> None:
     assert pull_policy(Container(image=image)) == policy
 
 
@@ -574,7 +590,9 @@ def test_default_pull_policy(image: str, policy: str) -> None:
     ("share", "gone"),
     [(0.84, []), (0.86, ["old"]), (0.90, ["old", "mid"]), (1.0, ["old", "mid", "new"])],
 )
-def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
+def test_image_gc_removes_least_recently_used_images_as_the_disk_fills(
+    share: float, gone: list[str]
+) -> None:
     images = [
         Image(n, digests=(f"{n}@sha256:1",), size_bytes=60, pinned=n == "pause")
         for n in ("new", "old", "used", "mid", "pause", "young")
@@ -589,7 +607,7 @@ def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
 
 
 @pytest.mark.parametrize("loaded", [False, True])
-def test_an_image_from_an_archive_is_spared(loaded: bool) -> None:
+def test_image_gc_spares_an_image_loaded_from_an_archive(loaded: bool) -> None:
     images = [Image("loaded", ("shop:1",)), Image("replaced")]
     disk = Filesystem(ResourceSupply(1000, 100), ResourceSupply(0, 0), 900)
     chosen = images_to_remove(
@@ -598,7 +616,7 @@ def test_an_image_from_an_archive_is_spared(loaded: bool) -> None:
     assert chosen == (images if loaded else images[1:])
 
 
-def test_resolv_conf() -> None:
+def test_resolv_conf_is_parsed_into_servers_searches_and_options() -> None:
     text = "# x\nsearch a b\nnameserver 1.1.1.1\nnameserver 8.8.8.8\noptions edns0 trust-ad\nsearch c\n"
     wanted = DnsSettings(("1.1.1.1", "8.8.8.8"), ("c",), ("edns0", "trust-ad"))
     assert parse_resolv_conf(text) == wanted
@@ -629,7 +647,7 @@ def test_a_small_pod_cannot_make_a_huge_environment(fields: dict[str, Any]) -> N
         environment(*of_spec(**fields), references, NODE, ())
 
 
-def test_nor_huge_arguments_and_open_parentheses_cost_little() -> None:
+def test_argument_expansion_is_bounded_in_size_and_time() -> None:
     with pytest.raises(ContainerConfigError, match="more than 6 MiB"):
         expand_all(["$(BIG)"] * 20, {"BIG": "x" * 500_000})
     text = "$(A)" + "$(" * 500_000 + "$$"

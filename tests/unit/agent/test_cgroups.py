@@ -76,18 +76,18 @@ def unified(tmp_path: Path) -> Path:
         ("/lab-a/kubepods", "/lab_a.slice/lab_a-kubepods.slice"),
     ],
 )
-def test_systemd_finds_the_parents_of_a_slice_in_its_name(path: str, slices: str) -> None:
+def test_cgroup_path_converts_to_nested_systemd_slice_names(path: str, slices: str) -> None:
     assert driver_path(path, SYSTEMD) == slices
     assert driver_path(path, CGROUPFS) == path
 
 
-def test_a_pod_is_found_under_the_names_of_both_drivers() -> None:
+def test_pod_cgroup_is_found_under_both_drivers_names() -> None:
     made = pod(metadata={"uid": "a-b"})
     for driver in CgroupDriver:
         assert pod_cgroup(made, "", driver).path in candidate_cgroup_paths("a-b", "")
 
 
-def test_a_class_weighs_what_its_pods_ask_for() -> None:
+def test_qos_class_cpu_shares_are_the_sum_of_its_pods_requests() -> None:
     def asking(cpu: str, memory: str = "1Mi", **status: str) -> Pod:
         amounts = {"cpu": cpu, "memory": memory}
         container = {"name": "c", "image": "i:1", "resources": {"requests": amounts}}
@@ -136,7 +136,7 @@ def test_the_driver_is_read_from_containerd_1s_configuration(
 
 
 @pytest.mark.parametrize("text", ["", "{}", "not json", '{"containerd": 1}'])
-def test_a_runtime_that_shows_no_configuration_has_plain_cgroups(text: str) -> None:
+def test_runtime_without_visible_configuration_defaults_to_cgroupfs(text: str) -> None:
     assert configuration(text) == ContainerdConfig(CGROUPFS, "")
 
 
@@ -173,7 +173,7 @@ def test_a_slice_that_was_stopped_meanwhile_is_made_again(unified: Path) -> None
     assert systemd.slices == {NAME}
 
 
-def test_a_slice_is_stopped_and_only_where_it_is(unified: Path) -> None:
+def test_pod_slice_is_stopped_only_where_it_exists(unified: Path) -> None:
     systemd = FakeSystemd(unified)
     cgroups = LinuxCgroups(unified, systemd)
     cgroups.ensure(LIMITED)
@@ -194,7 +194,9 @@ def test_cgroup_v1_has_other_names_for_limits(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("there", "enabled"), [("cpu io memory pids", "+cpu +memory +pids"), ("cpu pids", "+cpu +pids")]
 )
-def test_a_missing_controller_costs_no_other(unified: Path, there: str, enabled: str) -> None:
+def test_missing_cgroup_controller_does_not_disable_the_others(
+    unified: Path, there: str, enabled: str
+) -> None:
     (unified / "cgroup.controllers").write_text(there)
     LinuxCgroups(unified).ensure(PodCgroup("/kubepods/podu", 1024, 50_000, 1 << 20))
     assert (unified / "kubepods/cgroup.subtree_control").read_text() == enabled
@@ -241,7 +243,7 @@ def test_cgroups_of_pods_that_are_gone_are_swept(unified: Path) -> None:
     assert left == {"podhere", "burstable", "besteffort"}
 
 
-def test_what_systemd_refuses_is_one_line_and_no_obstacle(
+def test_systemd_error_is_logged_once_and_is_not_fatal(
     unified: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     def refuse(arguments: Sequence[str]) -> None:
@@ -258,7 +260,7 @@ def test_what_systemd_refuses_is_one_line_and_no_obstacle(
     assert record.exc_info is None
 
 
-def test_limit_that_cannot_be_set_is_returned(unified: Path) -> None:
+def test_failure_to_set_a_cgroup_limit_is_returned_as_a_message(unified: Path) -> None:
     cgroups, limited = LinuxCgroups(unified), PodCgroup("/kubepods/podu", 2, 0, 1 << 20)
     (unified / "kubepods/podu/memory.max").mkdir(parents=True)
     assert cgroups.ensure(limited).endswith("podu/memory.max: Is a directory")
@@ -271,7 +273,9 @@ def test_limit_that_cannot_be_set_is_returned(unified: Path) -> None:
     ("version", "shown", "has_cdi"),
     [("1.6.20", "{}", False), ("v2.1.9", '{"enableCDI": false}', False), ("v2.4.0", "{}", True)],
 )
-def test_containerd_without_the_setting_enable_cdi(version: str, shown: str, has_cdi: bool) -> None:
+def test_cdi_support_follows_from_containerd_version_and_config(
+    version: str, shown: str, has_cdi: bool
+) -> None:
     found = features(StatusResponse(), configuration(shown), RuntimeVersion("containerd", version))
     assert found.cdi is has_cdi
 

@@ -55,7 +55,9 @@ async def collect(path: Path, options: LogOptions) -> str:
         (LogOptions(since=1767225604.0), "err\nlast\n"),
     ],
 )
-def test_selection(tmp_path: Path, options: LogOptions, text: str) -> None:
+def test_log_options_select_the_returned_lines(
+    tmp_path: Path, options: LogOptions, text: str
+) -> None:
     path = tmp_path / "0.log"
     path.write_text(
         line(1, "one")
@@ -67,7 +69,7 @@ def test_selection(tmp_path: Path, options: LogOptions, text: str) -> None:
     assert asyncio.run(collect(path, options)) == text
 
 
-def test_a_time_stands_only_where_a_line_begins(tmp_path: Path) -> None:
+def test_timestamp_is_printed_only_at_the_start_of_a_split_line(tmp_path: Path) -> None:
     path = tmp_path / "0.log"
     path.write_text(line(2, "two ", "P") + line(3, "parts"))
     text = asyncio.run(collect(path, LogOptions(timestamps=True)))
@@ -86,7 +88,7 @@ def test_a_time_stands_only_where_a_line_begins(tmp_path: Path) -> None:
         (LogOptions(stream="stderr"), "", False),
     ],
 )
-def test_a_log_in_memory(options: LogOptions, text: str, full: bool) -> None:
+def test_log_options_apply_to_an_in_memory_log(options: LogOptions, text: str, full: bool) -> None:
     lines = [line(1, "one").encode(), line(2, "two").encode()]
     assert filter_log(lines, options) == (text.encode(), full)
 
@@ -117,7 +119,7 @@ def test_a_long_file_is_read_from_its_end_and_in_chunks(tmp_path: Path) -> None:
     assert len(asyncio.run(collect(huge, LogOptions()))) == 3 * CHUNK + 1 + 4
 
 
-def test_what_a_crash_cut_short_is_passed_over(tmp_path: Path) -> None:
+def test_truncated_last_log_record_is_skipped(tmp_path: Path) -> None:
     path = tmp_path / "0.log"
     path.write_text(line(1, "one") + "2026-01-01T0")
     assert asyncio.run(collect(path, LogOptions())) == "one\n"
@@ -151,7 +153,7 @@ def test_following_goes_on_after_a_rotation_and_ends_with_the_container(tmp_path
     assert asyncio.run(collect(path, LogOptions())) == "one\ntwo\n"
 
 
-def test_five_files_are_kept(tmp_path: Path) -> None:
+def test_log_rotation_keeps_five_files(tmp_path: Path) -> None:
     path = tmp_path / "0.log"
     for number in range(8):
         path.write_text(line(number, "x"))
@@ -184,7 +186,7 @@ class Reopening(HollowRuntime):
         self.reopened += 1
 
 
-def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None:
+def test_log_rotation_is_undone_if_the_runtime_cannot_reopen_the_file(tmp_path: Path) -> None:
     async def main() -> None:
         clock = virtual_loop.VirtualClock()
         runtime = Reopening(clock)
@@ -204,7 +206,7 @@ def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None
     virtual_loop.run(main())
 
 
-def test_there_is_no_log(tmp_path: Path) -> None:
+def test_missing_log_file_raises_file_not_found(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         asyncio.run(collect(tmp_path / "none", LogOptions()))
 

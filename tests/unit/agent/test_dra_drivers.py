@@ -14,7 +14,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.plugin import PluginError
 
 
-def test_slices_outlast_a_restart_of_their_driver_but_not_its_removal() -> None:
+def test_resource_slices_survive_a_driver_restart_but_not_its_removal() -> None:
     async def story(w: World) -> None:
         async def left_after(seconds: float) -> list[str]:
             await asyncio.sleep(seconds)

@@ -55,7 +55,7 @@ CRITICAL = 2_000_000_000
         ("image_gc_low_threshold", 90, "must not be above"),
     ],
 )
-def test_a_bad_flag_is_named(flag: str, text: Any, message: str) -> None:
+def test_invalid_eviction_flag_is_rejected(flag: str, text: Any, message: str) -> None:
     with pytest.raises(click.BadParameter, match=message):
         ResourceFlags(**{flag: text}).parse_settings()
 
@@ -73,7 +73,9 @@ def test_a_bad_flag_is_named(flag: str, text: Any, message: str) -> None:
         ("pid.available", ResourceSupply(32768, 99), ["PIDPressure"]),
     ],
 )
-def test_default_thresholds(signal: str, supply: ResourceSupply, conditions: list[str]) -> None:
+def test_default_eviction_thresholds_set_pressure_conditions(
+    signal: str, supply: ResourceSupply, conditions: list[str]
+) -> None:
     thresholds = ResourceFlags().parse_settings().eviction.thresholds
     assert (
         list(PressureState().next_state(thresholds, {signal: supply}, 0, 300).conditions)
@@ -81,7 +83,7 @@ def test_default_thresholds(signal: str, supply: ResourceSupply, conditions: lis
     )
 
 
-def test_a_soft_threshold_over_time() -> None:
+def test_soft_threshold_evicts_only_after_its_grace_period() -> None:
     flags = ResourceFlags(
         eviction_hard="",
         eviction_soft="pid.available<10%",
@@ -126,7 +128,9 @@ def using(name: str, used: int, request: int = 0, priority: int = 0, rootfs: int
         ("pid.available", "within near far important"),
     ],
 )
-def test_who_goes_first(signal: str, order: str) -> None:
+def test_pods_are_ranked_for_eviction_by_request_priority_and_usage(
+    signal: str, order: str
+) -> None:
     pods = [
         using("within", 900, request=1000),
         using("important", 500, priority=1),
@@ -168,7 +172,9 @@ def test_logs_and_the_writable_layer_count_against_limits(logs: int, message: st
         ({"priority": CRITICAL}, "PIDPressure", False),
     ],
 )
-def test_new_pods_under_pressure(spec: dict[str, Any], condition: str, refused: bool) -> None:
+def test_node_pressure_conditions_decide_admission_of_new_pods(
+    spec: dict[str, Any], condition: str, refused: bool
+) -> None:
     assert (pressure_rejection(pod(spec), [condition]) is not None) == refused
 
 
@@ -190,7 +196,7 @@ class SmallDisk(StatsInspector):
         )
 
 
-def test_the_containers_of_an_evicted_pod_go_without_disk_pressure() -> None:
+def test_evicted_pods_containers_are_removed_even_without_disk_pressure() -> None:
     async def story(b: Bench) -> None:
         await b.create("p", restartPolicy="Never", annotations={"wherry.io/hollow-exit-code": "0"})
         uid = (await b.create("evicted"))["metadata"]["uid"]
@@ -204,7 +210,7 @@ def test_the_containers_of_an_evicted_pod_go_without_disk_pressure() -> None:
     play(story)
 
 
-def test_garbage_goes_before_pods_and_no_more_pods_than_needed() -> None:
+def test_garbage_collection_precedes_eviction_and_eviction_is_minimal() -> None:
     async def main() -> None:
         clock = virtual_loop.VirtualClock()
         api, events = FakeApi(clock), list[str]()

@@ -29,7 +29,7 @@ async def start(bench: Bench, listens_s: float, **probes: dict) -> list[float]:
 @pytest.mark.parametrize(
     ("action", "listens_s", "found_s"), [(TCP, 0.3, 0.4), (TCP, 3, 3.75), (EXEC, 3, 4.1)]
 )
-def test_a_server_is_ready_soon_after_it_listens(kind, action, listens_s, found_s):
+def test_pod_turns_ready_soon_after_its_server_listens(kind, action, listens_s, found_s):
     async def scenario(bench: Bench) -> None:
         times = await start(bench, listens_s, **{kind: action})
         await asyncio.sleep(found_s + 1)

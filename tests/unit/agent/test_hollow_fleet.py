@@ -51,7 +51,7 @@ class SlowRuntime(HollowRuntime):
         return await super().version()
 
 
-def test_an_agent_waits_for_its_runtime_whatever_that_says() -> None:
+def test_agent_waits_for_a_starting_runtime_whatever_error_it_gives() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.kill()
         bench.runtimes["hollow-0"] = SlowRuntime(bench.clock)
@@ -75,7 +75,7 @@ class FullDisk(HollowRuntime):
         return await super().run_sandbox(config)
 
 
-def test_what_fails_on_any_day_is_one_line_and_tried_again(
+def test_routine_runtime_error_is_logged_without_traceback_and_retried(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scenario(bench: Bench) -> None:
@@ -156,7 +156,9 @@ def test_a_crashing_container_backs_off_as_the_kubelet_does() -> None:
     ("policy", "code", "end"),
     [("Never", "0", "Succeeded"), ("Never", "7", "Failed"), ("OnFailure", "0", "Succeeded")],
 )
-def test_a_pod_comes_to_its_end(policy: str, code: str, end: str) -> None:
+def test_finished_pods_phase_follows_exit_code_and_restart_policy(
+    policy: str, code: str, end: str
+) -> None:
     async def scenario(bench: Bench) -> None:
         annotations = {"wherry.io/hollow-run-seconds": "5", "wherry.io/hollow-exit-code": code}
         await bench.create("p", annotations=annotations, restartPolicy=policy)
@@ -168,7 +170,7 @@ def test_a_pod_comes_to_its_end(policy: str, code: str, end: str) -> None:
     play(scenario)
 
 
-def test_a_deleted_pod_goes_and_leaves_nothing() -> None:
+def test_deleted_pod_is_removed_from_runtime_and_agent() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p")
         await bench.until(ready)
@@ -223,7 +225,7 @@ def test_a_lost_sandbox_is_made_again() -> None:
     play(scenario)
 
 
-def test_late_readiness() -> None:
+def test_ready_after_annotation_delays_readiness() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", annotations={"wherry.io/hollow-ready-after": "7"})
         loop = asyncio.get_running_loop()
@@ -259,7 +261,7 @@ def test_a_deletion_does_not_wait_for_a_slow_start() -> None:
     play(scenario, start_latency_s=1000.0)
 
 
-def test_side_cars_and_init_containers() -> None:
+def test_pod_with_init_and_sidecar_containers_becomes_ready() -> None:
     async def scenario(bench: Bench) -> None:
         inits = [
             {"name": "i", "image": "i:1"},
@@ -333,7 +335,7 @@ def test_pod_level_resources_are_resized(policy: str, restarts: int, *, added: b
     play(scenario)
 
 
-def test_pods_that_left_while_the_agent_was_dead_are_removed() -> None:
+def test_pods_deleted_while_the_agent_was_down_are_removed() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p")
         await bench.until(ready)
@@ -365,7 +367,7 @@ def asking(requests: Json, **more: Any) -> list[Json]:
 
 
 @pytest.mark.parametrize("resource", ["cpu", "example.com/dongle"])
-def test_a_pod_without_room_is_refused(resource: str) -> None:
+def test_pod_exceeding_node_capacity_is_rejected_with_out_of_resource(resource: str) -> None:
     async def advertise(bench: Bench, count: str | None) -> None:
         patch = orjson.dumps({"status": {"capacity": {"example.com/dongle": count}}})
         await bench.api.patch(NODE, "hollow-0", patch, subresource="status")
@@ -398,7 +400,7 @@ class Graceful(HollowRuntime):
         self.crash(container_id, 0)
 
 
-def test_restarts_and_resizes() -> None:
+def test_resize_with_restart_container_policy_restarts_the_container() -> None:
     policy = [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]
 
     async def resize(bench: Bench, cpu: str) -> None:

@@ -22,7 +22,7 @@ LIVES: list[tuple[dict[str, str], tuple[float, int, str] | None]] = [
 
 
 @pytest.mark.parametrize(("annotations", "life"), LIVES)
-def test_what_annotations_say(
+def test_annotations_set_run_time_exit_code_and_reason(
     annotations: dict[str, str], life: tuple[float, int, str] | None
 ) -> None:
     assert simulated_exit(annotations, init=False) == life
@@ -32,13 +32,13 @@ def test_what_annotations_say(
 
 
 @pytest.mark.parametrize("code", ["", "x", "-1", "256", "1.0", "\u0663"])
-def test_codes_that_are_none(code: str) -> None:
+def test_invalid_exit_code_annotation_is_rejected(code: str) -> None:
     with pytest.raises(RuntimeRefusedError, match=r"hollow-exit-code: .* is not a number from 0"):
         simulated_exit({EXIT_CODE: code}, init=False)
 
 
 @pytest.mark.parametrize("text", ["", "soon", "-1", "inf", "nan"])
-def test_seconds_that_are_none(text: str) -> None:
+def test_invalid_seconds_annotation_is_rejected(text: str) -> None:
     with pytest.raises(RuntimeRefusedError, match=f'"{text}" is not a number of seconds'):
         annotation_seconds({RUN_SECONDS: text}, RUN_SECONDS)
     with pytest.raises(RuntimeRefusedError):

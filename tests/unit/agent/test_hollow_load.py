@@ -41,7 +41,7 @@ def test_pods_of_two_nodes_share_their_load() -> None:
     run(main())
 
 
-def test_a_load_is_a_quantity() -> None:
+def test_load_annotation_is_parsed_as_a_cpu_quantity() -> None:
     assert (annotated_cpu_load({}), annotated_cpu_load({LOAD: "250m"})) == (None, 0.25)
     for text in ("much", "-1"):
         with pytest.raises(RuntimeRefusedError, match="is not a number of CPUs"):

@@ -64,12 +64,12 @@ def settings(rules: list[Json], **metadata: Any) -> dict[str, str]:
         ({"owner": "Deployment", "image": "nginx"}, False),
     ],
 )
-def test_match(match: Json, *, matches: bool) -> None:
+def test_rule_applies_only_to_pods_its_match_selects(match: Json, *, matches: bool) -> None:
     assert bool(settings([{"match": match, "exitCode": 1}])) == matches
 
 
 @pytest.mark.parametrize(("job", "matches"), [("backup-29971184", True), ("backup-2", False)])
-def test_a_cron_job_is_known_by_the_name_of_its_job(job: str, *, matches: bool) -> None:
+def test_cron_job_owner_is_matched_by_the_name_of_its_job(job: str, *, matches: bool) -> None:
     rules = [{"match": {"owner": "CronJob/backup"}, "exitCode": 1}]
     assert bool(settings(rules, ownerReferences=[{"kind": "Job", "name": job}])) == matches
 
@@ -103,13 +103,13 @@ def test_later_rules_win_field_by_field_and_annotations_over_all() -> None:
         ("{oom: true, oom: false}", 'key "oom" already set'),
     ],
 )
-def test_mistakes_are_named(rule: str, said: str) -> None:
+def test_invalid_rule_is_rejected_with_a_reason(rule: str, said: str) -> None:
     with pytest.raises(ConfigError, match="cannot use the rules") as caught:
         parse_rules(f"rules: [{rule}]")
     assert said in str(caught.value)
 
 
-def test_a_file_as_windows_saves_it_survives_the_way_to_another_process(tmp_path: Path) -> None:
+def test_rules_file_from_windows_parses_and_round_trips(tmp_path: Path) -> None:
     text = "rules:\r\n- match: {labels: {v: 1.10}}\r\n  load: 2\r\n  runSeconds: '3'\r\n"
     text += "  creates: [{kind: Secret, name: s, data: {pin: 0123, word: grün}}]\r\n"
     (path := tmp_path / "rules.yaml").write_bytes(text.encode("utf-16"))
@@ -120,7 +120,7 @@ def test_a_file_as_windows_saves_it_survives_the_way_to_another_process(tmp_path
     assert parse_rules(encode_rules(every)) == parse_rules(every) == every
 
 
-def test_flags(tmp_path: Path) -> None:
+def test_hollow_flags_translate_to_rules(tmp_path: Path) -> None:
     assert HollowFlags().rules() == HollowFlags().agent_arguments(has_hollow_nodes=False) == ()
     both = HollowFlags(hollow_complete_jobs=True, hollow_check_references=True)
     assert both.rules() == KIT_RULES
@@ -168,7 +168,7 @@ async def job_pod(bench: Bench, name: str, annotations: Json | None = None, **sp
     await bench.api.create(POD, orjson.dumps(body), "default")
 
 
-def test_pods_of_jobs_succeed_only_by_rule_and_sidecars_outlast_them() -> None:
+def test_job_pods_succeed_only_by_rule_and_sidecars_keep_running() -> None:
     async def scenario(bench: Bench) -> None:
         await job_pod(bench, "before")
         await bench.until(ready, "before")
@@ -200,7 +200,7 @@ KEY = {"name": "A", "valueFrom": {"secretKeyRef": {"name": "x", "key": "k"}}}
         (MOUNTS, {"configMap": {"name": "x"}}, None, 'volume "v" : configmap "x" not found'),
     ],
 )
-def test_a_pod_waits_for_its_reference_or_for_a_waiver(
+def test_pod_waits_for_a_missing_reference_unless_a_rule_waives_it(
     own: Json, volume: Json, kind: Any, said: str
 ) -> None:
     async def scenario(bench: Bench) -> None:
@@ -220,7 +220,7 @@ def test_a_pod_waits_for_its_reference_or_for_a_waiver(
     play(scenario)
 
 
-def test_references_that_keep_no_real_pod_waiting() -> None:
+def test_optional_and_unused_references_do_not_block_a_pod() -> None:
     async def scenario(bench: Bench) -> None:
         bench.fleet.set_rules(KIT_RULES)
         from_file = {"fileKeyRef": {"volumeName": "v", "path": "env", "key": "k"}}
@@ -239,7 +239,7 @@ def test_references_that_keep_no_real_pod_waiting() -> None:
     play(scenario)
 
 
-def test_a_job_leaves_objects_behind_unless_it_fails_or_they_exist() -> None:
+def test_job_rule_creates_objects_unless_the_job_fails_or_they_exist() -> None:
     creates = [
         {"kind": "Secret", "name": "x", "data": {"k": "a"}},
         {"kind": "ConfigMap", "name": "old", "data": {"k": "a"}},
@@ -276,7 +276,7 @@ def test_a_rule_makes_a_running_pod_unready_until_it_is_taken_back() -> None:
     play(scenario)
 
 
-def test_an_image_has_a_user_that_is_not_root() -> None:
+def test_hollow_image_satisfies_run_as_non_root() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", securityContext={"runAsNonRoot": True})
         await bench.until(ready, within_s=3)
@@ -284,7 +284,7 @@ def test_an_image_has_a_user_that_is_not_root() -> None:
     play(scenario)
 
 
-def test_http_hooks_connect_nowhere() -> None:
+def test_http_hooks_of_hollow_pods_open_no_connection() -> None:
     """On a real loop, because the virtual one has no sockets."""
     connections = []
 
@@ -307,7 +307,7 @@ def test_http_hooks_connect_nowhere() -> None:
 
 
 @pytest.mark.parametrize(("ip", "made_up"), [("127.0.0.1", True), ("192.0.2.7", False)])
-def test_nodes_on_loopback_make_up_addresses_and_are_still_reached(
+def test_hollow_nodes_on_loopback_get_synthetic_ips_and_stay_reachable(
     ip: str, *, made_up: bool
 ) -> None:
     async def main() -> None:

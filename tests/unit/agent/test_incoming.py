@@ -36,7 +36,7 @@ def merge(volume: Path, files: dict[str, str], meanwhile=lambda: None, **flags: 
         assert not any((volume.parent / INCOMING).iterdir())
 
 
-def test_new_files_join_the_old(volume):
+def test_import_merges_new_files_with_existing_ones(volume):
     merge(volume, {"d/new": "new", "e/new": "new"})
     assert texts(volume) == {"d/old": "old", "d/both": "old", "d/new": "new", "e/new": "new"}
 
@@ -49,7 +49,7 @@ def test_new_files_join_the_old(volume):
         ({"d/both/x": "new"}, True, "'d/both' is a directory on one side only"),
     ],
 )
-def test_a_conflict_changes_nothing(volume, files, overwrite, told):
+def test_import_with_a_file_conflict_changes_nothing(volume, files, overwrite, told):
     with pytest.raises(FileExistsError, match=told):
         merge(volume, files, overwrite=overwrite)
     assert texts(volume) == {"d/old": "old", "d/both": "old"}
@@ -73,7 +73,7 @@ def test_a_link_that_a_pod_makes_during_the_import_is_not_followed(volume, tmp_p
     assert texts(outside) == {"own": "own"}
 
 
-def test_a_tree_that_has_ended_early_is_not_accepted(volume):
+def test_truncated_import_is_rejected(volume):
     incoming = IncomingTree(volume)
     with pytest.raises(OSError, match="ended early"):
         incoming.sync()

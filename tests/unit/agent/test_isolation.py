@@ -21,7 +21,7 @@ LOCAL = {"type": "Localhost", "localhostProfile": "own"}
 
 
 @pytest.mark.parametrize("root_id", [0, 131072])
-def test_every_field_reaches_the_runtime(root_id: int) -> None:
+def test_security_context_fields_are_passed_to_the_runtime(root_id: int) -> None:
     whole = {
         "runAsGroup": 7,
         "seLinuxOptions": {"level": "s0:c1"},
@@ -48,7 +48,7 @@ def test_every_field_reaches_the_runtime(root_id: int) -> None:
     assert sandbox_message(outer).annotations[ROOT_ID_ANNOTATION] == str(root_id)
 
 
-def test_apparmors_old_annotation_counts() -> None:
+def test_legacy_apparmor_annotation_is_honoured() -> None:
     annotations = {"container.apparmor.security.beta.kubernetes.io/c": "unconfined"}
     made = pod(
         {"securityContext": {"appArmorProfile": LOCAL}}, metadata={"annotations": annotations}
@@ -66,13 +66,13 @@ def test_apparmors_old_annotation_counts() -> None:
         ("net/a/eth0.1", {"hostNetwork": True}, '"net.a.eth0/1" not allowed with host Net enabled'),
     ],
 )
-def test_sysctls(name, spec, why) -> None:
+def test_pod_sysctls_are_checked_against_the_allow_list(name, spec, why) -> None:
     made = pod({"securityContext": {"sysctls": [{"name": name}]}, **spec})
     assert why_forbidden(made, parse_allowed(["kernel.msg*, net.*"])) == why
 
 
 @pytest.mark.parametrize("pattern", ["*", "kernel.*", "vm.swappiness"])
-def test_sysctls_of_the_whole_node_cannot_be_allowed(pattern: str) -> None:
+def test_non_namespaced_sysctls_cannot_be_allowed(pattern: str) -> None:
     with pytest.raises(ConfigError, match="not known to be namespaced"):
         parse_allowed([pattern])
 

@@ -42,7 +42,7 @@ def test_each_container_has_its_own_events() -> None:
     play(scenario)
 
 
-def test_a_successor_starts_as_soon_as_the_host_port_is_free() -> None:
+def test_replacement_pod_starts_as_soon_as_the_host_port_is_free() -> None:
     async def scenario(bench: Bench) -> None:
         server = {"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 80}]}
         await bench.create("old", containers=[server])
@@ -65,7 +65,7 @@ def test_a_successor_starts_as_soon_as_the_host_port_is_free() -> None:
     play(scenario)
 
 
-def test_many_warnings_do_not_hide_that_a_container_was_stopped() -> None:
+def test_warning_events_do_not_crowd_out_the_killing_event() -> None:
     async def scenario(bench: Bench) -> None:
         fail_probes(bench)
         await bench.create("p", containers=[{"name": "c", "image": "i", "readinessProbe": PROBE}])
@@ -85,7 +85,7 @@ def test_many_warnings_do_not_hide_that_a_container_was_stopped() -> None:
         ("initContainers", "Always", "Init container p failed liveness probe"),
     ],
 )
-def test_killing_promises_a_restart_only_if_one_follows(field, policy, message) -> None:
+def test_killing_event_mentions_a_restart_only_if_one_follows(field, policy, message) -> None:
     async def scenario(bench: Bench) -> None:
         fail_probes(bench)
         probed = {"name": "p", "image": "i", "livenessProbe": PROBE, "restartPolicy": policy}
@@ -97,7 +97,7 @@ def test_killing_promises_a_restart_only_if_one_follows(field, policy, message) 
 
 
 @pytest.mark.parametrize(("period_s", "backs_off"), [(20, False), (1, True)])
-def test_a_back_off_after_a_failed_probe_counts_from_the_end_before(period_s, backs_off) -> None:
+def test_backoff_after_a_failed_probe_counts_from_the_previous_exit(period_s, backs_off) -> None:
     async def scenario(bench: Bench) -> None:
         fail_probes(bench)
         probe = PROBE | {"periodSeconds": period_s}
@@ -129,7 +129,7 @@ def test_the_status_lists_the_mounts() -> None:
     play(scenario)
 
 
-def test_a_container_that_cannot_start_shows_the_words_of_the_runtime() -> None:
+def test_container_create_failure_event_shows_the_runtimes_error() -> None:
     async def scenario(bench: Bench) -> None:
         async def refuse(*_) -> None:
             raise RuntimeRefusedError("Unknown", "no such program")
@@ -208,7 +208,7 @@ def test_a_deletion_during_a_sidecars_post_start_hook_initializes_nothing() -> N
     play(scenario)
 
 
-def test_a_sidecar_that_has_started_is_not_incomplete_while_unready() -> None:
+def test_started_but_unready_sidecar_counts_as_initialized() -> None:
     async def scenario(bench: Bench) -> None:
         fail_probes(bench)
         sidecar = {"name": "s", "image": "i", "restartPolicy": "Always", "readinessProbe": PROBE}

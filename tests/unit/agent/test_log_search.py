@@ -110,7 +110,7 @@ def node(tmp_path: Path) -> Node:
 A, B = make_pod("a", labels={"app": "web"}), make_pod("b")
 
 
-def test_all_namespaces_and_what_was_selected_without_a_matching_line(node: Node) -> None:
+def test_search_spans_all_namespaces_and_counts_pods_without_matches(node: Node) -> None:
     other = make_pod("c", "other")
     node.write(A, "one")
     node.write(other, "two")
@@ -130,7 +130,7 @@ def test_all_namespaces_and_what_was_selected_without_a_matching_line(node: Node
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("wwwrdks"), st.sampled_from([A, B])), max_size=25))
-def test_each_line_once_through_rotation_deletion_and_a_killed_agent(tmp_path_factory, steps):
+def test_each_line_is_returned_once_despite_rotation_deletion_and_restart(tmp_path_factory, steps):
     node, written, followed = Node(tmp_path_factory.mktemp("node")), [], []
     follower = node.search(follow=True)
     for step, pod in steps:
@@ -151,7 +151,7 @@ def test_each_line_once_through_rotation_deletion_and_a_killed_agent(tmp_path_fa
 
 
 @pytest.mark.parametrize("deleted", [False, True])
-def test_files_may_move_between_the_steps_of_a_search(node: Node, deleted: bool):
+def test_search_survives_log_files_moving_between_its_steps(node: Node, deleted: bool):
     early = [f"{n} {'x' * 100}" for n in range(5000)]
     node.write(A, *early)
     path = node.write(B, "late")
@@ -187,7 +187,7 @@ def test_large_logs_are_merged_by_time(node: Node):
         ({"created": START + 1}, ""),
     ],
 )
-def test_selection(node: Node, query: dict, texts: str):
+def test_query_selects_the_matching_log_lines(node: Node, query: dict, texts: str):
     for pod, text in ((A, "a0"), (B, "b1"), (A, "a2"), (make_pod("c", "shop-2"), "c")):
         node.write(pod, text)
     node.delete(A)
@@ -203,7 +203,7 @@ def test_selection(node: Node, query: dict, texts: str):
         ("Job", "backup-1", []),
     ],
 )
-def test_owners(kind: str, name: str, above: list[str]):
+def test_pod_owner_chain_is_derived_from_owner_references(kind: str, name: str, above: list[str]):
     owners = [{"kind": kind, "name": name}]
     pod = make_pod("p", labels={"pod-template-hash": "5d8f"}, ownerReferences=owners)
     assert pod_log_metadata(pod, 0).owners == (f"{kind}/{name}", *above)
@@ -221,7 +221,7 @@ def test_a_follower_waits_for_the_end_of_a_record_and_of_a_line(node: Node):
     assert one_pass(follower) == ["tail"]
 
 
-def test_a_line_without_an_end_is_bounded():
+def test_unterminated_line_is_split_at_the_maximum_length():
     found = Scanner(Pattern("")).scan(record(1, "x" * (MAX_LINE_BYTES // 2), "P") * 5)
     assert [len(text) for _, _, text in found] == [MAX_LINE_BYTES] * 2
 
@@ -237,13 +237,13 @@ TEXTS = ["", "ERROR x", "an ERROR", "a^b", "5$", "F", "ä ]", "2023", "a\rb", "\
         *(r"^\p{^Latin}", r"x\s", r"(?s)x.*an", r"x*", r"^*a", r"(?-m)^a"),
     ],
 )
-def test_the_search_in_blocks_finds_what_a_test_of_each_line_finds(pattern: str):
+def test_block_search_matches_the_same_lines_as_a_per_line_search(pattern: str):
     found = Scanner(Pattern(pattern)).scan(b"".join(record(1, text) for text in TEXTS))
     assert [text.decode() for _, _, text in found] == [t for t in TEXTS if re2.search(pattern, t)]
 
 
 @pytest.mark.parametrize("pattern", ["(", r"(a)\1", "(?=a)", "[^", "\\"])
-def test_invalid_patterns(pattern: str):
+def test_invalid_pattern_is_a_bad_request(pattern: str):
     with pytest.raises(BadRequestError, match="invalid pattern: "):
         Pattern(pattern)
 
@@ -257,7 +257,7 @@ def test_invalid_patterns(pattern: str):
         (b"1970-13-01T00:00:01.5Z ", 0),
     ],
 )
-def test_times(stamp: bytes, nanoseconds: int):
+def test_log_timestamps_are_parsed_to_nanoseconds(stamp: bytes, nanoseconds: int):
     assert record_time_ns(stamp) == nanoseconds
 
 
@@ -273,7 +273,7 @@ def test_damaged_files_are_named_and_the_others_are_read(node: Node):
     assert problem.startswith(f"cannot read {file}: ")
 
 
-def test_an_archive_that_cannot_be_written_holds_no_pod_back(node: Node):
+def test_unwritable_archive_does_not_block_pod_cleanup(node: Node):
     path = node.write(A, "lost")
     (node.archive.root / "partial").mkdir()
     node.delete(A)
@@ -283,7 +283,7 @@ def test_an_archive_that_cannot_be_written_holds_no_pod_back(node: Node):
     node.write(B, "not described")
 
 
-def test_age_counts_from_the_deletion_and_nothing_stays(node: Node):
+def test_archived_logs_expire_by_age_since_pod_deletion(node: Node):
     node.write(A, "old")
     node.time += 30 * DAY
     node.archive.trim()
@@ -311,7 +311,7 @@ def test_a_running_pod_is_found_by_its_new_labels(node: Node):
     assert node.texts(labels="app=new") == ["text"]
 
 
-def test_a_noisy_pod_keeps_its_end_and_pushes_out_no_other(tmp_path: Path):
+def test_noisy_pod_keeps_its_newest_logs_and_evicts_no_other_pods(tmp_path: Path):
     node = Node(tmp_path, 100_000)
     node.write(A, "quiet")
     node.delete(A)
@@ -333,7 +333,7 @@ async def run_evictor(archive: LogArchive) -> None:
         await asyncio.wait_for(evictor.run(), 1)
 
 
-def test_a_short_disk_gets_its_space_back(node: Node):
+def test_log_archive_shrinks_when_disk_space_is_low(node: Node):
     for number in range(10):
         node.write(pod := make_pod(f"p{number}"), str(number))
         node.delete(pod)
@@ -348,7 +348,7 @@ def test_a_short_disk_gets_its_space_back(node: Node):
     assert not node.archive.should_free_space()
 
 
-def test_the_archive_yields_before_any_threshold_of_a_disk():
+def test_log_archive_shrinks_before_any_eviction_threshold_is_reached():
     flags = {"eviction_soft": "nodefs.available<200", "eviction_hard": "nodefs.inodesFree<50"}
     policy = ResourceFlags(
         **flags, eviction_soft_grace_period="nodefs.available=1m"
@@ -371,7 +371,9 @@ def test_the_archive_yields_before_any_threshold_of_a_disk():
         ("a_x:10 a_y:50", {"most_bytes": -5}, [1, 0]),
     ],
 )
-def test_retention(files: str, bounds: dict, removed: list[int]):
+def test_retention_removes_archive_files_beyond_age_and_size_bounds(
+    files: str, bounds: dict, removed: list[int]
+):
     pairs = (each.split(":") for each in files.split())
     kept = [ArchivedFile(n, 0, pod, "file", int(size)) for n, (pod, size) in enumerate(pairs)]
     assert [file.archived for file in files_to_remove(kept, **{"oldest": 0, **bounds})] == removed

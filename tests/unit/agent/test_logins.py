@@ -36,12 +36,14 @@ def secret(**auths: dict[str, str]) -> dict[str, str]:
         ("example.com/team-a", "example.com/team-b/i", False),
     ],
 )
-def test_a_login_is_for_its_own_registry(server: str, image: str, *, shown: bool) -> None:
+def test_pull_credentials_are_used_only_for_their_own_registry(
+    server: str, image: str, *, shown: bool
+) -> None:
     found = credentials_from_secret(secret(**{server: {"username": "u", "password": "p"}}), image)
     assert [login.username for login in found] == (["u"] if shown else [])
 
 
-def test_the_most_specific_login_goes_first() -> None:
+def test_most_specific_pull_credentials_are_tried_first() -> None:
     auth = base64.b64encode(b"inner:word:2").decode()
     data = secret(**{"example.com": {"username": "outer"}, "example.com/a": {"auth": auth}})
     found = credentials_from_secret(data, "example.com/a/i")
@@ -52,6 +54,6 @@ def test_the_most_specific_login_goes_first() -> None:
 
 
 @pytest.mark.parametrize("raw", ["!", base64.b64encode(b"[]").decode(), ""])
-def test_a_secret_that_cannot_be_read_has_no_logins(raw: str) -> None:
+def test_malformed_pull_secret_yields_no_credentials(raw: str) -> None:
     assert credentials_from_secret({".dockerconfigjson": raw}, "nginx") == []
     assert credentials_from_secret({}, "nginx") == []

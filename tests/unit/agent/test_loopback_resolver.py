@@ -21,7 +21,7 @@ DEFAULT = {"dnsPolicy": "Default"}
         ({"hostNetwork": True}, ("127.0.0.11",), ("127.0.0.11",)),
     ],
 )
-def test_a_pod_gets_a_server_that_it_reaches(
+def test_pod_gets_a_reachable_dns_server_instead_of_the_nodes_loopback(
     spec: dict[str, Any], of_node: tuple[str, ...], of_pod: tuple[str, ...]
 ) -> None:
     settings = NodePodSettings(

@@ -63,7 +63,9 @@ class Node:
 
 
 @pytest.mark.parametrize("source", ["local-path", "local", "hostPath"])
-def test_a_missing_directory_is_not_made_anew(tmp_path: Path, source: str) -> None:
+def test_missing_directory_of_a_backed_up_volume_is_not_recreated(
+    tmp_path: Path, source: str
+) -> None:
     node = Node(tmp_path, source)
     node.saved()
     with pytest.raises(MountError, match="is missing, and PVC db has a backup"):
@@ -72,7 +74,7 @@ def test_a_missing_directory_is_not_made_anew(tmp_path: Path, source: str) -> No
     assert node.asks == (source == "local-path"), "another volume's disk may just not be mounted"
 
 
-def test_directories_alone_are_an_empty_volume(tmp_path: Path) -> None:
+def test_volume_with_only_directories_counts_as_empty(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.saved()
     for name in ("lost+found", "sub/path", backup.WORK):
@@ -88,7 +90,7 @@ def test_directories_alone_are_an_empty_volume(tmp_path: Path) -> None:
         node.mount()
 
 
-def test_the_annotation_that_the_message_names_lets_the_pod_start(tmp_path: Path) -> None:
+def test_allow_empty_annotation_lets_the_pod_start(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.saved()
     with pytest.raises(MountError, match=f"{backup.ALLOW_EMPTY}=true"):
@@ -98,14 +100,14 @@ def test_the_annotation_that_the_message_names_lets_the_pod_start(tmp_path: Path
     assert node.path.is_dir()
 
 
-def test_the_backup_of_an_earlier_claim_holds_nothing_up(tmp_path: Path) -> None:
+def test_backup_of_an_earlier_pvc_of_the_same_name_does_not_block_mounting(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.saved("another uid")
     node.mount()
     assert node.path.is_dir()
 
 
-def test_a_checkpoint_from_before_the_first_backup_is_not_believed(tmp_path: Path) -> None:
+def test_checkpoint_from_before_the_first_backup_is_not_trusted(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.mount()
     node.mount(master=False)
@@ -117,7 +119,7 @@ def test_a_checkpoint_from_before_the_first_backup_is_not_believed(tmp_path: Pat
         node.mount()
 
 
-def test_a_disk_that_is_not_mounted_is_no_new_disk(tmp_path: Path) -> None:
+def test_unmounted_disk_fails_the_mount_and_triggers_no_restore(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.saved()
     (tmp_path / "storage").mkdir()

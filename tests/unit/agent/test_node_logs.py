@@ -36,6 +36,6 @@ def test_directories_are_listed_and_files_sent(read):
 
 
 @pytest.mark.parametrize("path", ["../key", "outside", "outside/key", "pipe", "none", "a\0"])
-def test_nothing_else_is_found(read, path):
+def test_paths_outside_the_log_directory_are_not_found(read, path):
     with pytest.raises(NotFoundError):
         read(path)

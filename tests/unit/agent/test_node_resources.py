@@ -69,7 +69,9 @@ def test_containers_share_the_pods_resources_and_the_overhead_is_added() -> None
         ({"priorityClassName": "system-node-critical"}, [-997, -997]),
     ],
 )
-def test_a_sidecar_is_not_killed_before_its_app(spec: dict[str, Any], scores: list[int]) -> None:
+def test_sidecar_oom_score_is_not_higher_than_its_apps(
+    spec: dict[str, Any], scores: list[int]
+) -> None:
     app = {"name": "c", "resources": {"requests": {"memory": 200}}}
     sidecar = {"name": "s", "restartPolicy": "Always"}
     made = pod({"containers": [app], "initContainers": [sidecar], **spec})
@@ -104,7 +106,7 @@ def test_a_pod_gets_only_the_huge_pages_it_asks_for(tmp_path: Path, marker: str,
     ],
     ids=["v2", "v1"],
 )
-def test_swap_and_disk_io_of_a_cgroup(tmp_path: Path, files: dict[str, str]) -> None:
+def test_swap_and_disk_io_are_read_from_the_cgroup(tmp_path: Path, files: dict[str, str]) -> None:
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
@@ -113,7 +115,7 @@ def test_swap_and_disk_io_of_a_cgroup(tmp_path: Path, files: dict[str, str]) -> 
     assert kernel.swap_and_disk_io("/gone") == (0, [])
 
 
-def test_counters_of_cgroup_v2(tmp_path: Path) -> None:
+def test_cpu_and_memory_stats_are_read_from_cgroup_v2(tmp_path: Path) -> None:
     for name, text in {
         "cgroup.controllers": "",
         "cpu.stat": "usage_usec 7\nnr_periods 5\nnr_throttled 2\nthrottled_usec 3\n",

@@ -103,7 +103,7 @@ def test_hooks_apps_and_sidecars_share_one_grace_period() -> None:
     play(scenario, runtime=Stubborn)
 
 
-def test_a_new_agent_keeps_the_end_time() -> None:
+def test_restarted_agent_keeps_the_termination_deadline() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p")
         await bench.until(ready)
@@ -117,7 +117,7 @@ def test_a_new_agent_keeps_the_end_time() -> None:
     play(scenario, runtime=Stubborn)
 
 
-def test_a_forced_deletion_runs_the_hook() -> None:
+def test_forced_deletion_runs_the_pre_stop_hook() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", containers=[one("c", lifecycle=PRE_STOP)])
         await bench.until(ready)
@@ -155,7 +155,7 @@ def test_an_exec_probe_expands_the_variables_of_the_spec() -> None:
 @pytest.mark.parametrize(
     ("policy", "then"), [("OnFailure", ("Running", 1)), ("Never", ("Succeeded", 0))]
 )
-def test_a_failed_probe_counts_whatever_the_exit_code(policy, then) -> None:
+def test_liveness_kill_counts_as_a_failure_even_with_exit_code_0(policy, then) -> None:
     async def scenario(bench: Bench) -> None:
         async def stop_cleanly(container_id: str, _grace_s: float) -> None:
             answer_probes(bench, success=True)
@@ -172,7 +172,7 @@ def test_a_failed_probe_counts_whatever_the_exit_code(policy, then) -> None:
 
 
 @pytest.mark.parametrize("kind", ["livenessProbe", "startupProbe"])
-def test_a_new_container_has_as_many_periods_as_failures(kind: str) -> None:
+def test_new_container_gets_failure_threshold_full_periods_before_a_kill(kind: str) -> None:
     async def scenario(bench: Bench) -> None:
         answer_probes(bench, success=False)
         await bench.create("p", containers=[one("c") | {kind: PROBE | {"periodSeconds": 10}}])
@@ -208,7 +208,7 @@ def test_a_probe_that_cannot_be_run_changes_nothing() -> None:
         ("Never", on_42("Restart", "NotIn"), 42, ("Failed", 0)),
     ],
 )
-def test_restart_rules_go_before_policies(policy, own, code, then) -> None:
+def test_restart_rules_take_precedence_over_restart_policies(policy, own, code, then) -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", restartPolicy=policy, containers=[one("c", **own)])
         await bench.until(ready)
@@ -243,7 +243,7 @@ def test_all_containers_restart_in_the_same_sandbox() -> None:
     play(scenario)
 
 
-def test_a_dead_pause_process_costs_no_address() -> None:
+def test_pod_keeps_its_ip_when_its_pause_process_dies() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p")
         before = await bench.until(ready)
@@ -264,7 +264,7 @@ class Mortal(HollowRuntime):
         return super()._runtime_pod(uid)
 
 
-def test_the_status_is_true_seconds_after_the_runtime_returns() -> None:
+def test_pod_status_is_corrected_seconds_after_the_runtime_returns() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", restartPolicy="Never")
         running = container(await bench.until(ready))["containerID"].partition("//")[2]
@@ -278,7 +278,7 @@ def test_the_status_is_true_seconds_after_the_runtime_returns() -> None:
     play(scenario, runtime=Mortal)
 
 
-def test_an_exit_during_the_start_is_passed_on_when_the_cri_shows_it() -> None:
+def test_exit_during_start_is_reported_once_the_cri_shows_it() -> None:
     cri = AsyncMock()
     cri.ContainerStatus.side_effect = [
         pb.ContainerStatusResponse(status={"state": state})
@@ -288,7 +288,7 @@ def test_an_exit_during_the_start_is_passed_on_when_the_cri_shows_it() -> None:
     assert cri.ContainerStatus.await_count == 3
 
 
-def test_a_side_task_that_fails_is_started_again(monkeypatch, caplog) -> None:
+def test_failed_background_task_is_restarted(monkeypatch, caplog) -> None:
     monkeypatch.setattr("wherry.process.side_task.RESTART_S", 0)
     run = AsyncMock(side_effect=[KeyError("spec"), None])
     asyncio.run(keep_running(run))
@@ -313,7 +313,7 @@ def test_a_change_of_the_status_costs_no_call_to_the_runtime() -> None:
     play(scenario)
 
 
-def test_sandboxes_get_their_handler_and_ids_of_their_own() -> None:
+def test_sandboxes_get_their_runtime_handler_and_distinct_uid_ranges() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.api.create(
             RUNTIME_CLASS, b'{"metadata": {"name": "gvisor"}, "handler": "runsc"}'

@@ -87,7 +87,7 @@ KILL = KillContainer("c0", "c", 30.0, "Container c resize requires restart")
         pytest.param(SMALL, {"requests": {"cpu": "2"}}, {}, (), id="more than the node has"),
     ],
 )
-def test_what_is_done(
+def test_resize_actions_follow_from_old_and_new_resources(
     before: dict[str, Any],
     asked: dict[str, Any],
     container: dict[str, Any],
@@ -105,11 +105,11 @@ def test_an_init_container_is_resized_while_it_runs_and_holds_nothing_afterwards
         assert reserved_resources(of, has(sandbox(), over), {}).cpu_millicores == cpu
 
 
-def test_a_container_of_an_older_agent_is_left_alone() -> None:
+def test_container_created_by_an_older_agent_is_not_resized() -> None:
     assert sync_pod(seen(resized(BIG), running())) == SyncPlan()
 
 
-def test_what_the_runtime_was_told_counts_before_all_else() -> None:
+def test_resources_already_applied_are_not_resized_again() -> None:
     of = resized(BIG)
     told = {"c0": of.spec.containers[0].resources}
     assert sync_pod(seen(of, made_with(SMALL), applied=told)) == SyncPlan()
@@ -118,7 +118,7 @@ def test_what_the_runtime_was_told_counts_before_all_else() -> None:
     assert sync_pod(seen(again, made_with(SMALL))) == SyncPlan()
 
 
-def test_the_status_tells_what_a_container_has_and_what_goes_on() -> None:
+def test_status_shows_actual_resources_and_resize_conditions() -> None:
     before = status(seen(resized(SMALL), made_with(SMALL)))
     assert resizing(before) == []
     assert before["containerStatuses"][0]["resources"] == SMALL
@@ -158,7 +158,9 @@ LESS_CPU = {**SMALL, "requests": {"cpu": "50m", "memory": "32Mi"}}
         ),
     ],
 )
-def test_a_resize_waits_for_room(asked: dict[str, Any], others: CpuAndMemory, said: str) -> None:
+def test_resize_is_pending_until_the_node_has_capacity(
+    asked: dict[str, Any], others: CpuAndMemory, said: str
+) -> None:
     snapshot = seen(resized(asked), made_with(SMALL), others=others)
     told = [c for c in status(snapshot)["conditions"] if c["type"].startswith("PodResize")]
     if not said:
@@ -175,7 +177,7 @@ def test_a_resize_waits_for_room(asked: dict[str, Any], others: CpuAndMemory, sa
     assert sync_pod(room).actions == (RESIZE,)
 
 
-def test_what_a_pod_was_promised_is_what_it_has_not_what_it_asks_for() -> None:
+def test_allocated_resources_are_the_applied_ones_not_the_requested_ones() -> None:
     of = resized(MORE_CPU)
     assert reserved_resources(of, has(sandbox()), {}) == CpuAndMemory(600, 32 << 20)
     assert reserved_resources(of, has(sandbox(), made_with(SMALL)), {}) == CpuAndMemory(
@@ -207,13 +209,13 @@ def test_what_a_pod_was_promised_is_what_it_has_not_what_it_asks_for() -> None:
         ),
     ],
 )
-def test_containers_for_debugging(
+def test_sync_plans_actions_for_ephemeral_containers(
     debugger: dict[str, Any], records: list[ContainerRecord], actions: tuple[Any, ...]
 ) -> None:
     assert sync_pod(seen(pod({"ephemeralContainers": [debugger]}), *records)) == SyncPlan(actions)
 
 
-def test_a_container_for_debugging_changes_nothing_about_the_pod() -> None:
+def test_ephemeral_container_does_not_affect_the_pods_status() -> None:
     of = pod({"ephemeralContainers": [DEBUGGER], "restartPolicy": "Never"})
     plain = status(seen(pod({"restartPolicy": "Never"}), running()))
     rendered = status(seen(of, running(), exited("d", code=3)))
@@ -226,7 +228,7 @@ def test_a_container_for_debugging_changes_nothing_about_the_pod() -> None:
     assert "waiting" in said["state"]
 
 
-def test_rates_are_over_the_time_between_two_samples() -> None:
+def test_cpu_rates_are_computed_between_two_samples() -> None:
     def stats(name: str, ns: int) -> ContainerStats:
         return ContainerStats(name, name, PodRef("ns", "p", "u"), 0.0, ns, 0, 0)
 
@@ -237,7 +239,7 @@ def test_rates_are_over_the_time_between_two_samples() -> None:
     assert (used.window_s, used.machine_nanocores) == (4.0, 2_000_000_000)
 
 
-def test_what_stands_on_a_container_is_cpu_and_memory() -> None:
+def test_recorded_container_resources_omit_huge_pages() -> None:
     made: Container = resized(
         {**SMALL, "limits": {"memory": "64Mi", "hugepages-2Mi": "4Mi"}}
     ).spec.containers[0]

@@ -84,7 +84,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("spec", "parts", "phase", "first"), CASES)
-def test_phase_and_state(
+def test_pod_phase_and_container_state_follow_from_the_runtime(
     spec: dict[str, Any], parts: list[Any], phase: str, first: tuple[str, str]
 ) -> None:
     rendered = status(pod(spec), has(*parts))
@@ -95,7 +95,9 @@ def test_phase_and_state(
     ("policy", "code", "phase"),
     [("Never", 0, "Succeeded"), ("Never", 1, "Failed"), ("OnFailure", 0, "Succeeded")],
 )
-def test_the_end(policy: str, code: int, phase: str) -> None:
+def test_finished_pod_gets_a_terminal_phase_and_ready_reason(
+    policy: str, code: int, phase: str
+) -> None:
     rendered = status(
         pod({"restartPolicy": policy}), has(sandbox(ready=False), exited(code=code)), settled=True
     )
@@ -104,7 +106,7 @@ def test_the_end(policy: str, code: int, phase: str) -> None:
     assert conditions(rendered)["Ready"] == f"False{reason}"
 
 
-def test_a_running_pod_in_full() -> None:
+def test_running_pod_status_has_ips_and_full_container_status() -> None:
     rendered = status(pod(), has(sandbox(), running(attempt=1, at=NOW), exited(code=3)))
     assert rendered["podIP"] == "10.0.0.9"
     assert rendered["podIPs"] == [{"ip": "10.0.0.9"}]
@@ -134,14 +136,14 @@ def test_a_running_pod_in_full() -> None:
     }
 
 
-def test_crash_loop_message() -> None:
+def test_crash_loop_message_states_the_backoff() -> None:
     rendered = status(pod(), has(sandbox(), exited(at=RECENT, backoff_s=160)))
     waiting = rendered["containerStatuses"][0]["state"]["waiting"]
     assert waiting["message"] == "back-off 2m40s restarting failed container=c pod=p_ns(u)"
     assert "terminated" in rendered["containerStatuses"][0]["lastState"]
 
 
-def test_a_failure_to_start_is_what_the_container_waits_for() -> None:
+def test_start_failure_becomes_the_containers_waiting_reason() -> None:
     failures = {"c": ActionFailure("ErrImagePull", "rpc error", NOW + 10)}
     rendered = status(pod(), has(sandbox()), failures=failures)
     assert rendered["containerStatuses"][0]["state"] == {
@@ -181,7 +183,7 @@ def test_readiness_gates_hold_ready_back(given: list[Any], value: str) -> None:
     assert ("gate" in conditions(rendered)) is bool(given)
 
 
-def test_times_of_conditions_stay_while_their_value_does() -> None:
+def test_condition_transition_time_changes_only_with_its_status() -> None:
     runtime = has(sandbox(), running())
     first = status(pod(), runtime)
     of = msgspec.structs.replace(pod(), status=msgspec.convert(first, PodStatus))
@@ -203,7 +205,7 @@ def test_a_rejected_pod_says_why() -> None:
     )
 
 
-def test_what_was_never_found_does_not_wait_for_ever() -> None:
+def test_never_started_container_of_a_deleted_pod_is_status_unknown() -> None:
     of = pod(metadata={"deletionTimestamp": "2026-01-01T00:00:00Z"})
     rendered = status(of, has(), settled=True)
     assert state(rendered) == ("terminated", "ContainerStatusUnknown")
@@ -221,20 +223,20 @@ def test_a_finished_pod_keeps_the_status_of_its_removed_container(settled: bool)
     assert before.items() <= after.items()
 
 
-def test_an_end_is_an_end() -> None:
+def test_terminal_phase_and_reason_are_preserved() -> None:
     of = pod(status={"phase": "Failed", "reason": "Evicted", "message": "m"})
     rendered = status(of, has(), settled=True)
     assert (rendered["phase"], rendered["reason"]) == ("Failed", "Evicted")
 
 
-def test_last_words() -> None:
+def test_termination_message_appears_in_container_status() -> None:
     rendered = status(
         pod({"restartPolicy": "Never"}), has(sandbox(), exited()), messages={"c0": "bye"}
     )
     assert rendered["containerStatuses"][0]["state"]["terminated"]["message"] == "bye"
 
 
-def test_both_addresses_are_shown_also_after_the_sandbox_has_stopped() -> None:
+def test_dual_stack_pod_ips_remain_after_the_sandbox_stops() -> None:
     box = replace(sandbox(), additional_ips=("fd00::2",))
     before = status(pod(), has(box, running()))
     known = msgspec.structs.replace(pod(), status=msgspec.convert(before, PodStatus))

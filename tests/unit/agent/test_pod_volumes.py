@@ -46,7 +46,7 @@ class World:
         return due - self.clock.now()
 
 
-def test_they_are_made_once_and_then_from_time_to_time() -> None:
+def test_volumes_are_set_up_once_and_refreshed_periodically() -> None:
     async def main() -> None:
         w = World()
         await w.volumes.prepare(POD, SANDBOX, "10.0.0.1")
@@ -60,7 +60,7 @@ def test_they_are_made_once_and_then_from_time_to_time() -> None:
     run(main())
 
 
-def test_what_changes_while_they_are_made_has_them_made_again() -> None:
+def test_change_during_volume_setup_triggers_another_refresh() -> None:
     async def main() -> None:
         w = World()
         async with asyncio.TaskGroup() as tasks:
@@ -81,7 +81,7 @@ def test_what_changes_while_they_are_made_has_them_made_again() -> None:
     run(main())
 
 
-def test_what_cannot_be_made_again_is_told_and_tried_later() -> None:
+def test_failed_volume_refresh_emits_failed_mount_and_is_retried() -> None:
     async def main() -> None:
         w = World()
         await w.volumes.prepare(POD, SANDBOX, "10.0.0.1")

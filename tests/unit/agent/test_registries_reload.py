@@ -15,7 +15,7 @@ from wherry.client.fake import FakeApi
 LOGIN = "configs:\n  a.test: {auth: {username: ann, password: %s}}\n"
 
 
-def test_edits_of_the_file(tmp_path: Path) -> None:
+def test_registries_yaml_is_reloaded_and_bad_edits_keep_old_credentials(tmp_path: Path) -> None:
     file, providers = tmp_path / "registries.yaml", tmp_path / "providers.yaml"
     providers.write_text("kind: CredentialProviderConfig\nproviders: []\nproviders:\n")
     flags = RegistryFlags(image_credential_provider_config=providers)
@@ -49,7 +49,7 @@ def test_edits_of_the_file(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_a_password_of_digits_in_the_secret(tmp_path: Path) -> None:
+def test_numeric_registry_password_in_the_secret_is_read_as_a_string(tmp_path: Path) -> None:
     data = {"registries.yaml": base64.b64encode((LOGIN % "246810").encode()).decode()}
     secret = json.dumps({"metadata": {"name": "wherry-registries"}, "data": data})
 

@@ -31,7 +31,7 @@ async def deleted_and_restored(bench: Bench) -> str:
     return container(saved)["containerID"]
 
 
-def test_it_starts_by_itself():
+def test_pod_restored_with_the_same_uid_starts_again():
     async def scenario(bench: Bench) -> None:
         old = await deleted_and_restored(bench)
         await bench.until(lambda pod: ready(pod) and container(pod)["containerID"] != old)
@@ -41,7 +41,7 @@ def test_it_starts_by_itself():
     play(scenario, runtime=SlowToStop)
 
 
-def test_it_does_not_start_if_it_was_deleted_again():
+def test_restored_pod_does_not_start_if_it_was_deleted_again():
     async def scenario(bench: Bench) -> None:
         await deleted_and_restored(bench)
         await asyncio.sleep(1)

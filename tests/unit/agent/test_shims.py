@@ -7,7 +7,7 @@ import subprocess
 from wherry.agent.runtime.cri.shims import LeakedShimCleaner
 
 
-def test_only_an_idle_shim_of_a_sandbox_that_is_gone_is_ended(tmp_path):
+def test_only_idle_shims_of_removed_sandboxes_are_killed(tmp_path):
     socket = f"{tmp_path}/containerd.sock"
     with contextlib.ExitStack() as stack:
 

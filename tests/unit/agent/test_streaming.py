@@ -15,7 +15,7 @@ class Ended:
         return b""
 
 
-def test_a_client_may_end_after_its_server():
+def test_client_closing_after_its_server_raises_no_error():
     async def main():
         ours, theirs = socket.socketpair()
         with theirs:

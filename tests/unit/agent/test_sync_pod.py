@@ -192,7 +192,9 @@ def stop(name: str) -> str:
         ),
     ],
 )
-def test_actions(spec: dict[str, Any], parts: list[Any], actions: list[Any]) -> None:
+def test_planned_actions_follow_from_pod_spec_and_runtime_state(
+    spec: dict[str, Any], parts: list[Any], actions: list[Any]
+) -> None:
     assert list(plan(pod(spec), has(*parts)).actions) == actions
 
 
@@ -208,7 +210,9 @@ def test_actions(spec: dict[str, Any], parts: list[Any], actions: list[Any]) -> 
         (300, 601, 0, 10),
     ],
 )
-def test_crash_loop_back_off(backoff_s: float, ran_s: float, wait_s: float, next_s: float) -> None:
+def test_crashed_container_restarts_only_after_its_backoff(
+    backoff_s: float, ran_s: float, wait_s: float, next_s: float
+) -> None:
     dead = has(sandbox(), exited(at=100.0, after_s=ran_s, backoff_s=backoff_s))
     due = 100.0 + ran_s + wait_s
     if wait_s:
@@ -216,7 +220,7 @@ def test_crash_loop_back_off(backoff_s: float, ran_s: float, wait_s: float, next
     assert plan(pod(), dead, now=due).actions == (StartContainer("c", 1, next_s),)
 
 
-def test_a_side_car_comes_first_and_is_restarted_but_does_not_hold_up_the_end() -> None:
+def test_sidecar_starts_first_restarts_and_does_not_block_completion() -> None:
     of = pod({"initContainers": SIDECAR, "restartPolicy": "Never"})
     assert plan(of, has(sandbox())).actions == (StartContainer("side", 0, 0.0, init=True),)
     up = (sandbox(), running("side"))
@@ -241,7 +245,7 @@ def test_a_side_car_comes_first_and_is_restarted_but_does_not_hold_up_the_end() 
         pytest.param([], [], True, id="never started"),
     ],
 )
-def test_a_deleted_pod_is_stopped_and_kept(
+def test_terminating_pod_is_stopped_but_not_yet_removed(
     parts: list[Any], actions: list[Any], settled: bool
 ) -> None:
     made = plan(pod(metadata=DELETED), has(*parts))
@@ -284,7 +288,7 @@ def test_a_sandbox_is_stopped_once() -> None:
     assert plan(pod(metadata=DELETED), dead, stopped=frozenset({"s0"})).settled
 
 
-def test_a_container_that_a_reboot_ended_has_not_crashed() -> None:
+def test_container_ended_by_a_reboot_restarts_with_reset_backoff() -> None:
     lost = dataclasses.replace(exited(code=255, backoff_s=160), reason="Unknown")
     of = has(sandbox(ready=False), sandbox(1), lost)
     assert plan(pod(), of, now=lost.finished_at).actions == (StartContainer("c", 1, 10.0),)
@@ -299,12 +303,14 @@ def test_a_container_that_a_reboot_ended_has_not_crashed() -> None:
         ([], [], True),
     ],
 )
-def test_a_pod_that_is_gone_is_removed(parts: list[Any], actions: list[Any], settled: bool) -> None:
+def test_pod_gone_from_the_api_is_removed_from_the_runtime(
+    parts: list[Any], actions: list[Any], settled: bool
+) -> None:
     made = plan(None, has(*parts))
     assert (list(made.actions), made.settled) == (actions, settled)
 
 
-def test_the_deadline_ends_a_pod() -> None:
+def test_active_deadline_seconds_kills_the_pod() -> None:
     status = {"startTime": "1970-01-01T00:01:40Z"}
     of = pod({"activeDeadlineSeconds": 60}, status=status)
     assert plan(of, has(sandbox(), running()), now=159.0) == SyncPlan((), wake_at=160.0)
@@ -316,7 +322,7 @@ def test_a_rejected_pod_starts_nothing() -> None:
     assert plan(pod(), has(), rejection=Rejection("OutOfpods", "full")).settled
 
 
-def test_a_failure_is_waited_out_by_its_container_alone() -> None:
+def test_start_failure_backoff_delays_only_its_own_container() -> None:
     failures = {"a": ActionFailure("ErrImagePull", "no", retry_at=250.0)}
     made = plan(pod({"containers": TWO}), has(sandbox()), failures=failures)
     assert made == SyncPlan((StartContainer("b", 0, 0.0),), wake_at=250.0)
@@ -327,7 +333,7 @@ def test_an_unhealthy_container_is_killed() -> None:
     assert made.actions == (KillContainer("c0", "c", 30.0, "failed"),)
 
 
-def test_a_container_that_the_runtime_has_lost_counts_on() -> None:
+def test_restart_count_continues_after_the_runtime_loses_a_container() -> None:
     status = {"containerStatuses": [{"name": "c", "restartCount": 4, "containerID": "x://1"}]}
     assert plan(pod(status=status), has(sandbox())).actions == (StartContainer("c", 5, 0.0),)
 
@@ -452,7 +458,9 @@ STEPS = st.lists(
 
 @settings(max_examples=sized(37, release=150), suppress_health_check=[HealthCheck.too_slow])
 @given(PODS, STEPS)
-def test_a_random_life_keeps_its_promises(of: Pod, steps: list[tuple[str, int, int]]) -> None:
+def test_invariants_hold_under_random_pod_lifecycle_events(
+    of: Pod, steps: list[tuple[str, int, int]]
+) -> None:
     node = Node(of)
     node.settle()
     for step, number, code in steps:
@@ -481,7 +489,9 @@ def test_a_random_life_keeps_its_promises(of: Pod, steps: list[tuple[str, int, i
 
 @settings(max_examples=sized(15, release=60))
 @given(st.integers(1, 3), STEPS)
-def test_always_means_always(apps: int, steps: list[tuple[str, int, int]]) -> None:
+def test_restart_policy_always_keeps_every_container_running(
+    apps: int, steps: list[tuple[str, int, int]]
+) -> None:
     of = pod({"containers": [{"name": f"a{i}", "image": "i:1"} for i in range(apps)]})
     node = Node(of)
     node.settle()

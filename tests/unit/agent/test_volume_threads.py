@@ -44,6 +44,6 @@ def test_a_blocked_volume_has_one_daemon_thread_and_works_again_when_it_ends() -
         answer.set()
 
 
-def test_the_error_of_a_call_is_its_callers(tmp_path: Path) -> None:
+def test_volume_thread_error_is_raised_to_the_caller(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         asyncio.run(VolumeThreads().call(tmp_path, (tmp_path / "missing").stat))

@@ -72,7 +72,7 @@ def write(of: Volumes, *files: tuple[str, str]) -> Path:
     return Path(mounted(of, using({"configMap": {"name": "m"}}), content).host_path)
 
 
-def test_a_version_is_swapped_whole(tmp_path: Path) -> None:
+def test_projected_volume_update_is_swapped_atomically(tmp_path: Path) -> None:
     of = volumes(tmp_path)
     path = write(of, ("a", "1"), ("b", "2"))
     assert shown(path) == {"a": b"1", "b": b"2"}
@@ -86,14 +86,14 @@ def test_a_version_is_swapped_whole(tmp_path: Path) -> None:
     assert len(versions) == 1
 
 
-def test_a_file_gets_its_owner(tmp_path: Path) -> None:
+def test_projected_file_gets_its_owner_uid(tmp_path: Path) -> None:
     of, user = volumes(tmp_path), os.getuid() or 7
     path = write(of, ("a", "1"))
     mounted(of, using({"configMap": {"name": "m"}}), [VolumeFile("a", b"1", 0o640, user)])
     assert (path / "a").stat().st_uid == user
 
 
-def test_what_a_killed_agent_left_half_written_is_mended(tmp_path: Path) -> None:
+def test_half_written_projected_volume_is_repaired(tmp_path: Path) -> None:
     of = volumes(tmp_path)
     path = write(of, ("a", "1"))
     version = path / (path / "..data").readlink()
@@ -102,13 +102,13 @@ def test_what_a_killed_agent_left_half_written_is_mended(tmp_path: Path) -> None
     assert shown(write(of, ("a", "1"))) == {"a": b"1"}
 
 
-def test_files_in_directories(tmp_path: Path) -> None:
+def test_projected_files_may_be_in_nested_directories(tmp_path: Path) -> None:
     path = write(volumes(tmp_path), ("x/y/z", "1"))
     assert (path / "x/y/z").read_text() == "1"
 
 
 @pytest.mark.parametrize("kind", ["configMap", "secret", "downwardAPI", "projected", "emptyDir"])
-def test_what_the_api_keeps_cannot_be_written_by_containers(tmp_path: Path, kind: str) -> None:
+def test_api_backed_volumes_are_mounted_read_only(tmp_path: Path, kind: str) -> None:
     assert mounted(volumes(tmp_path), using({kind: {}})).readonly == (kind != "emptyDir")
 
 
@@ -121,7 +121,9 @@ def test_what_the_api_keeps_cannot_be_written_by_containers(tmp_path: Path, kind
         ({"/m/../a": "dir", "/m/b/../c": "dir"}, {"c"}),
     ],
 )
-def test_mount_points_inside_a_config_map(tmp_path: Path, mounts: Json, made: set[str]) -> None:
+def test_nested_mount_points_in_a_config_map_volume_survive_updates(
+    tmp_path: Path, mounts: Json, made: set[str]
+) -> None:
     (tmp_path / "file").touch()
     inner = [{"name": name, "mountPath": path} for path, name in mounts.items()]
     hosts = [{"name": n, "hostPath": {"path": str(tmp_path / n)}} for n in ("dir", "file")]
@@ -166,7 +168,7 @@ def test_a_device_needs_an_absolute_path(tmp_path: Path) -> None:
         volumes(tmp_path).devices(made, made.spec.containers[0])
 
 
-def test_sub_paths_stay_inside(tmp_path: Path) -> None:
+def test_sub_path_cannot_escape_its_volume(tmp_path: Path) -> None:
     mounter = FakeMounter()
     of, made = volumes(tmp_path, mounter), using(EMPTY, {"subPathExpr": "$(P)"})
     base = Path(mounted(of, using(EMPTY)).host_path)
@@ -205,7 +207,7 @@ def test_sub_paths_stay_inside(tmp_path: Path) -> None:
         ("BlockDevice", False),
     ],
 )
-def test_host_path_types(tmp_path: Path, kind: str, works: bool) -> None:
+def test_host_path_type_is_checked_before_mounting(tmp_path: Path, kind: str, works: bool) -> None:
     made = using({"hostPath": {"path": str(tmp_path / "x"), "type": kind}})
     if works:
         assert mounted(volumes(tmp_path), made) == Mount("/m", str(tmp_path / "x"))
@@ -227,7 +229,9 @@ def test_host_path_types(tmp_path: Path, kind: str, works: bool) -> None:
         ),
     ],
 )
-def test_a_new_agent_unmounts_and_removes_all(tmp_path: Path, source: Json, expected: Any) -> None:
+def test_restarted_agent_unmounts_and_removes_a_pods_volumes(
+    tmp_path: Path, source: Json, expected: Any
+) -> None:
     mounter = FakeMounter()
     mounted(
         volumes(tmp_path, mounter),
@@ -251,7 +255,9 @@ def test_a_new_agent_unmounts_and_removes_all(tmp_path: Path, source: Json, expe
         (CLAIMED, '"p-v" not found'),
     ],
 )
-def test_refused_sources(tmp_path: Path, source: Json, message: str) -> None:
+def test_unusable_volume_source_raises_a_mount_error(
+    tmp_path: Path, source: Json, message: str
+) -> None:
     with pytest.raises(MountError, match=message):
         mounted(volumes(tmp_path), using(source))
 
@@ -274,7 +280,7 @@ def test_usage_counts_a_file_once_and_follows_no_link(tmp_path: Path) -> None:
     assert (tmp_path / "outside").exists()
 
 
-def test_no_tree_is_too_deep(tmp_path: Path) -> None:
+def test_very_deep_directory_tree_can_be_measured_and_removed(tmp_path: Path) -> None:
     top, above = tmp_path / "top", tmp_path / "above"
     top.mkdir()
     for _ in range(1200):
@@ -322,7 +328,7 @@ def test_a_read_write_once_pod_volume_serves_one_pod_at_a_time(tmp_path: Path) -
     assert mounted(of, second).host_path == str(tmp_path)
 
 
-def test_a_volume_gives_its_group_to_containers(tmp_path: Path) -> None:
+def test_pv_gid_is_added_to_the_containers_supplemental_groups(tmp_path: Path) -> None:
     def groups(gid: str) -> tuple[int, ...]:
         storage, made = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid)), using(CLAIMED)
         mounted(storage.volumes, made)
@@ -350,7 +356,9 @@ ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator"
         ({"ephemeral": {}}, {}, "pod is not owner"),
     ],
 )
-def test_refused_claims(tmp_path: Path, source: Json, change: Json, message: str) -> None:
+def test_unusable_pvc_raises_a_mount_error(
+    tmp_path: Path, source: Json, change: Json, message: str
+) -> None:
     with pytest.raises(MountError, match=message):
         mounted(volumes(tmp_path, api=bound(tmp_path, **change)), using(source))
 
@@ -441,7 +449,7 @@ def test_a_node_removes_only_its_own_released_volumes(tmp_path: Path, change: Js
     )
 
 
-def test_mounts_that_depend_on_the_runtime(tmp_path: Path) -> None:
+def test_image_and_recursive_read_only_mounts_need_runtime_support(tmp_path: Path) -> None:
     async def pull(container: Container) -> Image:
         return Image(f"id-of-{container.image}")
 

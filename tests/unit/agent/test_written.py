@@ -14,7 +14,7 @@ def test_only_a_directory_without_files_is_empty(tmp_path: Path) -> None:
     assert not is_empty(tmp_path)
 
 
-def test_temporary_files_and_links_do_not_count(tmp_path: Path) -> None:
+def test_writable_layer_usage_ignores_temporary_files_and_links(tmp_path: Path) -> None:
     for name in ("layer/app/data/db", "layer/tmp/x", "layer/root/.cache/x", "host/secret"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text("12345")
@@ -23,7 +23,7 @@ def test_temporary_files_and_links_do_not_count(tmp_path: Path) -> None:
     assert largest_written_dirs("main", tmp_path / "layer") == [Written("main", "/app/data", 5)]
 
 
-def test_the_layer_of_a_container() -> None:
+def test_writable_layer_path_is_found_from_the_overlay_mount() -> None:
     mounts = [
         f"9 1 0:5 / /run/{n}/rootfs rw - overlay overlay rw,upperdir=/s/{n},workdir=/w"
         for n in "ab"

@@ -49,49 +49,49 @@ class Owner:
         return self
 
 
-def test_a_cause_is_told_after_two_minutes_and_its_end_after_one():
+def test_alert_fires_after_two_minutes_and_resolves_after_one():
     owner = Owner().look(600, "a").look(600)
     assert owner.got == [(120, "Broken: a"), (660, "Resolved: a")]
     assert owner.alerts == []
 
 
-def test_a_short_cause_is_not_told_however_often_it_returns():
+def test_short_problem_never_alerts_however_often_it_recurs():
     owner = Owner()
     for _ in range(5):
         owner.look(110, "a").look(70)
     assert owner.got == owner.alerts == []
 
 
-def test_the_moments_in_which_a_crashing_container_runs_end_nothing():
+def test_brief_recoveries_of_a_crash_loop_do_not_resolve_its_alert():
     owner = Owner()
     for _ in range(10):
         owner.look(40, "a").look(30)
     assert [title for _, title in owner.got] == ["Broken: a"]
 
 
-def test_a_source_that_cannot_be_read_gives_neither_message_nor_all_clear():
+def test_unreadable_source_neither_fires_nor_resolves_alerts():
     owner = Owner().look(130, "a").look(10, "a", "b").look(900, sources=["objects"])
     assert [title for _, title in owner.got] == ["Broken: a"]
 
 
-def test_a_lost_node_that_hides_a_crash_gives_no_all_clear():
+def test_lost_node_does_not_resolve_the_crash_alert_it_hides():
     owner = Owner().look(130, "web").look(900, "node", objects=[("", "web")]).look(200, "web")
     assert [title for _, title in owner.got] == ["Broken: web", "Broken: node", "Resolved: node"]
 
 
-def test_a_destination_that_was_away_gets_what_it_missed_in_order():
+def test_recovered_destination_gets_missed_messages_in_order():
     owner = Owner().look(200, "a", away=True).look(100, away=True).look(200, "a", away=True)
     titles = [title for _, title in owner.look(30, "a").got]
     assert titles == ["Broken: a", "Resolved: a", "Broken: a"]
 
 
-def test_missing_evidence_gives_no_all_clear():
+def test_missing_evidence_does_not_resolve_an_alert():
     owner = Owner().look(130, "web").look(900, reasons=[("", "Failing")])
     assert [title for _, title in owner.got] == ["Broken: web"]
     assert owner.look(70).got[-1][1] == "Resolved: web"
 
 
-def test_a_thousand_causes_stay_within_the_rate_and_the_bound():
+def test_thousand_alerts_stay_within_the_rate_limit_and_are_summarized():
     owner = Owner().look(700, *many("a", 1000))
     titles = [title for _, title in owner.got]
     assert len(titles) == MAX_MESSAGES + 1
@@ -105,7 +105,7 @@ def test_a_thousand_causes_stay_within_the_rate_and_the_bound():
 
 
 @pytest.mark.parametrize("other", ["node/lost", "backup/photos", "b/web"])
-def test_500_causes_of_one_namespace_delay_no_other_alert(other):
+def test_alert_flood_in_one_namespace_delays_no_other_alert(other):
     def told_at(*crowd):
         got = Owner().look(200, *crowd).look(200, *crowd, other).got
         return [at_s for at_s, title in got if title == f"Broken: {other}"]
@@ -113,13 +113,13 @@ def test_500_causes_of_one_namespace_delay_no_other_alert(other):
     assert told_at(*many("a", 500)) == told_at() == [320]
 
 
-def test_a_cause_after_the_last_allowed_message_waits_unless_it_is_a_nodes():
+def test_alert_over_the_rate_limit_waits_unless_it_is_about_a_node():
     first = [*many("a", MAX_MESSAGES), *many("node", MAX_MESSAGES)]
     owner = Owner().look(130, *first).look(700, *first, "a/late", "node/late")
     assert owner.got[2 * MAX_MESSAGES :] == [(250, "Broken: node/late"), (720, "Broken: a/late")]
 
 
-def test_all_namespaces_together_have_a_limit_and_take_turns():
+def test_namespaces_share_a_global_alert_limit_round_robin():
     keys = [key for namespace in "abcdef" for key in many(namespace, 9)]
     titles = [title for _, title in Owner().look(200, *keys).got]
     assert titles[:6] == [f"Broken: {namespace}/0" for namespace in "abcdef"]
@@ -127,7 +127,7 @@ def test_all_namespaces_together_have_a_limit_and_take_turns():
     assert titles[-1].endswith("and 24 more")
 
 
-def test_nodes_then_backups_go_first_and_what_is_broken_precedes_what_is_over():
+def test_node_then_backup_alerts_go_first_and_firing_precedes_resolved():
     now = ["a/new", "backup/b", "node/n"]
     owner = Owner().look(130, "a/old", "node/old").look(130, *now, away=True).look(10, *now)
     assert [title for _, title in owner.got[2:]] == [
@@ -166,7 +166,7 @@ def test_chat_services_get_no_markup_and_no_mention():
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_urls_are_read_as_editors_save_them(encoding):
+def test_url_list_is_read_in_any_encoding_with_comments_and_crlf(encoding):
     text = "# mine\r\n ntfy://a/b \r\n\r\nntfy://a/b\r\njson://c\r\n"
     data = {"urls": text.encode(encoding), "logs": "True\r\n".encode(encoding)}
     assert parse_settings(data) == AlertSettings(("ntfy://a/b", "json://c"), logs=True)
@@ -176,7 +176,7 @@ def test_urls_are_read_as_editors_save_them(encoding):
     ("key", "value"),
     [("for", "soon"), ("for", "-1s"), ("logs", "yes"), ("heartbeat", "file:///etc"), ("url", "x")],
 )
-def test_a_mistake_is_named_and_changes_nothing(key, value):
+def test_invalid_setting_is_reported_and_ignored(key, value):
     read = parse_settings({"urls": b"json://c", key: value.encode()})
     assert [each for each in read.mistakes if f"'{key}'" in each]
     assert read == AlertSettings(("json://c",), mistakes=read.mistakes)

@@ -69,7 +69,7 @@ def test_a_new_leader_sends_only_what_a_destination_has_not_accepted():
 
 
 @pytest.mark.parametrize("alone", [True, False])
-def test_only_the_only_master_sends_what_it_cannot_record(alone):
+def test_only_a_single_master_sends_alerts_it_cannot_persist(alone):
     with http_receiver() as web:
         cluster = Cluster(web.url)
         leader = cluster.leader(alone=alone)
@@ -96,7 +96,7 @@ def test_a_webhook_gets_the_text_as_it_is_and_a_chat_without_markup():
         assert "\u2039b\u203afull\u2039/b\u203a @\u200ball" in chat.body("")
 
 
-def test_a_message_is_worded_when_it_is_sent():
+def test_alert_text_is_rendered_at_send_time():
     with http_receiver() as web:
         cluster, web.away = Cluster(web.url), True
         leader, crash = cluster.leader(), AlertCause("objects", "web", "web", "", lane="shop")
@@ -111,7 +111,7 @@ def status(*rows, names=("m1", "m2")):
     return {"checks": checks, "masters": [{"name": name} for name in names]}
 
 
-def test_a_missing_master_is_the_same_cause_whoever_leads():
+def test_missing_master_alert_has_the_same_key_under_every_leader():
     seen = status(
         ("members", "WARNING"), ("members", "WARNING"), ("disk", "CRITICAL"), ("clock", "OK")
     )
@@ -121,14 +121,14 @@ def test_a_missing_master_is_the_same_cause_whoever_leads():
     assert keys == [["masters/members", "master/m1/disk"], ["masters/members", "master/m2/disk"]]
 
 
-def test_a_silent_masters_alerts_stay_until_it_is_removed():
+def test_unresponsive_masters_alerts_stay_until_it_is_removed():
     reports = {"m2": master_checks.MasterReport(0, [DISK])}
     assert master_checks.causes_from_reports(reports, status(), 10) == ([DISK], set())
     assert master_checks.causes_from_reports(reports, status(), 999) == ([], {"master/m2"})
     assert master_checks.causes_from_reports(reports, status(names=["m1"]), 999) == ([], set())
 
 
-def test_what_why_tells_with_its_object_is_not_told_again_for_each_master():
+def test_pvc_backup_problems_are_not_repeated_in_master_alerts():
     process = ProcessStatus(
         "addon-backup", problems={"backup-claims": "a claim", "backup-prune": "full"}
     )

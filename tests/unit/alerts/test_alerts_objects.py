@@ -28,7 +28,7 @@ def node(name, ready):
     return obj("Node", name, "", status={"conditions": [{"type": "Ready", "status": ready}]})
 
 
-def test_the_scan_of_nodes_gives_the_key_of_the_whole_scan():
+def test_node_only_scan_gives_the_same_alert_keys_as_the_full_scan():
     objects = [node("lost", "Unknown"), node("fine", "True")]
     quick = scan_nodes(CachedReader(MemoryReader(objects))).found
     whole = scan_objects(CachedReader(MemoryReader(objects)), AlertSettings()).found
@@ -36,7 +36,7 @@ def test_the_scan_of_nodes_gives_the_key_of_the_whole_scan():
     assert [cause.lane for cause, _ in quick.values()] == [CLUSTER]
 
 
-def test_a_missing_class_or_node_counts_against_the_namespace_that_names_it():
+def test_missing_storage_class_or_node_alerts_in_the_referring_namespace():
     claim = {"storageClassName": "none", "accessModes": ["ReadWriteOnce"]}
     pod = {"nodeName": "none", "containers": [{"name": "c", "image": "i"}]}
     objects = [
@@ -111,7 +111,7 @@ def test_an_ordinary_word_in_a_secret_is_hidden_only_in_the_output():
 @pytest.mark.parametrize(
     "url", ["http://10.0.0.2/up?apikey=k3y&b=2", "/up?k3y", "https://ann:k3y@db/up"]
 )
-def test_a_message_carries_no_query_and_no_login(url):
+def test_alert_message_omits_url_query_and_credentials(url):
     text = worded(replace(CRASH, cause=f'fails its probe: Get "{url}": refused'))
     assert "k3y" not in text
     assert "/up" in text

@@ -21,5 +21,5 @@ THEN, NOW = "1970-01-01T00:00:01Z", "1970-01-01T00:01:00Z"
         (Condition(status="True", last_transition_time=THEN), THEN),
     ],
 )
-def test_the_date_is_kept_while_the_status_is_the_same(old, date):
+def test_transition_time_is_kept_while_the_status_is_the_same(old, date):
     assert transition_time(old, "True", 60) == date

@@ -22,9 +22,9 @@ FAILURES = [
 
 
 @pytest.mark.parametrize(("error", "words"), FAILURES)
-def test_failures(error: Exception, words: str) -> None:
+def test_dial_errors_are_worded_as_in_go(error: Exception, words: str) -> None:
     assert dial_failure(error) == words
 
 
-def test_a_handshake_that_fails() -> None:
+def test_handshake_failure_is_worded_as_a_tls_error() -> None:
     assert dial_failure(ssl.SSLError(1, "[SSL] wrong version number")).startswith("tls: ")

@@ -24,7 +24,7 @@ from wherry.api.duration import parse_duration
         ("2us3\N{MICRO SIGN}s4\N{GREEK SMALL LETTER MU}s1000ns", 1e-5),
     ],
 )
-def test_durations(text: str, seconds: float) -> None:
+def test_go_durations_are_parsed_to_seconds(text: str, seconds: float) -> None:
     assert parse_duration(text) == pytest.approx(seconds)
 
 
@@ -44,13 +44,13 @@ def test_durations(text: str, seconds: float) -> None:
         ("9999999h", 'invalid duration "9999999h"'),
     ],
 )
-def test_what_is_none(text: str, why: str) -> None:
+def test_invalid_duration_is_rejected_with_gos_message(text: str, why: str) -> None:
     with pytest.raises(ValueError, match=r"^time: ") as refused:
         parse_duration(text)
     assert str(refused.value) == f"time: {why}"
 
 
 @given(st.text(st.sampled_from("0123456789.+-hmsnuµ x"), max_size=20))
-def test_any_text_is_one_or_none(text: str) -> None:
+def test_any_text_parses_as_a_duration_or_raises_value_error(text: str) -> None:
     with suppress(ValueError):
         assert (parse_duration(text) < 0) <= text.startswith("-")

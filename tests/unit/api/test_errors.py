@@ -18,7 +18,7 @@ SHARED = [c for c in StatusError.__subclasses__() if c.__module__ == StatusError
 
 
 @pytest.mark.parametrize("cls", SHARED, ids=lambda c: c.__name__)
-def test_round_trip(cls: type[StatusError]) -> None:
+def test_errors_round_trip_through_status(cls: type[StatusError]) -> None:
     error = cls(
         "why", name="n", kind="pods", group="g", causes=[Cause("R", "m", "f")], retry_after_s=3
     )
@@ -48,7 +48,7 @@ def test_status_has_the_shape_of_kubernetes() -> None:
     assert InvalidError("bad").to_status()["details"] == {}, "kubectl debug reads it unasked"
 
 
-def test_details_are_there_also_when_there_are_none() -> None:
+def test_status_always_has_a_details_field() -> None:
     """`kubectl debug` of 1.27 to 1.33 crashed on a 404 without them."""
     assert NotFoundError("no such path").to_status()["details"] == {}
 

@@ -20,7 +20,9 @@ GPU = Taint(key="gpu", effect="NoSchedule", value="yes")
         (Toleration(), False),
     ],
 )
-def test_tolerates(toleration: Toleration, tolerates: bool) -> None:
+def test_toleration_matches_a_taint_by_key_operator_and_effect(
+    toleration: Toleration, tolerates: bool
+) -> None:
     assert toleration.tolerates(GPU) is tolerates
 
 
@@ -49,7 +51,7 @@ def test_times_round_trip() -> None:
         parse_time("2026-11-20T10:00:00")
 
 
-def test_null_is_absent_as_kubernetes_writes_it_for_a_service_without_pods() -> None:
+def test_null_endpoint_slice_lists_decode_as_empty() -> None:
     raw = b'{"metadata": {"name": "web-1"}, "endpoints": null, "ports": null}'
     found = Decoder(EndpointSlice)(raw)
     assert (found.metadata.name, found.endpoints, found.ports) == ("web-1", [], [])

@@ -21,7 +21,7 @@ from wherry.api.quantity import (
     ("text", "millicores"),
     [("2", 2000), ("0.5", 500), (".5", 500), ("250m", 250), ("0.0001", 1), ("0", 0), ("0.1m", 1)],
 )
-def test_cpu_millicores(text: str, millicores: int) -> None:
+def test_cpu_quantity_is_parsed_to_millicores(text: str, millicores: int) -> None:
     assert cpu_millicores(text) == millicores
 
 
@@ -41,14 +41,14 @@ def test_cpu_millicores(text: str, millicores: int) -> None:
         ("100n", 1),
     ],
 )
-def test_whole(text: str, value: int) -> None:
+def test_quantity_is_parsed_to_a_whole_number(text: str, value: int) -> None:
     assert parse_whole_units(text) == value
 
 
 @pytest.mark.parametrize(
     "text", ["", "m", "1 ", "1gi", "1K", "Ki", "٣", "1e", "--1", "1.2.3", "0x1"]
 )
-def test_refuses(text: str) -> None:
+def test_invalid_quantity_is_rejected(text: str) -> None:
     with pytest.raises(InvalidQuantityError, match="cannot read quantity"):
         parse_quantity(text)
 
@@ -114,5 +114,5 @@ def test_bytes_are_formatted_with_the_largest_exact_suffix(text):
     ("count", "text"),
     [(0, "0 KiB"), (5000, "4 KiB"), (1 << 20, "1.0 MiB"), (3 << 29, "1.5 GiB")],
 )
-def test_sizes_for_people(count: int, text: str) -> None:
+def test_byte_counts_are_formatted_as_human_readable_sizes(count: int, text: str) -> None:
     assert format_size(count) == text

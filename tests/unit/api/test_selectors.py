@@ -48,7 +48,7 @@ LABELS = {"app": "web", "tier": "front", "n": "5", "empty": ""}
         ("app in (web),tier notin (back),!z", True),
     ],
 )
-def test_labels(text: str, holds: bool) -> None:
+def test_label_selector_matches_labels(text: str, holds: bool) -> None:
     assert parse_labels(text).matches(LABELS) is holds
 
 
@@ -81,7 +81,7 @@ def test_labels(text: str, holds: bool) -> None:
         ("a" * 64, "name part must be no more than 63 characters"),
     ],
 )  # fmt: skip
-def test_labels_refuses(text: str, said: str) -> None:
+def test_invalid_label_selector_is_rejected(text: str, said: str) -> None:
     with pytest.raises(InvalidSelectorError) as refused:
         parse_labels(text)
     assert said in str(refused.value)
@@ -100,13 +100,13 @@ def test_labels_refuses(text: str, said: str) -> None:
         ("a>5", {"5"}),
     ],
 )
-def test_what_stands_for_values(text: str, values: set[str]) -> None:
+def test_label_selector_values_are_parsed(text: str, values: set[str]) -> None:
     (requirement,) = parse_labels(text).requirements
     assert requirement.values == values
 
 
 @given(st.text("ab in,()=!<>-", max_size=14))
-def test_whatever_is_asked_is_read_or_refused(text: str) -> None:
+def test_any_label_selector_text_is_parsed_or_rejected_cleanly(text: str) -> None:
     with contextlib.suppress(InvalidSelectorError):
         parse_labels(text)
 
@@ -115,7 +115,9 @@ word = st.text("abc", min_size=1, max_size=2)
 
 
 @given(labels=st.dictionaries(word, word, max_size=4), wanted=st.dictionaries(word, word))
-def test_match_labels_is_inclusion(labels: dict[str, str], wanted: dict[str, str]) -> None:
+def test_match_labels_matches_any_superset_of_labels(
+    labels: dict[str, str], wanted: dict[str, str]
+) -> None:
     assert selector_from(wanted).matches(labels) is (wanted.items() <= labels.items())
 
 
@@ -126,7 +128,7 @@ def test_in_and_not_in_are_opposites(labels: dict[str, str], key: str, values: l
     assert inside is not outside
 
 
-def test_a_selector_of_a_whole_url_is_read_in_its_length() -> None:
+def test_url_sized_label_selector_is_parsed_or_rejected_without_blowup() -> None:
     selector = parse_labels(",".join(f"k{n} in (a,b)" for n in range(1000)))
     assert len(selector.requirements) == 1000
     with pytest.raises(InvalidSelectorError):
@@ -144,7 +146,7 @@ def test_a_selector_of_a_whole_url_is_read_in_its_length() -> None:
         ("spec.nodeName!=", False),
     ],
 )
-def test_fields(text: str, holds: bool) -> None:
+def test_field_selector_matches_field_values(text: str, holds: bool) -> None:
     values = {"metadata.name": "a", "status.phase": "Running"}
     assert parse_fields(text).matches(lambda path: values.get(path, "")) is holds
 
@@ -202,7 +204,7 @@ def holds(term: Term, labels: dict[str, str]) -> bool:
     st.dictionaries(few, value, max_size=2),
     st.lists(terms, max_size=4),
 )
-def test_label_selectors_mean_all_of_their_terms(
+def test_label_selector_is_the_conjunction_of_its_terms(
     labels: dict[str, str], chosen: list[Term]
 ) -> None:
     selector = parse_labels(",".join(map(written, chosen)))
@@ -217,7 +219,9 @@ sets = st.tuples(st.sampled_from(["in", "notin"]), st.sets(st.sampled_from("xyz"
 
 
 @given(st.sampled_from("xyz"), st.lists(sets, max_size=3))
-def test_all_sets_of_one_label_count(value: str, asked: list[tuple[str, set[str]]]) -> None:
+def test_all_in_and_notin_terms_on_one_label_apply(
+    value: str, asked: list[tuple[str, set[str]]]
+) -> None:
     selector = parse_labels(",".join(f"n {op} ({','.join(values)})" for op, values in asked))
     expected = all((value in values) is (op == "in") for op, values in asked)
     labels = {"n": value}
@@ -226,7 +230,7 @@ def test_all_sets_of_one_label_count(value: str, asked: list[tuple[str, set[str]
 
 
 @given(st.integers(0, 4), st.lists(st.tuples(st.sampled_from("<>"), st.integers(0, 4)), max_size=3))
-def test_all_bounds_of_one_label_count(number: int, bounds: list[tuple[str, int]]) -> None:
+def test_all_gt_and_lt_terms_on_one_label_apply(number: int, bounds: list[tuple[str, int]]) -> None:
     selector = parse_labels(",".join(f"n{operator}{bound}" for operator, bound in bounds))
     expected = all(number > b if operator == ">" else number < b for operator, b in bounds)
     labels = {"n": str(number)}
@@ -239,7 +243,7 @@ field_terms = st.tuples(paths, st.sampled_from(["=", "==", "!="]), st.text("ab,=
 
 
 @given(st.dictionaries(paths, st.text("ab,=\\", max_size=3)), st.lists(field_terms, max_size=3))
-def test_field_selectors_mean_all_of_their_terms_whatever_stands_in_values(
+def test_field_selector_is_the_conjunction_of_terms_with_escaped_values(
     values: dict[str, str], chosen: list[tuple[str, str, str]]
 ) -> None:
     def escaped(value: str) -> str:
@@ -252,7 +256,7 @@ def test_field_selectors_mean_all_of_their_terms_whatever_stands_in_values(
     assert parse_fields(text).matches(lambda path: values.get(path, "")) is expected
 
 
-def test_a_selector_as_text():
+def test_label_selector_object_is_formatted_as_text():
     selector = {
         "matchLabels": {"tier": "db", "app": "shop"},
         "matchExpressions": [

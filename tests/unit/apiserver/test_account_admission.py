@@ -30,7 +30,7 @@ async def delete_account(w: World, name: str = "default") -> None:
     await asyncio.sleep(0.1)  # of virtual time: until then the watch cache may still show it
 
 
-def test_a_namespace_is_born_with_its_account_and_the_authority() -> None:
+def test_new_namespace_gets_default_service_account_and_root_ca_config_map() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.NAMESPACE, name="shop")
         account = await w.get(kinds.SERVICE_ACCOUNT, "default", "shop")
@@ -56,7 +56,7 @@ def test_a_dry_run_of_a_namespace_creates_nothing() -> None:
     in_world(run)
 
 
-def test_what_an_earlier_namespace_left_behind_stays() -> None:
+def test_recreated_namespace_keeps_a_leftover_default_service_account() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.NAMESPACE, name="shop")
         left = await w.get(kinds.SERVICE_ACCOUNT, "default", "shop")
@@ -111,7 +111,9 @@ def test_the_token_is_mounted_as_upstream_does() -> None:
         (True, False, True),
     ],
 )
-def test_who_wants_a_token(of_pod: bool | None, of_account: bool | None, mounted: bool) -> None:
+def test_automount_settings_of_pod_and_service_account_decide_token_mount(
+    of_pod: bool | None, of_account: bool | None, mounted: bool
+) -> None:
     field = "automountServiceAccountToken"
 
     async def run(w: World) -> None:
@@ -147,7 +149,7 @@ BROUGHT = {"name": "kube-api-access-mine", "projected": {"sources": []}}
         ),
     ],
 )
-def test_where_the_token_goes(
+def test_token_volume_and_mounts_are_added_only_where_missing(
     containers: list[list[Object]],
     volumes: list[Object],
     mounts: list[list[str]],
@@ -166,7 +168,7 @@ def test_where_the_token_goes(
 @pytest.mark.parametrize(
     ("own", "got"), [([], ["hub"]), ([{"name": "mine"}], ["mine"])], ids=["none", "own"]
 )
-def test_logins_come_from_the_account_unless_the_pod_has_its_own(
+def test_image_pull_secrets_default_to_the_service_accounts(
     own: list[Object], got: list[str]
 ) -> None:
     async def run(w: World) -> None:
@@ -179,7 +181,7 @@ def test_logins_come_from_the_account_unless_the_pod_has_its_own(
     in_world(run)
 
 
-def test_an_account_that_is_not_there_lets_no_pod_in() -> None:
+def test_pod_with_a_missing_service_account_is_forbidden() -> None:
     async def run(w: World) -> None:
         spec = spec_of(serviceAccountName="nobody")
         with pytest.raises(ForbiddenError) as refused:
@@ -196,7 +198,7 @@ def test_an_account_that_is_not_there_lets_no_pod_in() -> None:
     in_world(run)
 
 
-def test_a_deleted_default_account_is_waited_for() -> None:
+def test_pod_admission_waits_for_a_deleted_default_service_account() -> None:
     async def run(w: World) -> None:
         await delete_account(w)
 
@@ -228,7 +230,7 @@ def test_a_deleted_default_account_is_waited_for() -> None:
         ({}, None),
     ],
 )
-def test_a_mirror_pod_is_left_as_it_is(fields: Object, why: str | None) -> None:
+def test_mirror_pod_gets_no_service_account_or_token(fields: Object, why: str | None) -> None:
     async def run(w: World) -> None:
         metadata = {"name": "p", "annotations": {"kubernetes.io/config.mirror": "x"}}
         if why is None:
@@ -245,7 +247,7 @@ def test_a_mirror_pod_is_left_as_it_is(fields: Object, why: str | None) -> None:
     in_world(run)
 
 
-def test_updates_are_left_alone() -> None:
+def test_service_account_admission_ignores_pod_updates() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.POD, "default", name="p", spec=spec_of())
         await delete_account(w)

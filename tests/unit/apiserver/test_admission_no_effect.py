@@ -98,7 +98,9 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
         ),
     ],
 )
-def test_a_warning(kind: Kind, text: str, said: str, remedy: tuple[Kind, str] | None) -> None:
+def test_k3s_setting_without_effect_gets_a_warning_until_it_is_supported(
+    kind: Kind, text: str, said: str, remedy: tuple[Kind, str] | None
+) -> None:
     async def story(w: World) -> None:
         await w.create(kinds.NAMESPACE, name=SPACE)
         await w.create(kinds.NETWORK_CONFIG, name="config", Network="10.244.0.0/16")

@@ -46,7 +46,7 @@ async def pod(w: World, **spec: Any) -> Any:
 
 
 @pytest.mark.parametrize("switched", [False, True])
-def test_flags_switch_plugins(switched: bool) -> None:
+def test_flags_enable_and_disable_admission_plugins(switched: bool) -> None:
     async def story(w: World) -> None:
         spec = await pod(w)
         assert (spec["containers"][0]["imagePullPolicy"] == "Always") == switched
@@ -65,7 +65,7 @@ def test_flags_switch_plugins(switched: bool) -> None:
         ("EventRateLimit", "", "needs its limits"),
     ],
 )
-def test_wrong_flags_stop_the_start(enable: str, disable: str, why: str) -> None:
+def test_invalid_admission_plugin_flags_fail_startup(enable: str, disable: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         in_world(pod, config=config(enable, disable))
 
@@ -81,7 +81,9 @@ def test_wrong_flags_stop_the_start(enable: str, disable: str, why: str) -> None
     ],
     ids=["syntax", "field", "path", "plugin", "limit"],
 )
-def test_a_wrong_file_stops_the_start(tmp_path: Path, file: str, limits: str, why: str) -> None:
+def test_invalid_admission_config_file_fails_startup(
+    tmp_path: Path, file: str, limits: str, why: str
+) -> None:
     with pytest.raises(ConfigError, match=why):
         in_world(
             pod, config=config("EventRateLimit", file=saved_on_windows(tmp_path, file, limits))
@@ -107,7 +109,7 @@ def test_events_are_limited_for_each_namespace(tmp_path: Path) -> None:
     in_world(story, config=config("EventRateLimit", file=saved_on_windows(tmp_path, FILE, LIMITS)))
 
 
-def test_a_pod_gets_what_its_runtime_class_says() -> None:
+def test_pod_gets_overhead_and_scheduling_from_its_runtime_class() -> None:
     async def story(w: World) -> None:
         toleration = {"key": "sandbox", "operator": "Exists"}
         scheduling = {"nodeSelector": {"a": "1"}, "tolerations": [toleration]}
@@ -172,7 +174,7 @@ def test_an_ingress_without_a_class_gets_the_newest_default() -> None:
     in_world(story)
 
 
-def test_owners_are_changed_only_with_the_right_to_delete_and_deletions_are_not_checked() -> None:
+def test_owner_reference_changes_need_delete_permission() -> None:
     async def run(w: World) -> None:
         ann = LocalApi(w.registry, User("ann"))
         owner = {"apiVersion": "v1", "kind": "Secret", "name": "s", "uid": "u"}

@@ -106,7 +106,7 @@ ODD = [
          "422 failed to configure policy: failed to find resource referenced by paramKind: 'a.b/v1, Kind=C'"),
     ],
 )  # fmt: skip
-def test_validations(validation, spec, expected):
+def test_validating_policy_expressions_admit_or_deny_an_object(validation, spec, expected):
     async def story(w):
         await validating(w, validation, **spec)
         assert await verdict(w) == expected
@@ -114,7 +114,7 @@ def test_validations(validation, spec, expected):
     in_world(story)
 
 
-def test_a_policy_refuses_a_copied_object_before_its_resource_version_does():
+def test_policy_denial_precedes_the_resource_version_check_on_create():
     async def story(w):
         copied = await deploy(w)
         await validating(w, {"expression": MANY, "message": "too few"})
@@ -141,7 +141,7 @@ def test_a_policy_that_denies_everything_can_be_removed():
     in_world(story)
 
 
-def test_warn_and_audit():
+def test_warn_and_audit_actions_add_warnings_and_audit_annotations():
     async def story(w):
         notes = [
             {"key": "n", "valueExpression": "string(object.spec.replicas)"},
@@ -169,7 +169,7 @@ def test_warn_and_audit():
         ({"name": "9"}, "422 failed to configure binding: no params found"),
     ],
 )
-def test_parameters(ref, expected):
+def test_policy_params_are_resolved_from_the_bindings_param_ref(ref, expected):
     async def story(w):
         for most in "25":
             await w.create(
@@ -186,7 +186,7 @@ def test_parameters(ref, expected):
     in_world(story)
 
 
-def test_an_author_must_be_able_to_read_the_parameters():
+def test_policy_author_needs_read_permission_on_its_params():
     async def story(w):
         await validating(w, "true", paramKind=CONFIG_MAPS)
         policy, binding = [(await w.get(kind, "p"))["spec"] for kind in VALIDATING]
@@ -214,7 +214,7 @@ async def grant(w, user, verb, resource):
     await w.objects(kinds.CLUSTER_ROLE_BINDING)
 
 
-def test_expressions_ask_the_authorizer():
+def test_cel_expressions_can_query_the_authorizer():
     async def story(w):
         await grant(w, "ann", "approve", "deployments")
         await grant(w, "system:serviceaccount:n:s", "get", "pods/log")
@@ -251,7 +251,7 @@ def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expec
     in_world(story)
 
 
-def test_a_stored_expression_of_mixed_types_runs_and_may_stay():
+def test_stored_mixed_type_cel_expression_still_runs_and_passes_updates():
     async def story(w):
         kind, mixed = VALIDATING[0], {"validations": [{"expression": "size([1, 'a']) == 2"}]}
         await validating(w, "false")
@@ -277,7 +277,7 @@ def containers(text):
     )
 
 
-def test_a_configuration_is_merged_and_gets_defaults():
+def test_apply_configuration_mutation_is_merged_and_defaulted():
     async def story(w):
         await mutating(w, containers("Object.spec.template.spec.containers{name: 's', image: 'j'}"))
         await mutating(w, "\nObject{\n metadata: Object.metadata{annotations: {'by': 'q'}}}", "q")
@@ -292,7 +292,7 @@ def test_a_configuration_is_merged_and_gets_defaults():
     in_world(story)
 
 
-def test_a_json_patch_applies_where_its_test_holds():
+def test_json_patch_mutation_applies_only_if_its_test_op_passes():
     async def story(w):
         await mutating(
             w,
@@ -305,7 +305,7 @@ def test_a_json_patch_applies_where_its_test_holds():
 
 
 @pytest.mark.parametrize(("reinvocation", "expected"), [("Never", 20), ("IfNeeded", 21)])
-def test_reinvocation(reinvocation, expected):
+def test_reinvocation_policy_decides_whether_a_mutation_runs_again(reinvocation, expected):
     async def story(w):
         text = "Object{spec: Object.spec{replicas: object.spec.replicas %s}}"
         await mutating(w, text % "+ 1", "a", reinvocationPolicy=reinvocation)
@@ -329,7 +329,7 @@ def test_reinvocation(reinvocation, expected):
         ("[JSONPatch{op: 'add', path: '/spec/replicas', value: 'many'}]", "cannot unmarshal"),
     ],
 )
-def test_a_mutation_that_fails(text, message):
+def test_failing_mutation_denies_unless_failure_policy_is_ignore(text, message):
     async def story(w):
         await mutating(w, text, "ignored", failurePolicy="Ignore")
         assert (await deploy(w, 2))["spec"]["replicas"] == 2

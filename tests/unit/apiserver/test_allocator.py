@@ -55,7 +55,7 @@ async def check_invariant(w: World) -> None:
     assert (set(ips), set(ports)) == await taken(w)
 
 
-def test_addresses_come_from_the_range_and_return_to_it() -> None:
+def test_cluster_ips_are_allocated_from_the_range_and_released() -> None:
     async def run(w: World) -> None:
         names = [f"s{i}" for i in range(12)]
         for name in names:
@@ -77,12 +77,12 @@ def test_addresses_come_from_the_range_and_return_to_it() -> None:
     ("size", "addresses", "ports"),
     [(16, 0, 0), (100, 16, 16), (254, 16, 16), (2768, 173, 86), (65534, 256, 128)],
 )
-def test_the_lower_end_is_for_those_who_choose(size: int, addresses: int, ports: int) -> None:
+def test_low_range_is_reserved_for_static_allocation(size: int, addresses: int, ports: int) -> None:
     assert static_band_size(size, least=16, part=16, most=256) == addresses
     assert static_band_size(size, least=16, part=32, most=128) == ports
 
 
-def test_nobody_is_given_what_is_for_those_who_choose_until_all_else_is_taken() -> None:
+def test_static_range_is_used_dynamically_only_when_the_rest_is_full() -> None:
     config = RegistryConfig(
         service_cidr="10.96.0.0/27", dns_ip="10.96.0.10", node_ports=(30000, 30019)
     )
@@ -121,7 +121,9 @@ def test_nobody_is_given_what_is_for_those_who_choose_until_all_else_is_taken() 
         ),
     ],
 )
-def test_what_was_asked_for_and_cannot_be_had(spec: dict[str, Any], message: str) -> None:
+def test_unavailable_requested_cluster_ip_or_node_port_is_invalid(
+    spec: dict[str, Any], message: str
+) -> None:
     async def run(w: World) -> None:
         ports = [{"port": 80, "nodePort": 30001}]
         await service(w, "first", clusterIP="10.96.0.9", type="NodePort", ports=ports)
@@ -133,7 +135,7 @@ def test_what_was_asked_for_and_cannot_be_had(spec: dict[str, Any], message: str
     in_world(run)
 
 
-def test_a_service_may_lose_a_port_together_with_its_type() -> None:
+def test_service_may_drop_a_port_while_changing_to_cluster_ip() -> None:
     async def run(w: World) -> None:
         ports = [{"name": "http", "port": 80}, {"name": "https", "port": 443}]
         made = await service(w, "s", type="NodePort", ports=ports)
@@ -145,7 +147,7 @@ def test_a_service_may_lose_a_port_together_with_its_type() -> None:
     in_world(run)
 
 
-def test_a_service_that_changes_its_type_gives_its_port_back() -> None:
+def test_changing_service_type_releases_its_node_port() -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", type="NodePort")
         assert 30000 <= made["spec"]["ports"][0]["nodePort"] <= 32767
@@ -164,7 +166,7 @@ def test_a_service_that_changes_its_type_gives_its_port_back() -> None:
     in_world(run)
 
 
-def test_a_replaced_service_keeps_what_it_does_not_mention() -> None:
+def test_update_keeps_an_omitted_cluster_ip_and_node_port() -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", type="NodePort", ports=[{"name": "a", "port": 80}])
         body = {
@@ -179,7 +181,7 @@ def test_a_replaced_service_keeps_what_it_does_not_mention() -> None:
     in_world(run)
 
 
-def test_one_number_may_serve_two_protocols_of_one_service() -> None:
+def test_one_node_port_may_serve_tcp_and_udp_of_one_service() -> None:
     async def run(w: World) -> None:
         ports = [
             {"name": "t", "port": 53, "protocol": "TCP", "nodePort": 30053},
@@ -200,7 +202,7 @@ def test_one_number_may_serve_two_protocols_of_one_service() -> None:
         ((30053, 30054, 0), (30053, 30054, 1)),
     ],
 )
-def test_ports_of_one_number_are_made_with_one_node_port(
+def test_ports_with_the_same_number_share_a_node_port_on_create(
     asked: tuple[int, ...], made: tuple[int, ...]
 ) -> None:
     """Where `made` has 1 and 2, any two ports that differ from each other and from the rest."""
@@ -224,7 +226,7 @@ def test_ports_of_one_number_are_made_with_one_node_port(
     in_world(run)
 
 
-def test_a_node_port_that_is_shared_is_nobody_elses() -> None:
+def test_shared_node_port_cannot_be_reused_by_a_different_port() -> None:
     ports = [
         {"name": "tcp", "port": 53},
         {"name": "udp", "port": 53, "protocol": "UDP", "nodePort": 30053},
@@ -241,7 +243,7 @@ def test_a_node_port_that_is_shared_is_nobody_elses() -> None:
     in_world(run)
 
 
-def test_the_first_node_port_that_is_asked_for_is_shared() -> None:
+def test_port_without_a_node_port_shares_the_first_requested_one() -> None:
     ports = [
         {"name": "tcp", "port": 53},
         {"name": "udp", "port": 53, "protocol": "UDP", "nodePort": 30053},
@@ -256,7 +258,7 @@ def test_the_first_node_port_that_is_asked_for_is_shared() -> None:
     in_world(run)
 
 
-def test_ports_that_are_added_have_node_ports_of_their_own() -> None:
+def test_ports_added_by_update_get_their_own_node_ports() -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", type="NodePort", ports=[{"name": "t", "port": 53}])
         made["spec"]["ports"] += [
@@ -275,7 +277,7 @@ def test_ports_that_are_added_have_node_ports_of_their_own() -> None:
 @pytest.mark.parametrize(
     "spec", [{"clusterIP": "None"}, {"type": "ExternalName", "externalName": "a.b"}]
 )
-def test_some_services_have_no_address(spec: dict[str, Any]) -> None:
+def test_services_without_a_cluster_ip_allocate_nothing(spec: dict[str, Any]) -> None:
     async def run(w: World) -> None:
         await service(w, "s", **spec)
         assert await taken(w) == (set(), set())
@@ -283,7 +285,7 @@ def test_some_services_have_no_address(spec: dict[str, Any]) -> None:
     in_world(run)
 
 
-def test_a_balancer_that_asks_for_local_pods_is_given_a_port_for_it() -> None:
+def test_local_policy_load_balancer_gets_a_health_check_node_port() -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", **BALANCED)
         port = made["spec"]["healthCheckNodePort"]
@@ -308,7 +310,7 @@ def test_a_balancer_that_asks_for_local_pods_is_given_a_port_for_it() -> None:
 @pytest.mark.parametrize(
     "step", [{"externalTrafficPolicy": "Cluster"}, {"type": "NodePort"}, {"type": "ClusterIP"}]
 )
-def test_who_is_asked_no_more_gives_the_port_of_health_checks_back(step: dict[str, Any]) -> None:
+def test_health_check_node_port_is_released_when_no_longer_needed(step: dict[str, Any]) -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", **BALANCED, healthCheckNodePort=31234)
         assert made["spec"]["healthCheckNodePort"] == 31234
@@ -341,7 +343,7 @@ def test_who_is_asked_no_more_gives_the_port_of_health_checks_back(step: dict[st
         ),
     ],
 )
-def test_ports_of_health_checks_that_cannot_be_had(spec: dict[str, Any], why: str) -> None:
+def test_unavailable_health_check_node_port_is_rejected(spec: dict[str, Any], why: str) -> None:
     async def run(w: World) -> None:
         ports = [{"port": 80, "nodePort": 30001}]
         await service(w, "first", **BALANCED, healthCheckNodePort=31234, ports=ports)
@@ -361,7 +363,7 @@ def test_ports_of_health_checks_that_cannot_be_had(spec: dict[str, Any], why: st
     in_world(run)
 
 
-def test_a_health_check_is_answered_at_no_port_of_the_service() -> None:
+def test_node_port_cannot_equal_the_services_health_check_node_port() -> None:
     async def run(w: World) -> None:
         held_already = await service(w, "s", **BALANCED, healthCheckNodePort=31234)
         ports = [{"port": 80, "nodePort": 31234}]
@@ -375,7 +377,7 @@ def test_a_health_check_is_answered_at_no_port_of_the_service() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_no_port_of_the_service_is_the_one_that_was_asked_for_health_checks(seed: int) -> None:
+def test_allocated_node_port_avoids_the_requested_health_check_port(seed: int) -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", **BALANCED, healthCheckNodePort=30000)
         assert made["spec"]["ports"][0]["nodePort"] == 30001
@@ -384,7 +386,7 @@ def test_no_port_of_the_service_is_the_one_that_was_asked_for_health_checks(seed
 
 
 @pytest.mark.parametrize("what", ["nodePort", "HealthCheck NodePort 0"])
-def test_a_range_of_ports_that_is_full(what: str) -> None:
+def test_full_node_port_range_fails_allocation(what: str) -> None:
     config = RegistryConfig(node_ports=(30000, 30000 if what != "nodePort" else 29999))
 
     async def run(w: World) -> None:
@@ -395,7 +397,7 @@ def test_a_range_of_ports_that_is_full(what: str) -> None:
     in_world(run, config=config)
 
 
-def test_a_balancer_without_node_ports_has_those_it_asks_for() -> None:
+def test_load_balancer_without_port_allocation_keeps_requested_node_ports() -> None:
     async def run(w: World) -> None:
         ports = [{"name": "a", "port": 80}, {"name": "b", "port": 81, "nodePort": 30001}]
         spec = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "ports": ports}
@@ -411,7 +413,7 @@ def test_a_balancer_without_node_ports_has_those_it_asks_for() -> None:
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=15)
-def test_many_writers_never_share(seed: int) -> None:
+def test_concurrent_writers_never_share_a_cluster_ip_or_node_port(seed: int) -> None:
     """Several clients at once on a tiny range, with caches that lag behind."""
 
     async def run(w: World) -> None:

@@ -83,7 +83,7 @@ async def patch(w, kind, change, part=""):
 
 
 @pytest.mark.parametrize(("name", "change", "message"), REFUSED)
-def test_what_is_refused(name, change, message):
+def test_invalid_objects_are_rejected_as_by_kube_apiserver(name, change, message):
     async def story(w):
         with pytest.raises(InvalidError, match=message):
             await create(w, name, change)
@@ -92,7 +92,7 @@ def test_what_is_refused(name, change, message):
 
 
 @pytest.mark.parametrize(("name", "change"), [REFUSED[at][:2] for at in (0, 2, 3, 6, 7, 8, 9)])
-def test_what_an_earlier_release_stored_can_still_be_changed(name, change):
+def test_object_stored_by_a_laxer_release_can_still_be_updated(name, change):
     async def story(w):
         kind, made = await create(w, name, {})
         old, row = merge_patch(made, change), BUILT_IN[kind]
@@ -107,7 +107,7 @@ def test_what_an_earlier_release_stored_can_still_be_changed(name, change):
 
 
 @pytest.mark.parametrize(("name", "change", "path", "value"), STORED)
-def test_what_is_stored(name, change, path, value):
+def test_stored_field_values_match_kube_apiserver(name, change, path, value):
     async def story(w):
         assert at((await create(w, name, change))[1], path) == value
 
@@ -115,7 +115,7 @@ def test_what_is_stored(name, change, path, value):
 
 
 @pytest.mark.parametrize(("name", "status", "path", "value"), STATUSES)
-def test_defaults_of_a_status(name, status, path, value):
+def test_status_defaults_match_kube_apiserver(name, status, path, value):
     async def story(w):
         kind, _ = await create(w, name, {})
         assert at((await patch(w, kind, {"status": status}, "status"))["status"], path) == value
@@ -123,7 +123,7 @@ def test_defaults_of_a_status(name, status, path, value):
     in_world(story)
 
 
-def test_a_container_with_a_policy_of_its_own_may_run_again():
+def test_container_with_its_own_restart_policy_may_leave_terminated_state():
     async def story(w):
         await create(
             w, "Pod", {"spec": {"restartPolicy": "Never", **container(restartPolicy="OnFailure")}}
@@ -142,7 +142,7 @@ def test_a_container_with_a_policy_of_its_own_may_run_again():
     in_world(story)
 
 
-def test_an_event_gets_no_finalizer_that_nobody_would_remove():
+def test_foreground_deletion_of_an_event_adds_no_finalizer():
     async def story(w):
         await create(w, "Event", {})
         await w.api.delete(kinds.EVENT, "sample", "default", propagation="Foreground")
@@ -152,7 +152,7 @@ def test_an_event_gets_no_finalizer_that_nobody_would_remove():
     in_world(story)
 
 
-def test_finalize_takes_no_invalid_name():
+def test_namespace_finalize_rejects_an_invalid_finalizer_name():
     async def story(w):
         _, made = await create(w, "Namespace", {})
         body = orjson.dumps(made | {"spec": {"finalizers": ["a b"]}})
@@ -162,7 +162,7 @@ def test_finalize_takes_no_invalid_name():
     in_world(story)
 
 
-def test_null_must_be_in_an_enum():
+def test_nullable_enum_rejects_null_unless_it_is_listed():
     async def story(w):
         await widgets.define(w, widgets.version("{type: string, nullable: true, enum: [a]}"))
         with pytest.raises(InvalidError, match="Unsupported value: null"):

@@ -74,7 +74,7 @@ def test_the_first_rule_that_matches_decides(tmp_path: Path, rule: str, matched:
         ("{", "policy.yaml"),
     ],
 )
-def test_policies_that_are_refused(tmp_path: Path, rules: str, said: str) -> None:
+def test_invalid_audit_policy_is_rejected(tmp_path: Path, rules: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         policy(tmp_path, rules)
 
@@ -94,7 +94,7 @@ def test_policies_that_are_refused(tmp_path: Path, rules: str, said: str) -> Non
         ),
     ],
 )
-def test_what_a_level_holds(
+def test_audit_level_decides_which_fields_an_event_holds(
     tmp_path: Path, rule: str, decision: str, sent: Any, answered: Any
 ) -> None:
     record = AuditRecord(REQUESTS["pod"], ANN, annotations={DECISION: decision}, user_agent='a\n"b')
@@ -122,7 +122,7 @@ def test_two_workers_rotate_one_file(tmp_path: Path, backups: int, age_s: int, f
     assert path.stat().st_mode & 0o077 == 0
 
 
-def test_a_full_disk_is_counted_and_told_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_audit_write_failures_are_counted_and_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     def full(line: bytes, now: float) -> None:
         raise OSError("No space left on device")
 
@@ -133,7 +133,7 @@ def test_a_full_disk_is_counted_and_told_once(caplog: pytest.LogCaptureFixture) 
     assert caplog.text.count("No space left") == 1
 
 
-def test_flags_that_cannot_work(tmp_path: Path) -> None:
+def test_unusable_audit_log_flags_are_rejected(tmp_path: Path) -> None:
     for flags in (AuditFlags(audit_log_maxage=1), AuditFlags(audit_log_path=tmp_path)):
         with (
             pytest.raises(ConfigError, match="--audit-log-path"),
@@ -142,7 +142,7 @@ def test_flags_that_cannot_work(tmp_path: Path) -> None:
             pass
 
 
-def test_metadata_quotes_no_object_and_is_bounded() -> None:
+def test_metadata_level_event_omits_object_content_and_is_size_limited() -> None:
     asked = RequestAttributes("patch", "", "v1", "secrets", name="x" * (4 << 20))
     status = InvalidError("Invalid value: the password").to_status()
     record = AuditRecord(asked, uri=asked.name, code=422, status=status)
@@ -152,7 +152,7 @@ def test_metadata_quotes_no_object_and_is_bounded() -> None:
     assert len(line) < 64 << 10
 
 
-def test_a_batch_is_written_soon_and_at_the_end_as_each_stage_was(tmp_path: Path) -> None:
+def test_batched_audit_events_are_flushed_promptly_and_at_shutdown(tmp_path: Path) -> None:
     path = tmp_path / "audit.log"
 
     def codes() -> list[int]:

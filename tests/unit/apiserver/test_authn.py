@@ -70,7 +70,7 @@ def certificate_of_nobody(now_s: float) -> bytes:
     return made.sign(key, hashes.SHA256()).public_bytes(Encoding.DER)
 
 
-def test_a_certificate_counts_before_a_token() -> None:
+def test_client_certificate_takes_precedence_over_a_token() -> None:
     async def run(w: World) -> None:
         ca = create_ca("ca", now_s=w.clock.now())
         jane = issue(ca, Subject("jane", ()), now_s=w.clock.now()).certificate
@@ -89,7 +89,7 @@ def test_a_certificate_counts_before_a_token() -> None:
     in_world(run, config=CONFIG)
 
 
-def test_a_token_counts_once_the_certificate_has_expired() -> None:
+def test_token_is_used_once_the_certificate_has_expired() -> None:
     async def run(w: World) -> None:
         ca = create_ca("ca", now_s=w.clock.now())
         jane = issue(ca, Subject("jane", ()), now_s=w.clock.now(), days=1).certificate
@@ -105,7 +105,7 @@ def test_a_token_counts_once_the_certificate_has_expired() -> None:
     in_world(run)
 
 
-def test_static_tokens_and_nobody() -> None:
+def test_static_token_authenticates_its_user_and_groups() -> None:
     async def run(w: World) -> None:
         who = authenticator(w, 'secret,jane,u1,"dev, ops"\n')
         user = await who.authenticate(None, "secret")
@@ -133,7 +133,7 @@ def test_static_tokens_and_nobody() -> None:
         "# token; user; uid\n\nsecret,jane,u1,'dev,ops'\n".replace("'", '"'),
     ],
 )
-def test_token_files_as_spreadsheets_save_them(text: str) -> None:
+def test_token_file_saved_by_a_spreadsheet_is_parsed(text: str) -> None:
     ((digest, user),) = read_token_file(text).items()
     assert digest == hashlib.sha256(b"secret").digest()
     assert user == User("jane", ("dev", "ops", "system:authenticated"), "u1")
@@ -149,14 +149,14 @@ def test_token_files_as_spreadsheets_save_them(text: str) -> None:
         ("a b 1\n", 1),
     ],
 )
-def test_lines_without_three_columns_are_named(text: str, line: int) -> None:
+def test_token_file_line_without_three_columns_is_reported(text: str, line: int) -> None:
     with pytest.raises(ConfigError, match=f"token file, line {line}: expected token,user,uid"):
         read_token_file(text)
     with pytest.raises(ConfigError, match="line 1: field larger than field limit"):
         read_token_file("x" * 200_000)
 
 
-def test_a_service_account_token_lives_as_long_as_its_account_and_no_longer_than_it_says() -> None:
+def test_service_account_token_ends_at_expiry_or_account_deletion() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         who = authenticator(w)
@@ -219,7 +219,7 @@ def test_a_finalizer_keeps_a_token_alive_for_a_minute_only() -> None:
     in_world(run, config=CONFIG)
 
 
-def test_a_token_that_somebody_changed_or_signed_is_refused() -> None:
+def test_tampered_or_foreign_signed_token_is_rejected() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         token = await token_for(w)
@@ -261,7 +261,7 @@ def test_a_token_request_for_too_short_a_time_is_invalid() -> None:
         ({"expiration": "2026-09-22T00:00:00Z"}, ""),
     ],
 )
-def test_bootstrap_tokens(change: dict[str, str], error: str) -> None:
+def test_bootstrap_token_authenticates_with_its_groups(change: dict[str, str], error: str) -> None:
     async def run(w: World) -> None:
         await w.create(kinds.NAMESPACE, name="kube-system")
         secret = "".join(random.Random(1).choices("abcdef0123456789", k=16))
@@ -289,7 +289,7 @@ def test_bootstrap_tokens(change: dict[str, str], error: str) -> None:
     in_world(run)
 
 
-def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
+def test_authentication_failure_reason_is_logged_but_not_returned(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def run(w: World) -> None:
@@ -308,7 +308,7 @@ def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
     in_world(run, config=CONFIG)
 
 
-def test_a_known_certificate_stops_counting_when_its_authority_is_replaced() -> None:
+def test_cached_certificate_is_rejected_after_its_ca_is_replaced() -> None:
     async def run(w: World) -> None:
         old, new = (create_ca(name, now_s=w.clock.now()) for name in ("old", "new"))
         jane = issue(old, Subject("jane"), now_s=w.clock.now()).certificate

@@ -196,13 +196,13 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (ANONYMOUS, on("get", "secrets", "cluster-info", "kube-public"), False),
     ],
 )
-def test_policy(
+def test_default_roles_and_node_authorizer_allow_or_deny_requests(
     policy: Authorizer, user: User, attributes: RequestAttributes, allowed: bool
 ) -> None:
     assert policy.authorize(user, attributes).allowed is allowed
 
 
-def test_a_refusal_reads_as_upstreams(policy: Authorizer) -> None:
+def test_forbidden_message_matches_upstream(policy: Authorizer) -> None:
     attributes = on("list", "pods")
     error = forbidden_error(JOE, attributes, policy.authorize(JOE, attributes).reason)
     assert error.message == (
@@ -234,6 +234,6 @@ def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
 @pytest.mark.parametrize(
     ("verb", "name"), [("list", "web"), ("watch", "web"), ("create", ""), ("deletecollection", "")]
 )
-def test_a_selector_names_the_object_only_for_reads(verb: str, name: str) -> None:
+def test_name_field_selector_counts_as_resource_name_only_for_reads(verb: str, name: str) -> None:
     """Otherwise a rule with `resourceNames` would allow the creation of any object."""
     assert with_field_selector(on(verb, "secrets"), "metadata.name=web").name == name

@@ -35,7 +35,7 @@ async def exists(w: World, name: str) -> bool:
     return bool(page.items)
 
 
-def test_a_new_cluster_has_its_first_objects() -> None:
+def test_new_cluster_gets_its_bootstrap_objects() -> None:
     async def run(w: World) -> None:
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(bootstrap(w, "192.168.0.1").run())
@@ -60,7 +60,7 @@ def test_a_new_cluster_has_its_first_objects() -> None:
     in_world(run)
 
 
-def test_what_was_deleted_by_mistake_comes_back() -> None:
+def test_deleted_kubernetes_service_is_recreated() -> None:
     async def run(w: World) -> None:
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(bootstrap(w, "192.168.0.1").run())
@@ -75,7 +75,7 @@ def test_what_was_deleted_by_mistake_comes_back() -> None:
     in_world(run)
 
 
-def test_masters_come_and_go() -> None:
+def test_kubernetes_service_endpoints_track_joining_and_leaving_masters() -> None:
     async def run(w: World) -> None:
         async with asyncio.TaskGroup() as tasks:
             one = tasks.create_task(bootstrap(w, "192.168.0.1").run())
@@ -112,7 +112,7 @@ def test_a_master_is_published_only_once_it_is_ready() -> None:
     in_world(run)
 
 
-def test_a_master_that_dies_without_a_word_is_taken_out_when_its_lease_ends() -> None:
+def test_crashed_masters_endpoint_is_removed_when_its_lease_expires() -> None:
     async def run(w: World) -> None:
         dying = bootstrap(w, "192.168.0.2")
         await dying.reconcile()

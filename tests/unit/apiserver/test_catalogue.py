@@ -17,7 +17,7 @@ from wherry.store.kv import Put
 PATH = V1.path("default", "b")
 
 
-def test_every_constant_has_a_row_and_documents_have_their_order() -> None:
+def test_every_kind_constant_is_in_the_catalogue_in_document_order() -> None:
     assert [kind for kind in BUILT_IN if kind in kinds.ORDER] == list(kinds.ORDER)
     assert KINDS == kinds.KINDS
 
@@ -32,7 +32,7 @@ def test_a_kind_that_is_not_served_is_not_found() -> None:
         few.resource_for(kinds.NODE)
 
 
-def test_reviews_are_none_of_the_registrys() -> None:
+def test_token_reviews_are_not_served_by_the_registry() -> None:
     address = ("authentication.k8s.io", "v1", "tokenreviews")
     assert Catalogue().find_by_plural(*address) is None
     assert Catalogue().find_by_plural(*address, by="reviews") is not None

@@ -25,7 +25,7 @@ class Clock:
 
 
 @pytest.mark.parametrize("authorities", [None, ClientCaBundle(OLD.pem)])
-def test_a_certificate_counts_to_its_end(authorities: ClientCaBundle | None) -> None:
+def test_certificate_authenticates_until_it_expires(authorities: ClientCaBundle | None) -> None:
     clock = Clock()
     certificates = ClientCertificateVerifier(clock, authorities)
     known = certificates.certificate_user(JOE)
@@ -48,7 +48,7 @@ def test_a_certificate_counts_to_its_end(authorities: ClientCaBundle | None) -> 
     assert again.user == known.user
 
 
-def test_an_authority_that_is_believed_no_more() -> None:
+def test_changing_trusted_cas_invalidates_cached_certificates() -> None:
     certificates = ClientCertificateVerifier(Clock(), ClientCaBundle(OLD.pem))
     known = certificates.certificate_user(JOE)
     assert known is not None
@@ -66,7 +66,7 @@ def test_an_authority_that_is_believed_no_more() -> None:
     assert certificates.certificate_user(JOE) is not None
 
 
-def test_what_is_no_certificate() -> None:
+def test_unparsable_certificate_is_unauthorized() -> None:
     for text in (b"nothing", b"0\x03abc", JOE[:-60]):
         with pytest.raises(UnauthorizedError, match="cannot read the certificate"):
             ClientCertificateVerifier(Clock()).certificate_user(text)

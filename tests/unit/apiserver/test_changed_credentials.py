@@ -28,7 +28,7 @@ async def authority_after(w: World, *configs: BootstrapConfig) -> bytes:
     return parse_cluster_info(await w.get(kinds.CONFIG_MAP, "cluster-info", "kube-public")).ca
 
 
-def test_cluster_info_gets_the_authority_of_an_api_server_that_starts() -> None:
+def test_cluster_info_gets_the_ca_of_a_starting_api_server() -> None:
     async def run(w: World) -> None:
         assert await authority_after(w, BootstrapConfig("10.0.0.1", ca=OLD.decode())) == OLD
         assert await authority_after(w, BootstrapConfig("10.0.0.2", ca=NEW.decode())) == NEW
@@ -41,7 +41,9 @@ def test_cluster_info_gets_the_authority_of_an_api_server_that_starts() -> None:
 @pytest.mark.parametrize(
     ("written", "published"), [(NEW + OLD, NEW + OLD), (NEW[:99], OLD)], ids=["whole", "cut"]
 )
-def test_cluster_info_follows_the_file(tmp_path: Path, written: bytes, published: bytes) -> None:
+def test_cluster_info_tracks_changes_to_the_ca_file(
+    tmp_path: Path, written: bytes, published: bytes
+) -> None:
     file = tmp_path / "ca.crt"
     file.write_bytes(OLD)
 

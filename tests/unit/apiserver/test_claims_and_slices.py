@@ -59,7 +59,7 @@ def one(**fields: Any) -> Json:
         ({"nodeSelector": on("n1")}, ['spec: Invalid value: "{`nodeName`, `nodeSelector`}"']),
     ],
 )
-def test_slices(spec: Json, expected: list[str]) -> None:
+def test_invalid_resource_slices_are_rejected(spec: Json, expected: list[str]) -> None:
     assert (
         cut(refused(f"{R}/ResourceSlice", devices("n1")[1], {"spec": spec}), expected) == expected
     )
@@ -74,7 +74,7 @@ def test_slices(spec: Json, expected: list[str]) -> None:
         ("device.driver", "must evaluate to bool"),
     ],
 )
-def test_selectors_are_compiled(text: str, said: str) -> None:
+def test_invalid_device_class_cel_selector_is_rejected(text: str, said: str) -> None:
     [cause] = refused(f"{R}/DeviceClass", {"spec": {"selectors": selectors(text)}})
     assert said in cause
 
@@ -102,7 +102,9 @@ REPORT = {"devices": [{"driver": DRIVER, "pool": "p", "device": "a"}]}
         (given(), {"allocation": {}}, ["status.allocation"]),
     ],
 )
-def test_the_status_of_a_claim(old: Json, new: Json, fields: list[str]) -> None:
+def test_resource_claim_status_updates_are_validated(
+    old: Json, new: Json, fields: list[str]
+) -> None:
     found = status_refused(f"{R}/ResourceClaim", device_claim("c")[1] | {"status": old}, new)
     assert [text.partition(":")[0] for text in found] == fields
 
@@ -114,7 +116,7 @@ def test_a_quota_counts_the_most_devices_that_a_claim_may_get() -> None:
     assert usage_of(kind, obj, now=0)[name] == "37"
 
 
-def test_a_data_source_stands_in_both_fields() -> None:
+def test_pvc_data_source_and_data_source_ref_are_kept_in_sync() -> None:
     address, source = "v1/PersistentVolumeClaim", {"kind": "PersistentVolumeClaim", "name": "a"}
     old = created(address, claim("c", dataSourceRef=source)[1])
     assert old["spec"]["dataSource"] == source
@@ -122,7 +124,7 @@ def test_a_data_source_stands_in_both_fields() -> None:
 
 
 @pytest.mark.parametrize("name", ["n1", "n2"])
-def test_a_node_reads_only_its_own(name: str) -> None:
+def test_node_may_read_only_its_own_resource_slices_and_csi_node(name: str) -> None:
     slices = RequestAttributes("list", "resource.k8s.io", "v1", "resourceslices")
     csi_node = RequestAttributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
     creation = RequestAttributes("create", "resource.k8s.io", "v1", "resourceslices")
@@ -154,7 +156,7 @@ def test_a_node_cannot_give_itself_a_config_source() -> None:
     in_world(story)
 
 
-def test_a_node_writes_only_its_own() -> None:
+def test_node_may_write_only_its_own_resource_slices_and_storage_objects() -> None:
     async def story(w: World) -> None:
         api, pvc = LocalApi(w.registry, user_named("system:node:n1")), kinds.PERSISTENT_VOLUME_CLAIM
         await w.create(kinds.RESOURCE_SLICE, **devices("n2")[1])

@@ -8,7 +8,7 @@ from wherry.store.kv import CompactedError, Put, Range
 from wherry.store.memory import MemoryStore
 
 
-def test_what_is_forgotten_is_one_interval_old_however_many_servers_there_are() -> None:
+def test_compaction_keeps_one_interval_of_history_with_many_api_servers() -> None:
     async def main() -> None:
         store = MemoryStore(virtual_loop.VirtualClock())
         servers = [Compactor(store, interval_s=300) for _ in range(3)]

@@ -50,7 +50,7 @@ async def patch(w: World, merged: dict[str, Any], **options: Any) -> None:
     ],
 )
 @pytest.mark.parametrize("patched", [True, False])
-def test_an_update_says_what_it_is_of(
+def test_update_with_missing_or_mismatched_identity_is_a_bad_request(
     metadata: dict[str, Any], message: str, *, patched: bool
 ) -> None:
     async def run(w: World) -> None:
@@ -62,7 +62,7 @@ def test_an_update_says_what_it_is_of(
     in_world(run)
 
 
-def test_a_scale_says_what_it_is_of() -> None:
+def test_scale_update_with_missing_or_mismatched_identity_is_a_bad_request() -> None:
     async def run(w: World) -> None:
         row, labels = BUILT_IN[kinds.REPLICA_SET], {"a": "b"}
         template = {
@@ -82,7 +82,7 @@ def test_a_scale_says_what_it_is_of() -> None:
     in_world(run)
 
 
-def test_only_the_server_says_when() -> None:
+def test_clients_cannot_set_creation_or_deletion_timestamps() -> None:
     """Another time of creation is ignored, a mark of deletion refused."""
 
     async def run(w: World) -> None:
@@ -101,7 +101,7 @@ def test_only_the_server_says_when() -> None:
     in_world(run)
 
 
-def test_a_mark_of_deletion_stays() -> None:
+def test_deletion_timestamp_cannot_be_removed_by_an_update() -> None:
     async def run(w: World) -> None:
         metadata = {"name": "x", "finalizers": ["a.b/c"]}
         await w.create(kinds.CONFIG_MAP, "default", metadata=metadata)
@@ -124,7 +124,7 @@ REPEATED = (
 
 
 @pytest.mark.parametrize("validation", ["Strict", "Warn", "Ignore"])
-def test_an_owner_stands_once(validation: str) -> None:
+def test_duplicate_owner_references_are_dropped_with_a_warning(validation: str) -> None:
     """Who is told is not refused for it, however often the write is tried."""
     another = {**OWNER, "name": "other"}
 
@@ -163,7 +163,7 @@ def test_an_owner_stands_once(validation: str) -> None:
     in_world(run, slow=True)
 
 
-def test_a_name_that_was_to_be_generated_is_taken() -> None:
+def test_name_collision_with_generate_name_gives_409_with_retry_after() -> None:
     async def run(w: World) -> None:
         metadata = {"name": "x", "generateName": "x-"}
         await w.create(kinds.CONFIG_MAP, "default", name="x")
@@ -181,7 +181,7 @@ def test_a_name_that_was_to_be_generated_is_taken() -> None:
     in_world(run)
 
 
-def test_a_new_object_has_no_version_yet() -> None:
+def test_create_with_a_resource_version_is_a_bad_request() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.CONFIG_MAP, "default", metadata={"name": "a", "resourceVersion": "0"})
         with pytest.raises(BadRequestError, match="resourceVersion should not be set on objects"):
@@ -215,7 +215,9 @@ def test_a_new_object_has_no_version_yet() -> None:
         ),
     ],
 )
-def test_lists_of_what_was_never_there(options: ListOptions, message: str) -> None:
+def test_list_with_an_invalid_revision_or_continue_token_is_a_bad_request(
+    options: ListOptions, message: str
+) -> None:
     async def run(w: World) -> None:
         with pytest.raises(BadRequestError) as refused:
             await w.registry.list(ApiRequest("list", MAPS, "default", user=ADMIN), options)
@@ -224,7 +226,7 @@ def test_lists_of_what_was_never_there(options: ListOptions, message: str) -> No
     in_world(run)
 
 
-def test_nobody_deletes_in_all_namespaces_at_once() -> None:
+def test_delete_collection_across_all_namespaces_is_not_allowed() -> None:
     check_verb_is_served(ApiRequest("deletecollection", MAPS, "default"))
     check_verb_is_served(ApiRequest("deletecollection", BUILT_IN[kinds.PERSISTENT_VOLUME]))
     with pytest.raises(MethodNotAllowedError):

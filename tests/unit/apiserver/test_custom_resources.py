@@ -35,7 +35,7 @@ def reasons(crd: Any) -> dict[str, str]:
     return {each["type"]: each["reason"] for each in crd["status"]["conditions"]}
 
 
-def test_a_definition_goes_after_its_objects() -> None:
+def test_crd_is_removed_only_after_its_custom_resources() -> None:
     async def run(w: World) -> None:
         assert reasons(await define(w))["Established"] == "InitialNamesAccepted"
         await make(w, "a", metadata={"finalizers": ["held"]})
@@ -58,7 +58,7 @@ def test_a_definition_goes_after_its_objects() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_object_outlives_its_definition(seed: int) -> None:
+def test_no_custom_resource_outlives_its_crd(seed: int) -> None:
     async def late(w: World, n: int) -> None:
         await asyncio.sleep(n * 0.002)
         with suppress(ForbiddenError, NotFoundError):
@@ -84,7 +84,7 @@ def test_no_object_outlives_its_definition(seed: int) -> None:
     in_world(run, slow=True, seed=seed)
 
 
-def test_a_watch_ends_only_after_its_client_could_see_the_definition_go() -> None:
+def test_watch_ends_only_after_crd_deletion_is_visible_to_the_client() -> None:
     async def run(w: World) -> None:
         await define(w)
         watch = w.api.watch(V1, revision=(await w.api.list(V1)).revision)
@@ -98,7 +98,7 @@ def test_a_watch_ends_only_after_its_client_could_see_the_definition_go() -> Non
     in_world(run)
 
 
-def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> None:
+def test_crd_with_conflicting_name_is_accepted_once_the_name_is_free() -> None:
     async def run(w: World) -> None:
         other = Registry(w.store, clock=w.clock, rng=random.Random(2))
         async with asyncio.TaskGroup() as tasks:
@@ -123,7 +123,7 @@ def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> N
     in_world(run, slow=True)
 
 
-def test_accepted_names_are_not_compared_with_the_groups_others_again() -> None:
+def test_accepted_crd_names_are_not_rechecked_for_conflicts() -> None:
     """Every change of a definition reconciles all: among 1,000, the comparisons took seconds."""
 
     async def run(w: World) -> None:
@@ -134,7 +134,7 @@ def test_accepted_names_are_not_compared_with_the_groups_others_again() -> None:
     in_world(run)
 
 
-def test_a_definition_cannot_replace_a_built_in_kind() -> None:
+def test_crd_cannot_replace_a_built_in_kind() -> None:
     async def run(w: World) -> None:
         crd = await define(w, group="wherry.io", names={"plural": "subnetleases", "kind": "Mine"})
         assert reasons(crd)["NamesAccepted"] == "PluralConflict"
@@ -146,7 +146,7 @@ def test_a_definition_cannot_replace_a_built_in_kind() -> None:
     in_world(run)
 
 
-def test_a_server_that_starts_never_calls_a_custom_kind_unknown() -> None:
+def test_starting_server_answers_503_instead_of_404_for_custom_kinds() -> None:
     async def run(w: World) -> None:
         await define(w)
         await make(w)
@@ -175,7 +175,7 @@ def test_stored_objects_follow_a_changed_schema() -> None:
     in_world(run)
 
 
-def test_status_and_scale() -> None:
+def test_status_and_scale_subresources_are_served_and_validated() -> None:
     async def run(w: World) -> None:
         await define(w, version(SIZED % 9, subresources={"status": {}, "scale": SCALE}))
         assert "status" not in await make(w, status={"size": 7})
@@ -196,7 +196,7 @@ def test_status_and_scale() -> None:
     in_world(run)
 
 
-def test_rules_run_after_the_schema() -> None:
+def test_cel_rules_run_after_schema_validation() -> None:
     schema = (
         "{type: integer, x-kubernetes-validations: [{rule: self >= oldSelf, message: shrinks}]}"
     )
@@ -250,7 +250,7 @@ def test_server_side_apply_merges_by_the_schema() -> None:
     in_world(run)
 
 
-def test_documents() -> None:
+def test_crd_versions_appear_in_discovery_and_openapi() -> None:
     schema = "{type: object, required: [a], additionalProperties: true, properties: {a: {type: string, nullable: true}}}"
 
     async def run(w: World) -> None:

@@ -136,7 +136,9 @@ CELLS = [
 
 
 @pytest.mark.parametrize(("schema", "sent", "stored"), SETTLED)
-def test_pruning_and_defaulting(schema: str, sent: str, stored: str) -> None:
+def test_unknown_fields_are_pruned_and_defaults_applied(
+    schema: str, sent: str, stored: str
+) -> None:
     assert json_equal(settled(load(schema), load(sent)), load(stored))
 
 
@@ -185,7 +187,9 @@ def test_pruning_and_defaulting_are_idempotent(drawn: tuple[Any, Any]) -> None:
 
 
 @pytest.mark.parametrize(("schema", "good", "bad", "message"), VALUES)
-def test_validation(schema: str, good: str, bad: str, message: str) -> None:
+def test_schema_violations_are_reported_unless_the_value_is_unchanged(
+    schema: str, good: str, bad: str, message: str
+) -> None:
     assert not list(validate(load(schema), "spec", load(good)))
     first = next(validate(load(schema), "spec", load(bad), old=load(good)))
     assert message in f"{first.field}: {first.message}"
@@ -205,23 +209,25 @@ def test_a_list_that_had_duplicates_can_still_change(schema: str) -> None:
 
 
 @pytest.mark.parametrize(("name", "good", "bad"), TEXTS)
-def test_formats(name: str, good: str, bad: str) -> None:
+def test_string_formats_accept_valid_and_reject_invalid_values(
+    name: str, good: str, bad: str
+) -> None:
     assert (FORMATS[name](good), FORMATS[name](bad)) == (True, False)
 
 
 @pytest.mark.parametrize(("crd", "message"), DEFINITIONS)
-def test_definitions_that_are_refused(crd: Any, message: str) -> None:
+def test_invalid_crds_are_rejected(crd: Any, message: str) -> None:
     with pytest.raises(StatusError) as refused:
         accepted(crd)
     assert message in refused.value.message
 
 
-def test_a_value_of_the_wrong_type_is_held_to_the_enum_too() -> None:
+def test_wrong_type_reports_both_type_and_enum_errors() -> None:
     causes = validate(load("{type: string, enum: [a]}"), "spec", 1)
     assert [each.reason for each in causes] == ["FieldValueTypeInvalid", "FieldValueNotSupported"]
 
 
-def test_a_stored_rule_may_stay_although_a_new_one_would_be_refused() -> None:
+def test_unchanged_stored_cel_rule_is_accepted_even_if_now_invalid() -> None:
     def ruled(rule: str, typ: str) -> Any:
         schema = {"type": typ, "x-kubernetes-validations": [{"rule": rule}]}
         crd = accepted(definition())
@@ -251,7 +257,7 @@ def test_the_status_sets_the_stored_versions(sent: list[str], kept: list[str]) -
         ("a[", "unterminated array"),
     ],
 )
-def test_the_syntax_of_a_field_reference(path: str, fault: str) -> None:
+def test_field_reference_syntax_errors_are_reported(path: str, fault: str) -> None:
     assert syntax_error(path) == fault
 
 
@@ -274,7 +280,7 @@ def damaged(value: Any) -> Any:
         yield from ([each] for each in damaged(value[0]))
 
 
-def test_a_damaged_definition_is_refused_or_can_be_served() -> None:
+def test_malformed_crd_is_either_rejected_or_servable() -> None:
     column = {"name": "A", "type": "string", "jsonPath": ".spec"}
     entry = version(
         "{type: string}",
@@ -290,7 +296,7 @@ def test_a_damaged_definition_is_refused_or_can_be_served() -> None:
 
 
 @pytest.mark.parametrize(("path", "typ", "cell"), CELLS)
-def test_printer_columns(path: str, typ: str, cell: Any) -> None:
+def test_printer_column_cells_are_computed_from_json_paths(path: str, typ: str, cell: Any) -> None:
     listed = [
         {"type": "Old", "count": 1},
         {"type": "Ready", "count": 2, "since": "1970-01-01T00:00:00Z"},

@@ -71,7 +71,7 @@ def test_selectable_fields_belong_to_a_version() -> None:
     in_world(run)
 
 
-def test_a_watch_that_opens_while_the_schema_changes_shows_nothing_by_the_old_one() -> None:
+def test_watch_opened_during_schema_change_ends_without_stale_events() -> None:
     async def run(w: World) -> None:
         await define(w, version(COLOURED))
         watch = w.api.watch(V1, revision=(await w.api.list(V1)).revision)
@@ -93,7 +93,7 @@ def answered(change: Callable[[Any, Any], object]) -> Any:
     return read_converted_objects(review, orjson.dumps(review | {"response": response}))
 
 
-def test_a_success_may_have_null_as_its_message() -> None:
+def test_successful_conversion_response_may_have_a_null_message() -> None:
     [obj] = answered(lambda response, _: response["result"].update(message=None))
     assert obj["apiVersion"] == V2.api_version
 
@@ -116,6 +116,6 @@ def test_a_webhook_changes_no_metadata_but_labels_and_annotations() -> None:
         (lambda _, obj: obj["metadata"].update(labels={"a b": ""}), "metadata.labels: Invalid"),
     ],
 )
-def test_answers_that_are_refused(change: Any, message: str) -> None:
+def test_invalid_conversion_webhook_responses_are_rejected(change: Any, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         answered(change)

@@ -26,7 +26,7 @@ async def start(w: World) -> None:
     await BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1)).run()
 
 
-def test_they_are_what_the_api_would_store() -> None:
+def test_default_roles_equal_what_the_api_would_store() -> None:
     async def run(w: World) -> None:
         for name in ("kube-system", "kube-public"):
             await w.create(NAMESPACE, name=name)
@@ -50,7 +50,7 @@ def test_servers_that_start_together_or_again_write_each_object_once() -> None:
 
 
 @pytest.mark.parametrize("autoupdate", ["true", "false"])
-def test_what_is_missing_comes_back(autoupdate: str) -> None:
+def test_missing_rules_and_subjects_are_restored_at_startup(autoupdate: str) -> None:
     async def run(w: World) -> None:
         await start(w)
         for kind, field, own in (
@@ -71,7 +71,7 @@ def test_what_is_missing_comes_back(autoupdate: str) -> None:
     in_world(run)
 
 
-def test_former_administrators_keep_their_rights_until_the_binding_is_deleted() -> None:
+def test_upgrade_binding_keeps_legacy_admin_rights_until_deleted() -> None:
     async def run(w: World) -> None:
         def allowed() -> list[bool]:
             asked, account = (
@@ -95,7 +95,7 @@ def test_former_administrators_keep_their_rights_until_the_binding_is_deleted() 
     in_world(run)
 
 
-def test_until_they_are_written_clients_are_told_to_retry() -> None:
+def test_clients_must_retry_until_default_roles_are_written() -> None:
     async def run(w: World) -> None:
         roles = BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1))
         who = Authenticator(w.registry, clock=w.clock)

@@ -9,7 +9,7 @@ from wherry.api import kinds
 from wherry.kinds.catalogue import BUILT_IN
 
 
-def test_a_collection_does_not_include_a_successor_of_one_of_its_objects() -> None:
+def test_delete_collection_spares_an_object_recreated_with_the_same_name() -> None:
     async def story(w: World) -> None:
         for number in range(600):
             await w.create(kinds.SECRET, "default", name=f"s{number:03}")
@@ -25,7 +25,7 @@ def test_a_collection_does_not_include_a_successor_of_one_of_its_objects() -> No
     in_world(story, slow=True)
 
 
-def test_no_object_is_deleted_once_the_finalizer_of_its_definition_is_removed() -> None:
+def test_crd_cleanup_stops_once_the_crd_finalizer_is_removed() -> None:
     async def story(w: World) -> None:
         await define(w)
         for number in range(30):

@@ -26,7 +26,7 @@ LABELS = {
 UPSTREAM = ["0.005", "0.025", "0.05", "0.1", "0.2", "0.4", "0.6", "0.8", "1.0", "1.25", "1.5", "2.0", "3.0", "4.0", "5.0", "6.0", "8.0", "10.0", "15.0", "20.0", "30.0", "45.0", "60.0", "+Inf"]  # fmt: skip
 
 
-def test_requests_are_counted_by_all_that_they_are() -> None:
+def test_request_total_is_counted_per_label_set() -> None:
     registry = CollectorRegistry()
     metrics = RequestMetrics(registry)
     for code in (200, 200, 404):
@@ -39,7 +39,7 @@ def test_requests_are_counted_by_all_that_they_are() -> None:
     assert b"# TYPE apiserver_request_total counter" in generate_latest(registry)
 
 
-def test_what_the_usual_alerts_read() -> None:
+def test_metrics_used_by_standard_alerts_are_exported() -> None:
     registry = CollectorRegistry()
     metrics = RequestMetrics(registry)
     metrics.count_request("rest", "get", POD, 429, 0.0)
@@ -70,7 +70,7 @@ def test_what_the_usual_alerts_read() -> None:
         ("options", "", "OPTIONS"),
     ],
 )
-def test_verbs_are_those_of_upstreams_dashboards(verb: str, subresource: str, name: str) -> None:
+def test_verb_labels_match_upstream_dashboards(verb: str, subresource: str, name: str) -> None:
     registry = CollectorRegistry()
     metrics = RequestMetrics(registry)
     address = (*POD[:3], subresource, "resource")
@@ -92,14 +92,14 @@ def test_verbs_are_those_of_upstreams_dashboards(verb: str, subresource: str, na
         (RequestAttributes("list", version="v1", resource="pods"), "cluster"),
     ],
 )
-def test_scopes(asked: RequestAttributes, scope: str) -> None:
+def test_scope_label_is_derived_from_the_request(asked: RequestAttributes, scope: str) -> None:
     assert resource_labels(asked) == ("", "v1", asked.resource, "", scope)
 
 
 @pytest.mark.parametrize(
     ("seconds", "first"), [(0.0, "0.001"), (0.001, "0.001"), (0.0011, "0.0025"), (61.0, "+Inf")]
 )
-def test_a_request_is_in_each_bucket_that_is_not_too_small(seconds: float, first: str) -> None:
+def test_request_duration_histogram_buckets_are_cumulative(seconds: float, first: str) -> None:
     registry = CollectorRegistry()
     metrics = RequestMetrics(registry)
     metrics.count_request("rest", "get", POD, 200, seconds)
@@ -130,7 +130,7 @@ def test_streams_are_counted_while_they_are_open() -> None:
     assert registry.get_sample_value(name, nothing) == 1
 
 
-def test_levels_are_read_when_somebody_asks() -> None:
+def test_inflight_and_object_count_gauges_are_read_at_scrape_time() -> None:
     async def run(w: World) -> None:
         registry = CollectorRegistry()
         flight = InFlightLimiter(Limits(), lambda _request: False)

@@ -54,7 +54,9 @@ async def claimed(w: World) -> set[str]:
         (DUAL, CHOSEN, {"ipFamilies": V4}, "to release the secondary IP family"),
     ],
 )  # fmt: skip
-def test_families(ranges: str, spec: dict, patch: dict, want: list[str] | str) -> None:
+def test_service_ip_families_follow_the_policy_and_cluster_families(
+    ranges: str, spec: dict, patch: dict, want: list[str] | str
+) -> None:
     async def write(w: World) -> dict:
         await create(w, "web", spec)
         raw = await w.api.patch(kinds.SERVICE, "web", orjson.dumps({"spec": patch}), "default")
@@ -75,7 +77,7 @@ def test_families(ranges: str, spec: dict, patch: dict, want: list[str] | str) -
     in_world(test, config=RegistryConfig(service_cidr=ranges))
 
 
-def test_a_taken_address_is_refused_in_any_spelling_and_the_other_one_stays_free() -> None:
+def test_taken_cluster_ip_is_rejected_in_any_spelling_without_leaking_an_ip() -> None:
     async def test(w: World) -> None:
         await create(w, "first", {"clusterIP": "FD00:0::7"})
         with pytest.raises(InvalidError, match="fd00::7: provided IP is already allocated"):

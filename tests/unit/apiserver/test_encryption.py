@@ -75,7 +75,7 @@ async def stored(store: Store, at: bytes = KEY) -> bytes:
         ([], "secrets", "providers"),
     ],
 )
-def test_files_that_are_refused(
+def test_invalid_encryption_configurations_are_rejected(
     tmp_path: Path, providers: list[Any], resources: str, said: str
 ) -> None:
     with pytest.raises(ConfigError, match=said):
@@ -92,7 +92,9 @@ def test_files_that_are_refused(
         ("*.*", "example.com/cats/c", "ranges/serviceips/10.96.0.1"),
     ],
 )
-def test_which_keys_are_encrypted(tmp_path: Path, resources: str, listed: str, other: str) -> None:
+def test_only_keys_of_configured_resources_are_encrypted(
+    tmp_path: Path, resources: str, listed: str, other: str
+) -> None:
     path = write_config(tmp_path, key("k"), resources=resources)
     path.write_text(path.read_text(), encoding="utf-8-sig", newline="\r\n")
     wanted = [
@@ -102,7 +104,9 @@ def test_which_keys_are_encrypted(tmp_path: Path, resources: str, listed: str, o
     assert wanted == [b"k8s:enc:aesgcm:v1:k:", b""]
 
 
-def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path) -> None:
+def test_ciphertext_has_upstream_format_and_is_bound_to_key_and_storage_path(
+    tmp_path: Path,
+) -> None:
     async def story() -> None:
         store = MemoryStore(VirtualClock())
 
@@ -134,7 +138,7 @@ def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path
     run(story())
 
 
-def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path: Path) -> None:
+def test_no_op_update_reencrypts_a_secret_with_the_first_provider_once(tmp_path: Path) -> None:
     async def story() -> None:
         store = MemoryStore(VirtualClock())
         async with serving(store, EncryptionPolicy()) as api:
@@ -155,7 +159,7 @@ def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path:
     run(story())
 
 
-def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
+def test_reencrypting_a_custom_resource_keeps_its_generation(tmp_path: Path) -> None:
     encryption = EncryptionPolicy(write_config(tmp_path, key("k"), IDENTITY, resources="*.*"))
 
     async def story(w: World) -> None:
@@ -173,7 +177,7 @@ def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
     in_world(story)
 
 
-def test_nothing_is_left_in_clear_on_any_disk_and_the_stores_start_again(tmp_path: Path) -> None:
+def test_no_plaintext_remains_on_store_disks_and_stores_restart(tmp_path: Path) -> None:
     encryption = EncryptionPolicy(write_config(tmp_path, key("k"), IDENTITY))
 
     async def story() -> None:

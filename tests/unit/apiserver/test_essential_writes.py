@@ -37,14 +37,16 @@ WRITES = {
 
 
 @pytest.mark.parametrize(("kind", "part", "old", "new", "want"), WRITES.values(), ids=WRITES)
-def test_essential(kind: kinds.Kind, part: str, old: bytes, new: bytes | None, want: bool) -> None:
+def test_only_essential_writes_are_allowed_when_the_store_is_full(
+    kind: kinds.Kind, part: str, old: bytes, new: bytes | None, want: bool
+) -> None:
     assert (
         is_allowed_when_store_full(ApiRequest("update", BUILT_IN[kind], "n", "a", part), old, new)
         is want
     )
 
 
-def test_readyz_passes_and_shows_the_cause() -> None:
+def test_readyz_passes_with_a_warning_when_the_store_is_full() -> None:
     ready = health_response("readyz", {"ping": ""}, QueryParameters(""), "the disk is full")
     assert ready.status == 200
     assert ready.body == b"[+]ping ok\nwarn: the disk is full\nreadyz check passed\n"

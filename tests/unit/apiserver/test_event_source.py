@@ -8,7 +8,7 @@ from wherry.kinds.catalogue import BUILT_IN
 
 
 @pytest.mark.parametrize(("source", "found"), [(b'{"component":"old"}', "old"), (b"{}", "new")])
-def test_an_event_without_a_source_is_found_by_its_reporter(source: bytes, found: str) -> None:
+def test_source_selector_falls_back_to_reporting_component(source: bytes, found: str) -> None:
     codec = EntryCodec(BUILT_IN[EVENT])
     value = b'{"metadata":{"name":"e"},"reportingComponent":"new","source":%b}' % source
     assert codec.field_reader("source")(codec.decode_entry(b"k", value, 1).index) == found

@@ -54,14 +54,14 @@ def test_there_is_a_sample_of_every_kind() -> None:
     assert {row_of(each).kind for each in SAMPLES} == {r.kind for r in SERVED} - NOT_WRITTEN
 
 
-def test_what_is_stored_is_what_controllers_know() -> None:
+def test_stored_resources_match_the_kinds_known_to_controllers() -> None:
     assert {r.kind for r in RESOURCES} == set(kinds.KINDS)
     assert len({r.storage_prefix for r in RESOURCES}) == len(RESOURCES)
     assert not any(r.storage_prefix for r in VIEWS)
 
 
 @EACH
-def test_the_life_of_an_object(sample: dict[str, Any]) -> None:
+def test_every_kind_can_be_created_read_updated_and_deleted(sample: dict[str, Any]) -> None:
     resource = row_of(sample)
     namespace, name = where(resource), sample["metadata"]["name"]
 
@@ -154,7 +154,7 @@ async def first_batch(stream: AsyncIterator[Sequence[WatchEvent]]) -> Sequence[W
 
 
 @pytest.mark.parametrize("sample", TYPED, ids=[identify(each) for each in TYPED])
-def test_json_to_protobuf_and_back(sample: dict[str, Any]) -> None:
+def test_every_kind_round_trips_through_protobuf(sample: dict[str, Any]) -> None:
     body = encode(copy_of(sample))
     content_type = "application/vnd.kubernetes.protobuf"
     decoded, _ = decode_body(body, content_type, strict=True)
@@ -178,7 +178,7 @@ def test_json_to_protobuf_and_back(sample: dict[str, Any]) -> None:
         ),
     ],
 )
-def test_documented_field_selectors(
+def test_documented_field_selectors_match_objects(
     kind: str, status: dict[str, Any], selected: str, others: str
 ) -> None:
     sample = next(each for each in SAMPLES if each["kind"] == kind)

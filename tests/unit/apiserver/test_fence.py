@@ -71,7 +71,7 @@ async def prepare(w: World):
         (ingress(""), "needs a host"),
     ],
 )
-def test_only_a_fenced_namespace_is_refused(what, why):
+def test_fence_restrictions_apply_only_to_fenced_namespaces(what, why):
     async def story(w: World) -> None:
         await prepare(w)
         with pytest.raises(ForbiddenError, match=why):
@@ -83,7 +83,7 @@ def test_only_a_fenced_namespace_is_refused(what, why):
     in_world(story)
 
 
-def test_an_old_ingress_cannot_take_a_host_and_keeps_its_own():
+def test_older_ingress_keeps_its_host_but_cannot_add_another_namespaces_host():
     async def story(w: World) -> None:
         await prepare(w)
         await create(w, "ann", ingress("ann.example"))
@@ -97,7 +97,7 @@ def test_an_old_ingress_cannot_take_a_host_and_keeps_its_own():
     in_world(story)
 
 
-def test_a_fenced_namespace_has_a_share_of_the_store():
+def test_fenced_namespace_is_limited_by_fence_max_bytes():
     async def story(w: World) -> None:
         async def bound(size: str) -> None:
             meta = {"annotations": {"wherry.io/fence-max-bytes": size}}
@@ -123,7 +123,7 @@ def test_a_fenced_namespace_has_a_share_of_the_store():
 
 
 @pytest.mark.parametrize(("name", "value"), [("ann", "yes"), ("ann", ""), ("kube-system", "true")])
-def test_a_label_that_would_not_fence_is_refused(name, value):
+def test_ineffective_fence_label_is_rejected(name, value):
     async def story(w: World) -> None:
         with pytest.raises(InvalidError, match=fence.LABEL):
             await w.create(kinds.NAMESPACE, metadata={"name": name, "labels": {fence.LABEL: value}})
@@ -143,7 +143,7 @@ def test_a_label_that_would_not_fence_is_refused(name, value):
         (service("192.0.2.3", 6443), False),
     ],
 )
-def test_no_service_gets_a_port_of_the_cluster(what, refused):
+def test_service_cannot_claim_a_port_used_by_the_cluster(what, refused):
     async def story(w: World) -> None:
         await w.create(kinds.NAMESPACE, name="kube-system")
         names = {"m1": "192.0.2.1\nlocalhost\n"}
@@ -218,7 +218,7 @@ def test_a_wrong_quota_configuration_stops_the_start():
         in_world(prepare, config=limited(resource="pods", matchScopes=[{"scopeName": "Prio"}]))
 
 
-def test_a_route_of_a_fenced_namespace_takes_no_domain_and_no_host_of_another():
+def test_fenced_http_route_cannot_claim_a_domain_or_another_namespaces_host():
     async def route(w: World, name, host):
         body = {"apiVersion": HTTP_ROUTE.api_version, "kind": HTTP_ROUTE.kind}
         body |= {"metadata": {"name": name}, "spec": {"hostnames": [host], "rules": [{}]}}

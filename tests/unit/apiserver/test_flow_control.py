@@ -41,7 +41,7 @@ LEASE = RequestAttributes("update", "coordination.k8s.io", "v1", "leases", names
         (User("no-groups"), PODS, "catch-all", "no-groups"),
     ],
 )
-def test_the_default_flows(
+def test_default_flow_schemas_classify_requests_into_priority_levels(
     user: User, asked: RequestAttributes, level: str, distinguisher: str
 ) -> None:
     flow = FlowClassifier(SCHEMAS, LEVELS).classify(user, asked)
@@ -52,7 +52,7 @@ def fill(seats: SeatAllocator[Any], level: str) -> int:
     return sum(seats.try_acquire(Flow(level, "", "")) for _ in range(1000))
 
 
-def test_a_flood_borrows_idle_seats_and_leaves_every_level_its_own() -> None:
+def test_busy_level_borrows_idle_seats_without_starving_other_levels() -> None:
     seats = SeatAllocator[str](600)
     seats.configure(LEVELS)
     levels = ("global-default", "leader-election", "node-high", "exempt")
@@ -75,7 +75,7 @@ def test_flows_take_turns_also_after_their_level_is_deleted() -> None:
     assert served == [["loud-0"], ["quiet"], ["loud-1"]]
 
 
-def test_no_seat_is_lost_to_a_request_that_gives_up() -> None:
+def test_timed_out_request_does_not_leak_a_seat() -> None:
     async def story(w: World) -> None:
         flows = FlowControl(w.registry, seats=1, wait_s=15, clock=w.clock)
         seats = [await flows.acquire_seat(ANN, PODS) for _ in range(2)]  # one is borrowed
@@ -101,7 +101,7 @@ def test_no_seat_is_lost_to_a_request_that_gives_up() -> None:
     in_world(story)
 
 
-def test_defaults_come_back_and_a_schema_counts_once_its_level_exists() -> None:
+def test_default_schemas_are_recreated_and_dangling_schemas_are_ignored() -> None:
     async def story(w: World) -> None:
         flows = FlowControl(w.registry, seats=600, wait_s=15, clock=w.clock)
 

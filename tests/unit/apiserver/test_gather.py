@@ -16,7 +16,7 @@ def waits(
 
 
 @pytest.mark.parametrize(("events", "expected"), [(1, False), (3, False), (4, True)])
-def test_a_watch_waits_after_a_burst(events: int, expected: bool) -> None:
+def test_watch_batches_events_after_a_burst(events: int, expected: bool) -> None:
     assert WatchBatchPolicy().should_wait_after_send(events, 0) is expected
 
 
@@ -24,7 +24,7 @@ def test_a_watch_with_few_events_never_waits() -> None:
     assert not any(waits(WatchBatchPolicy(), 1000, apart_s=0.025))
 
 
-def test_a_long_row_of_messages_is_slowed_until_a_pause() -> None:
+def test_sustained_event_stream_is_batched_until_a_pause() -> None:
     gatherer = WatchBatchPolicy()
     waited = waits(gatherer, 1000, apart_s=0.0013)
     assert not any(waited[:20])

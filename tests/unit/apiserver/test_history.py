@@ -197,14 +197,16 @@ def noise(rng: random.Random, size: int) -> str:
         ("compact_rev_key", None),
     ],
 )
-def test_which_keys_are_recorded(path: str, expected: tuple[str, str, str] | None) -> None:
+def test_storage_key_decides_whether_an_object_is_recorded(
+    path: str, expected: tuple[str, str, str] | None
+) -> None:
     place = locate_key(path.encode())
     assert (place and place[1:]) == expected
 
 
 @pytest.mark.parametrize("seed", range(sized(1, release=20)))
 @in_a_loop
-async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: int) -> None:
+async def test_point_in_time_read_is_exact_or_is_rejected(tmp_path: Path, seed: int) -> None:
     """Through restarts, gaps and a bound that drops the oldest changes again and again."""
     rng, objects, states, most_bytes = random.Random(seed), {}, [], 200_000
     async with master() as m:
@@ -248,7 +250,7 @@ async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: in
 
 
 @in_a_loop
-async def test_a_namespace_that_fills_the_history_loses_only_its_own() -> None:
+async def test_namespace_that_fills_the_history_trims_only_its_own_changes() -> None:
     rng = random.Random(1)
     async with master() as m, m.recording(most_bytes=400_000):
         await m.namespace("loud")
@@ -269,7 +271,7 @@ async def test_a_namespace_that_fills_the_history_loses_only_its_own() -> None:
 
 
 @in_a_loop
-async def test_without_a_large_namespace_the_oldest_changes_of_all_go() -> None:
+async def test_oldest_changes_are_trimmed_globally_if_no_namespace_is_large() -> None:
     rng = random.Random(1)
     async with master() as m, m.recording(most_bytes=300_000):
         names = [f"n{number}" for number in range(12)]
@@ -285,7 +287,7 @@ async def test_without_a_large_namespace_the_oldest_changes_of_all_go() -> None:
 
 
 @in_a_loop
-async def test_changes_have_their_writers_times_and_users_in_pages() -> None:
+async def test_changes_are_paginated_with_writer_time_and_user() -> None:
     async with master() as m, m.recording():
         began = m.clock.now()
         await m.put("a", "1")
@@ -345,7 +347,9 @@ async def test_the_file_has_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("in_a_gap", [False, True])
 @in_a_loop
-async def test_a_namespace_made_again_inherits_nothing(tmp_path: Path, *, in_a_gap: bool) -> None:
+async def test_recreated_namespace_does_not_inherit_history(
+    tmp_path: Path, *, in_a_gap: bool
+) -> None:
     async with master() as m:
         await m.namespace("team")
         async with m.recording(tmp_path):
@@ -376,7 +380,9 @@ async def test_a_namespace_made_again_inherits_nothing(tmp_path: Path, *, in_a_g
 
 
 @in_a_loop
-async def test_a_namespace_that_is_not_recorded_yet_inherits_nothing(tmp_path: Path) -> None:
+async def test_recreated_namespace_inherits_no_history_before_it_is_recorded(
+    tmp_path: Path,
+) -> None:
     async with master() as m, m.recording(tmp_path):
         await m.put("a", "theirs")
         then = await m.round()
@@ -388,7 +394,7 @@ async def test_a_namespace_that_is_not_recorded_yet_inherits_nothing(tmp_path: P
 
 
 @in_a_loop
-async def test_old_changes_go_and_an_unchanged_object_stays(tmp_path: Path) -> None:
+async def test_old_changes_expire_but_unchanged_objects_are_kept(tmp_path: Path) -> None:
     async with master() as m, m.recording(tmp_path, age_s=DAY_S):
         for name, value in (("kept", "1"), ("kept", "2"), ("gone", "1")):
             await m.put(name, value)
@@ -406,7 +412,7 @@ async def test_old_changes_go_and_an_unchanged_object_stays(tmp_path: Path) -> N
 
 
 @in_a_loop
-async def test_objects_that_exceed_the_bound_are_reported(tmp_path: Path) -> None:
+async def test_objects_exceeding_history_max_bytes_are_reported(tmp_path: Path) -> None:
     async with master() as m:
         await m.put("large", noise(random.Random(1), 400_000))
         async with m.recording(tmp_path, most_bytes=100_000):
@@ -417,7 +423,7 @@ async def test_objects_that_exceed_the_bound_are_reported(tmp_path: Path) -> Non
 
 
 @in_a_loop
-async def test_a_wrong_clock_costs_no_history(tmp_path: Path) -> None:
+async def test_clock_jump_does_not_lose_history(tmp_path: Path) -> None:
     async with master() as m:
         async with m.recording(tmp_path):
             await m.put("a", "1")
@@ -446,7 +452,7 @@ async def test_a_wrong_clock_costs_no_history(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("writes", [0, 10], ids=["lower", "overtaken"])
 @in_a_loop
-async def test_another_store_begins_a_gap(tmp_path: Path, writes: int) -> None:
+async def test_restored_or_replaced_store_is_recorded_as_a_gap(tmp_path: Path, writes: int) -> None:
     clock = Clock()
     async with master(clock) as m, m.recording(tmp_path):
         await m.put("a", "old")
@@ -486,7 +492,7 @@ DAMAGE: dict[str, Any] = {
 
 @pytest.mark.parametrize("damage", DAMAGE)
 @in_a_loop
-async def test_a_damaged_history_begins_anew(tmp_path: Path, damage: str) -> None:
+async def test_corrupt_history_file_is_recreated(tmp_path: Path, damage: str) -> None:
     async with master() as m:
         async with m.recording(tmp_path):
             await m.put("a", "1")
@@ -500,7 +506,7 @@ async def test_a_damaged_history_begins_anew(tmp_path: Path, damage: str) -> Non
 
 
 @in_a_loop
-async def test_a_directory_that_cannot_be_used_is_waited_for(tmp_path: Path) -> None:
+async def test_recorder_waits_for_an_unusable_directory_without_a_gap(tmp_path: Path) -> None:
     directory = tmp_path / "history"
     async with master() as m, m.recording(directory):
         directory.rename(tmp_path / "away")
@@ -517,7 +523,7 @@ async def test_a_directory_that_cannot_be_used_is_waited_for(tmp_path: Path) -> 
 
 
 @in_a_loop
-async def test_blocks_follow_the_encryption_configuration(tmp_path: Path) -> None:
+async def test_history_file_follows_the_encryption_configuration(tmp_path: Path) -> None:
     directory = tmp_path / "history"
 
     def config(*providers: Any) -> Path:
@@ -566,7 +572,7 @@ async def test_a_round_without_changes_does_not_write_the_file(tmp_path: Path) -
 
 
 @in_a_loop
-async def test_a_store_without_room_still_takes_deletions() -> None:
+async def test_deletions_succeed_and_are_recorded_under_nospace_alarm() -> None:
     async with master() as m, m.recording():
         await m.put("a", "1")
         m.store.state.alarms.add((1, NOSPACE))

@@ -88,11 +88,11 @@ CREATIONS = [
 
 
 @pytest.mark.parametrize(("name", "change", "expected"), CREATIONS)
-def test_creations(name, change, expected):
+def test_create_validation_matches_kube_apiserver(name, change, expected):
     assert cut(refused(address(name), SAMPLES[name], change), expected) == expected
 
 
-def test_what_an_earlier_release_stored_can_still_be_changed():
+def test_invalid_objects_from_an_earlier_release_can_still_be_updated():
     async def story(w):
         for name, change, _ in LATER:
             old, row = made(name, change), row_of(SAMPLES[name])
@@ -117,7 +117,7 @@ STATUSES = [
 
 
 @pytest.mark.parametrize(("name", "status", "expected"), STATUSES)
-def test_statuses(name, status, expected):
+def test_status_validation_matches_kube_apiserver(name, status, expected):
     assert cut(status_refused(address(name), made(name), status), expected) == expected
 
 
@@ -130,7 +130,7 @@ DROPPED = [
 
 
 @pytest.mark.parametrize(("name", "change"), DROPPED)
-def test_a_field_is_dropped_unless_it_is_stored(name, change):
+def test_ignored_field_is_dropped_unless_already_stored(name, change):
     strategy, plain = row_of(SAMPLES[name]).strategy, made(name)
     assert made(name, change) == plain
     having = merge_patch(copy.deepcopy(plain), change)
@@ -145,7 +145,7 @@ def test_a_field_is_dropped_unless_it_is_stored(name, change):
         assert "is ignored" in strategy.warnings(having)[0]
 
 
-def test_entries_lose_what_has_no_meaning():
+def test_meaningless_secret_reference_and_endpoint_fields_are_dropped():
     secrets = [{"name": "a", "namespace": "b"}]
     assert made("ServiceAccount", {"secrets": secrets})["secrets"] == [{"name": "a"}]
     endpoints = [{"addresses": ["10.0.0.1"], "deprecatedTopology": {"a": " "}}]
@@ -154,7 +154,7 @@ def test_entries_lose_what_has_no_meaning():
     ]
 
 
-def test_a_class_of_attributes_that_is_in_effect_cannot_be_unset():
+def test_applied_volume_attributes_class_cannot_be_unset_on_a_pvc():
     old = made("PersistentVolumeClaim", spec(volumeAttributesClassName="gold"))
     old["status"] = {"phase": "Bound", "currentVolumeAttributesClassName": "gold"}
     (cause,) = step_refused("v1/PersistentVolumeClaim", old, spec(volumeAttributesClassName=None))
@@ -171,13 +171,13 @@ def test_a_class_of_attributes_that_is_in_effect_cannot_be_unset():
         ({"phase": "Bound"}, {"phase": "Bound"}, None),
     ],
 )  # fmt: skip
-def test_the_phase_of_a_volume_is_dated(was, status, expected):
+def test_pv_phase_change_sets_last_phase_transition_time(was, status, expected):
     new = {"status": dict(status)}
     row_of(SAMPLES["PersistentVolume"]).strategy.set_timestamps(new, was and {"status": was}, NOW)
     assert new["status"].get("lastPhaseTransitionTime") == expected
 
 
-def test_only_new_taints_of_devices_are_dated():
+def test_only_new_device_taints_get_time_added():
     old, new = device(taints=[{"key": "a"}]), device(taints=[{"key": "a"}, {"key": "b"}])
     row_of(SAMPLES["ResourceSlice"]).strategy.set_timestamps(new, old, NOW)
     assert new == device(taints=[{"key": "a"}, {"key": "b", "timeAdded": NOW}])
@@ -196,7 +196,7 @@ FLOW = "flowcontrol.apiserver.k8s.io/v1"
         ("PriorityLevelConfiguration", "exempt", spec(exempt={"lendablePercent": 5}), False),
     ],
 )
-def test_mandatory_objects_of_flow_control(kind, name, change, is_fixed):
+def test_mandatory_flow_control_objects_must_keep_their_fixed_spec(kind, name, change, is_fixed):
     at, specs = f"{FLOW}/{kind}", SCHEMAS if kind == "FlowSchema" else LEVELS
     manifest = {"metadata": {"name": name}, "spec": specs[name]}
     assert refused(at, manifest) == []
@@ -207,7 +207,7 @@ def test_mandatory_objects_of_flow_control(kind, name, change, is_fixed):
     assert step_refused(at, created(at, manifest, change), {}) == []
 
 
-def test_a_service_loses_its_type_and_a_port_at_once():
+def test_node_ports_are_cleared_when_type_and_ports_change_together():
     async def story(w):
         ports = [{"name": "http", "port": 80}, {"name": "https", "port": 443}]
         old = await w.create(
@@ -220,7 +220,7 @@ def test_a_service_loses_its_type_and_a_port_at_once():
     in_world(story)
 
 
-def test_an_autoscaler_needs_policies_where_it_lists_them():
+def test_hpa_with_empty_scaling_policies_is_rejected():
     async def story(w):
         sent = SAMPLES["HorizontalPodAutoscaler"]["spec"] | {
             "behavior": {"scaleUp": {"policies": []}}
@@ -231,6 +231,6 @@ def test_an_autoscaler_needs_policies_where_it_lists_them():
     in_world(story)
 
 
-def test_a_controller_that_is_taken_away_is_shown_as_empty():
+def test_removing_ingress_class_controller_reports_immutable_empty_value():
     found = step_refused(address("IngressClass"), SAMPLES["IngressClass"], spec(controller=None))
     assert 'spec.controller: Invalid value: "": field is immutable' in found

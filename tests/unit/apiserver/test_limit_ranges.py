@@ -19,7 +19,7 @@ def of(*limits: Json) -> Json:
     return {"limits": list(limits)}
 
 
-def test_containers_get_what_they_do_not_ask_for() -> None:
+def test_containers_get_default_requests_and_limits() -> None:
     async def run(w: World) -> None:
         limit = {
             "type": "Container",
@@ -105,7 +105,7 @@ def test_a_pod_out_of_bounds_is_refused(limit: Json, resources: Json, why: str) 
     in_world(run)
 
 
-def test_a_claim_keeps_to_its_bounds_also_when_it_grows() -> None:
+def test_pvc_size_bounds_also_apply_to_expansion() -> None:
     def claim(size: str) -> Json:
         return {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
 

@@ -46,7 +46,7 @@ def ruled(last: str = "true") -> dict[str, Any]:
     return widgets.version(orjson.dumps({"type": "object", "properties": fields}).decode())
 
 
-def test_rules_are_compiled_one_in_each_turn() -> None:
+def test_cel_rule_compilation_yields_to_the_event_loop_per_rule() -> None:
     async def story(w: World) -> None:
         crd = widgets.definition(ruled())
         assert (await turns(w.api.create(widgets.CRD, orjson.dumps(crd))))[0] > RULES
@@ -64,7 +64,7 @@ def test_rules_are_compiled_one_in_each_turn() -> None:
     in_world(story)
 
 
-def test_each_broken_rule_of_many_on_one_value_is_named() -> None:
+def test_every_failing_cel_rule_on_one_value_is_reported() -> None:
     async def story(w: World) -> None:
         rules = [{"rule": f"self != {n % 10}", "message": f"<{n}>"} for n in range(21)]
         schema = {"type": "integer", "x-kubernetes-validations": rules}
@@ -77,7 +77,7 @@ def test_each_broken_rule_of_many_on_one_value_is_named() -> None:
     in_world(story)
 
 
-def test_a_list_of_a_custom_kind_is_converted_in_steps() -> None:
+def test_custom_resource_list_conversion_yields_to_the_event_loop() -> None:
     async def story(w: World) -> None:
         await widgets.define(w)
         for n in range(30):
@@ -96,7 +96,7 @@ def test_a_list_of_a_custom_kind_is_converted_in_steps() -> None:
         ("application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", "items"),
     ],
 )
-def test_lists_are_rendered_in_steps(accept: str, field: str) -> None:
+def test_list_rendering_yields_to_the_event_loop(accept: str, field: str) -> None:
     async def story(w: rest_world.World) -> None:
         for n in range(499):
             data = {"open": "a\n\n", "dots": "b\n...\n"}
@@ -110,7 +110,7 @@ def test_lists_are_rendered_in_steps(accept: str, field: str) -> None:
     rest_world.in_world(story)
 
 
-def test_a_large_object_is_read_and_written_as_yaml_beside_the_loop() -> None:
+def test_large_yaml_is_parsed_and_rendered_off_the_event_loop() -> None:
     async def story(w: rest_world.World) -> None:
         lines = "".join(f"  k{n}: v\n" for n in range(3000))
         body = f"metadata: {{name: large}}\ndata:\n{lines}".encode()
@@ -146,7 +146,7 @@ def test_a_refused_apply_names_a_hundred_conflicts_and_counts_the_rest() -> None
         RequestAttributes("patch", "", "v1", "nodes", name="a", subresource="status"),
     ],
 )
-def test_leases_and_heartbeats_begin_before_a_crowd(urgent: RequestAttributes) -> None:
+def test_leases_and_heartbeats_overtake_queued_requests(urgent: RequestAttributes) -> None:
     filters, begun = RequestFilters(OpenGate()), list[RequestAttributes]()
 
     async def enter(asked: RequestAttributes) -> None:

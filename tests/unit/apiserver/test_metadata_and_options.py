@@ -20,7 +20,7 @@ SPEC = {"containers": [{"name": "c", "image": "i"}]}
 THEN = "1970-01-01T00:00:09Z"
 
 
-def test_a_kind_that_does_not_count_generations_keeps_the_one_that_was_sent():
+def test_kind_without_generation_tracking_keeps_the_submitted_generation():
     async def story(w):
         async def made(kind, generation, **more):
             body = {"metadata": {"name": f"g{generation}", "generation": generation}, **more}
@@ -35,7 +35,7 @@ def test_a_kind_that_does_not_count_generations_keeps_the_one_that_was_sent():
     in_world(story)
 
 
-def test_the_answer_for_a_pod_that_goes_at_once_is_marked():
+def test_immediate_pod_delete_response_has_a_deletion_timestamp():
     async def story(w):
         await w.create(kinds.POD, "default", name="p", spec=dict(SPEC))
         meta = orjson.loads(await w.api.delete(kinds.POD, "p", "default"))["metadata"]
@@ -45,7 +45,7 @@ def test_the_answer_for_a_pod_that_goes_at_once_is_marked():
     in_world(story)
 
 
-def test_the_preconditions_of_a_namespace_fail_in_other_words():
+def test_namespace_delete_precondition_failure_has_its_own_message():
     async def story(w):
         await w.create(kinds.NAMESPACE, "", name="n")
         with pytest.raises(ConflictError, match='namespaces "n": Precondition failed: UID in pre'):
@@ -58,20 +58,20 @@ def deleted(kind, old, propagation="Orphan"):
     return deletion.decide_deletion(kind, old, DeleteOptions(propagation=propagation), now=9).object
 
 
-def test_a_definition_is_marked_without_grace_generation_and_propagation():
+def test_deleted_crd_gets_cleanup_finalizer_and_no_grace_period():
     new = deleted(kinds.CUSTOM_RESOURCE_DEFINITION, {"metadata": {"generation": 1}})
     cleanup = "customresourcecleanup.apiextensions.k8s.io"
     assert new["metadata"] == {"generation": 1, "deletionTimestamp": THEN, "finalizers": [cleanup]}
     assert [each["reason"] for each in new["status"]["conditions"]] == ["InstanceDeletionPending"]
 
 
-def test_a_namespace_is_marked_once_and_without_grace():
+def test_deleted_namespace_is_marked_once_without_a_grace_period():
     new = deleted(kinds.NAMESPACE, {"metadata": {}, "spec": {"finalizers": ["kubernetes"]}})
     assert new["metadata"] == {"deletionTimestamp": THEN, "finalizers": ["orphan"]}
     assert deleted(kinds.NAMESPACE, new, "Foreground") == new
 
 
-def test_a_cascading_deletion_that_has_to_wait_is_accepted():
+def test_pending_cascading_deletion_returns_accepted():
     async def story(w):
         await w.create(kinds.NAMESPACE, "", name="n")
         request = ApiRequest("delete", BUILT_IN[kinds.NAMESPACE], name="n", user=ADMIN)
@@ -102,7 +102,7 @@ def test_the_largest_generation_does_not_overflow():
     ],
     ids=lambda value: getattr(value, "kind", None),
 )
-def test_field_selectors(kind, selector, selected):
+def test_field_selectors_match_or_are_rejected_as_upstream(kind, selector, selected):
     codec = EntryCodec(BUILT_IN[kind])
     stored = b'{"metadata":{},"spec":{"nodeName":"n"},"status":{"podIPs":[{"ip":"10.0.0.1"}]}}'
     if selected is None:
@@ -124,6 +124,6 @@ def test_a_watch_checks_the_options_of_a_list():
 
 
 @pytest.mark.parametrize(("token", "at"), [("x", 0), ("abcde", 4), ("ab!d", 2), ("abc=", 3)])
-def test_a_continue_token_that_is_not_base64(token, at):
+def test_non_base64_continue_token_is_a_bad_request(token, at):
     with pytest.raises(BadRequestError, match=f"illegal base64 data at input byte {at}$"):
         decode_continue_token(token)

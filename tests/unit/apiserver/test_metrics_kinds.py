@@ -22,14 +22,14 @@ def pod(name: str, uid: str) -> dict[str, Any]:
     return {"metadata": {"name": name, "namespace": "default", "uid": uid, "labels": {"a": "b"}}}
 
 
-def test_a_node() -> None:
+def test_node_metrics_are_built_from_the_node_summary() -> None:
     found = node_metrics(ObjectMeta(name="n1", labels={"x": "y"}), summary())
     assert found["metadata"] == {"name": "n1", "creationTimestamp": AT, "labels": {"x": "y"}}
     assert (found["timestamp"], found["window"]) == (AT, "1.002s")
     assert found["usage"] == {"cpu": "250000000n", "memory": "3072Ki"}
 
 
-def test_pods_that_have_figures_in_the_order_of_the_list() -> None:
+def test_pod_metrics_keep_list_order_and_omit_pods_without_usage() -> None:
     first = summary({"name": "c", **used(5, 1 << 20)}, {"name": "new", **used(None, 1)})
     second = summary({"name": "d", **used(7, 2 << 20)}, uid="v")
     only_new = summary({"name": "e", **used(None, 1)}, uid="w")

@@ -31,7 +31,7 @@ def test_a_new_node_is_tainted(given: Any, want: Any) -> None:
     in_world(run)
 
 
-def test_a_taint_that_was_taken_away_stays_away() -> None:
+def test_removed_not_ready_taint_is_not_added_back_on_update() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.NODE, name="n1")
         del made["spec"]["taints"]

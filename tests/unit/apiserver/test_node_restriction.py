@@ -37,7 +37,7 @@ def outcome(*, allowed: bool, why: str) -> AbstractContextManager[Any]:
         ("team.k8s.io/trusted", False),
     ],
 )
-def test_labels_that_a_node_gives_itself(label: str, allowed: bool) -> None:
+def test_node_cannot_set_restricted_labels_on_itself(label: str, allowed: bool) -> None:
     async def run(w: World) -> None:
         api = LocalApi(w.registry, NODE)
         body = orjson.dumps({"metadata": {"name": "n1", "labels": {label: "a"}}})

@@ -33,7 +33,7 @@ def pod(count):
     ("kind", "spec", "most"),
     [(kinds.SERVICE, service, 119), (kinds.NETWORK_POLICY, policy, 200), (kinds.POD, pod, 250)],
 )
-def test_a_product_of_lists_has_a_bound(kind, spec, most):
+def test_objects_whose_list_sizes_multiply_past_the_limit_are_forbidden(kind, spec, most):
     async def story(w: World) -> None:
         await w.create(kind, "default", name="a", spec=spec(most))
         with pytest.raises(ForbiddenError, match="and the maximum is"):
@@ -42,7 +42,7 @@ def test_a_product_of_lists_has_a_bound(kind, spec, most):
     in_world(story)
 
 
-def test_a_route_has_a_bound_before_its_policies_run():
+def test_oversized_route_is_rejected_before_admission_policies_run():
     async def story(w: World) -> None:
         schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
         version = {
@@ -70,7 +70,7 @@ def test_a_route_has_a_bound_before_its_policies_run():
     in_world(story)
 
 
-def test_a_pod_with_a_grace_period_of_ages_can_be_deleted():
+def test_pod_with_max_int64_grace_period_can_be_deleted():
     async def story(w: World) -> None:
         spec = pod(1) | {"nodeName": "n", "terminationGracePeriodSeconds": 2**63 - 1}
         await w.create(kinds.POD, "default", name="a", spec=spec)
@@ -83,7 +83,7 @@ def test_a_pod_with_a_grace_period_of_ages_can_be_deleted():
     in_world(story)
 
 
-def test_a_request_keeps_few_warnings():
+def test_warnings_are_capped_at_200_per_request():
     request = ApiRequest("create", BUILT_IN[kinds.POD])
     for number in range(5000):
         request.add_advisory_warning(f"warning {number}")

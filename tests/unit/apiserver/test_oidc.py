@@ -54,7 +54,7 @@ async def said(oidc: OidcVerifier, token: str) -> str:
         ({"signing_algs": "ES256,PS256"}, {"algorithm": "PS256"}, "https://"),
     ],
 )
-def test_tokens(flags, claims, begins: str) -> None:
+def test_id_token_claims_map_to_a_user_or_are_rejected(flags, claims, begins: str) -> None:
     async def main() -> None:
         oidc = OidcVerifier(config(**flags), PROVIDER.fetch, VirtualClock())
         assert (await said(oidc, PROVIDER.token(**claims))).startswith(begins)
@@ -62,7 +62,7 @@ def test_tokens(flags, claims, begins: str) -> None:
     run(main())
 
 
-def test_keys_follow_the_provider_and_outlast_its_failure() -> None:
+def test_signing_keys_follow_rotation_and_survive_provider_outage() -> None:
     async def main() -> None:
         provider = Provider()
         oidc = OidcVerifier(config(username_prefix="-"), provider.fetch, VirtualClock())
@@ -90,7 +90,7 @@ def test_keys_follow_the_provider_and_outlast_its_failure() -> None:
         b'{"issuer":"https://login.example","jwks_uri":"","keys":[{"kty":"RSA","n":1,"e":2}]}',
     ],
 )
-def test_documents_that_make_no_sense(document: bytes) -> None:
+def test_malformed_provider_documents_leave_oidc_uninitialized(document: bytes) -> None:
     async def fetch(_url: str) -> bytes:
         return document
 
@@ -112,7 +112,7 @@ def test_documents_that_make_no_sense(document: bytes) -> None:
         ("required_claim", ("hd",)),
     ],
 )
-def test_a_wrong_flag_is_named(flag: str, value) -> None:
+def test_invalid_oidc_flag_is_named_in_the_error(flag: str, value) -> None:
     with pytest.raises(ConfigError, match=f"--oidc-{flag.replace('_', '-')}"):
         config(**{flag: value})
 

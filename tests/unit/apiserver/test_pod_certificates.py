@@ -67,7 +67,7 @@ async def allow(w, verb, signer):
     await w.objects(kinds.CLUSTER_ROLE_BINDING)  # a list waits for the cache
 
 
-def test_a_node_asks_only_for_its_own_pods_as_they_are():
+def test_node_requests_certificates_only_for_its_own_matching_pods():
     async def run(w):
         spec = await spec_for_a_pod(w)
         n2 = await w.create(kinds.NODE, name="n2")
@@ -103,7 +103,7 @@ def test_a_node_asks_only_for_its_own_pods_as_they_are():
     in_world(run)
 
 
-def test_a_request_must_show_a_good_key():
+def test_certificate_request_with_an_invalid_or_weak_key_is_rejected():
     def text(data):
         return base64.b64encode(data).decode()
 
@@ -136,7 +136,7 @@ def test_a_request_must_show_a_good_key():
     in_world(run)
 
 
-def test_only_the_signer_answers_once_and_as_asked():
+def test_only_the_signer_issues_once_and_matching_the_request():
     async def run(w):
         spec, root, now = await spec_for_a_pod(w), create_root(w.clock.now()), w.clock.now()
         other = spec | {"stubPKCS10Request": create_request("ECDSAP384")[1]}
@@ -171,7 +171,7 @@ def test_only_the_signer_answers_once_and_as_asked():
     in_world(run)
 
 
-def test_a_bundle_has_roots_and_its_signers_name_and_consent():
+def test_trust_bundle_needs_ca_roots_signer_prefix_and_attest_permission():
     async def run(w):
         async def create(name, signer, pem):
             body = {"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": pem}}
@@ -196,7 +196,7 @@ def test_a_bundle_has_roots_and_its_signers_name_and_consent():
     in_world(run)
 
 
-def test_a_change_of_a_bundle_needs_consent_unless_it_is_the_garbage_collectors():
+def test_trust_bundle_update_needs_attest_except_for_garbage_collection():
     async def run(w):
         name, ann = "example.com:pods:a", LocalApi(w.registry, User("ann"))
         await w.create(BUNDLE, name=name, spec={"signerName": SIGNER, "trustBundle": ROOT})
@@ -226,7 +226,7 @@ def test_controllers_start_on_an_api_server_of_an_earlier_release():
     in_world(run)
 
 
-def test_a_projection_is_validated():
+def test_pod_certificate_volume_projection_is_validated():
     async def run(w):
         for change, why in (
             ({"keyType": "RSA1024"}, "keyType: Unsupported value"),

@@ -89,14 +89,14 @@ SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
          'or "Localhost"'),
     ],
 )  # fmt: skip
-def test_checks(obj, forbids, allows, expected):
+def test_each_check_reports_violations_by_level_and_version(obj, forbids, allows, expected):
     assert [
         ": ".join(each) for each in SecurityStandard(*forbids.split()).find_violations(obj).items()
     ] == [expected]
     assert SecurityStandard(*allows.split()).find_violations(obj) == {}
 
 
-def test_a_wrong_label_from_an_earlier_release_enforces_the_most():
+def test_invalid_stored_enforce_label_falls_back_to_restricted():
     policy, _ = read_policy(
         {f"{PREFIX}enforce": "strict", f"{PREFIX}warn": "loud"}, NamespacePolicy()
     )
@@ -126,7 +126,7 @@ SAID = 'PodSecurity "baseline:latest": host namespaces (hostPID=true)'
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_label_holds_from_the_next_request(seed):
+def test_namespace_label_takes_effect_on_the_next_request(seed):
     async def story(w):
         await label(w, enforce="baseline")
         with pytest.raises(ForbiddenError) as refused:
@@ -142,7 +142,7 @@ def test_a_label_holds_from_the_next_request(seed):
     in_world(story, slow=True, seed=seed)
 
 
-def test_existing_pods_are_named_and_get_no_new_containers():
+def test_existing_violating_pods_are_warned_about_and_get_no_new_containers():
     async def story(w):
         for each in (pod(hostPID=True, name="a"), pod(hostPID=True, name="b"), pod(name="good")):
             await create(w, kinds.POD, each)
@@ -162,7 +162,7 @@ def test_existing_pods_are_named_and_get_no_new_containers():
     in_world(story)
 
 
-def test_defaults_and_exemptions():
+def test_configured_default_level_is_enforced_except_in_exempt_namespaces():
     async def story(w):
         await w.create(kinds.NAMESPACE, name="free")
         await w.create(kinds.POD, "free", **pod(hostPID=True))

@@ -112,7 +112,7 @@ STRICTER = [
 
 
 @pytest.mark.parametrize(("kind", "change", "message"), STRICTER)
-def test_what_is_refused_stays_where_an_earlier_release_stored_it(kind, change, message):
+def test_invalid_values_stored_by_an_earlier_release_survive_updates(kind, change, message):
     async def story(w):
         with pytest.raises(InvalidError, match=message):
             await Sample(w, kind).create(change)
@@ -140,7 +140,7 @@ TWO_SOURCES = [{"name": "v", "cephfs": {"monitors": ["a"]}, "quobyte": {}, "down
         ("ControllerRevision", {"data": [1]}, ["data: Required value: data must be a valid JSON object"]),
     ],
 )  # fmt: skip
-def test_creations(kind, change, expected):
+def test_create_validation_matches_kube_apiserver(kind, change, expected):
     assert cut(refused(address(kind), SAMPLES[kind], change), expected) == expected
 
 
@@ -152,7 +152,7 @@ def test_creations(kind, change, expected):
         ({"template": {"metadata": {"labels": {"job-name": None}}}}, "spec.template.metadata.labels[job-name]: Required value: must be 'sample'"),
     ],
 )  # fmt: skip
-def test_changes_of_a_suspended_job(change, expected):
+def test_invalid_updates_of_a_suspended_job_are_rejected(change, expected):
     job = created(address("Job"), SAMPLES["Job"], {"spec": {"suspend": True}})
     assert step_refused(address("Job"), job, {"spec": change}) == [expected]
 
@@ -194,7 +194,7 @@ GPU = {"limits": {"a.b/gpu": "1"}, "claims": [{"name": "x"}, {"name": "y", "requ
         ({"observedGeneration": -1}, ["observedGeneration: Invalid"]),
     ],
 )  # fmt: skip
-def test_the_status_of_a_pod(status, expected):
+def test_pod_status_validation_matches_kube_apiserver(status, expected):
     pod = created("v1/Pod", {"spec": {"containers": container(resources=GPU)}})
     found = [text.split(": ", 1) for text in status_refused("v1/Pod", pod, status)]
     assert cut((f"{path.rpartition('.')[2]}: {why}" for path, why in found), expected) == expected
@@ -244,7 +244,7 @@ def test_fields_whose_gates_are_off_are_dropped(kind):
 
 
 @pytest.mark.parametrize("kind", ["Pod", "Deployment", "DaemonSet"])
-def test_they_stay_where_an_earlier_release_stored_them(kind):
+def test_gated_fields_stored_by_an_earlier_release_are_kept(kind):
     async def story(w):
         old = await Sample(w, kind).of_earlier_release(in_pod(kind, **GATED))
         new = await Sample(w, kind).patch(LABEL)
@@ -253,7 +253,7 @@ def test_they_stay_where_an_earlier_release_stored_them(kind):
     in_world(story)
 
 
-def test_the_replica_set_of_such_a_deployment_has_its_template():
+def test_replica_set_owned_by_a_deployment_keeps_gated_template_fields():
     owned = {"metadata": {"ownerReferences": [{"kind": "Deployment"}]}}
     made = created(
         address("ReplicaSet"), SAMPLES["ReplicaSet"], owned | in_pod("ReplicaSet", **GATED)
@@ -261,7 +261,7 @@ def test_the_replica_set_of_such_a_deployment_has_its_template():
     assert "schedulingGroup" in made["spec"]["template"]["spec"]
 
 
-def test_they_are_dropped_from_a_status():
+def test_gated_fields_are_dropped_from_pod_status():
     async def story(w):
         await Sample(w, "Pod").create({})
         mount = {"name": "v", "mountPath": "/v"}
@@ -282,13 +282,13 @@ def test_they_are_dropped_from_a_status():
         ({"restartPolicy": "Never", "restartPolicyRules": [{"action": "Restart", "exitCodes": {"operator": "In", "values": [3]}}]}, True),
     ],
 )  # fmt: skip
-def test_a_container_runs_again_by_its_own_policy(own, allowed):
+def test_container_restart_policy_allows_terminated_to_running_status(own, allowed):
     pod = created("v1/Pod", {"spec": {"restartPolicy": "Never", "containers": container(**own)}})
     pod["status"] |= reported(state={"terminated": {"exitCode": 3}})
     assert bool(status_refused("v1/Pod", pod, reported(state={"running": {}}))) != allowed
 
 
-def test_the_client_is_told_what_is_dropped():
+def test_dropped_gated_fields_produce_warnings():
     assert [text.partition(": dropped")[0] for text in pod_warnings({"spec": GATED})] == [
         "spec.schedulingGroup",
         "spec.containers[0].lifecycle.stopSignal",
@@ -296,7 +296,7 @@ def test_the_client_is_told_what_is_dropped():
 
 
 @pytest.mark.parametrize("first", ["7", None])
-def test_a_daemon_set_counts_its_templates(first):
+def test_daemon_set_template_change_bumps_template_generation_annotation(first):
     def counted(obj):
         return obj["metadata"].get("annotations", {}).get(COUNT)
 
@@ -313,7 +313,7 @@ def test_a_daemon_set_counts_its_templates(first):
     in_world(story)
 
 
-def test_a_stateful_set_with_a_type_gets_no_rolling_update_and_no_new_generation():
+def test_stateful_set_rolling_update_is_not_defaulted_and_generation_stays():
     async def story(w):
         sets = Sample(w, "StatefulSet")
         await sets.create({})
@@ -325,7 +325,7 @@ def test_a_stateful_set_with_a_type_gets_no_rolling_update_and_no_new_generation
     in_world(story)
 
 
-def test_the_condition_of_a_gated_pod_is_dated():
+def test_scheduling_gated_pod_condition_has_a_transition_time():
     async def story(w):
         with pytest.raises(ForbiddenError, match='invalid resource name "a/b"'):
             await Sample(w, "Pod").create({"spec": {"serviceAccountName": "a/b"}})

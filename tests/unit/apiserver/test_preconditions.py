@@ -59,7 +59,7 @@ def shown(kind: Kind) -> str:
     ("what", "subresource", "message"),
     [(MAP, "", STORED), (WEB, "", STORED), (WEB, "status", STORED), (WEB, "scale", STORED)],
 )
-def test_what_replaces_another_incarnation(
+def test_update_with_a_different_uid_is_a_conflict(
     what: tuple[Kind, dict[str, Any]], subresource: str, message: str
 ) -> None:
     """The uid is looked at before the version, and also where nothing is any more."""
@@ -140,7 +140,7 @@ def test_a_patch_changes_no_uid(
     in_world(run)
 
 
-def test_a_status_of_a_pod_that_another_one_followed_is_taken_back() -> None:
+def test_status_write_for_a_replaced_pod_is_dropped() -> None:
     """An agent that is behind does not insist: its pod is gone."""
 
     async def run(w: World) -> None:
@@ -160,7 +160,7 @@ def test_a_status_of_a_pod_that_another_one_followed_is_taken_back() -> None:
     in_world(run)
 
 
-def test_a_delete_of_another_incarnation() -> None:
+def test_delete_with_a_different_uid_is_a_conflict() -> None:
     async def run(w: World) -> None:
         uid = (await made(w, *MAP))["metadata"]["uid"]
         row = BUILT_IN[kinds.CONFIG_MAP]
@@ -176,7 +176,7 @@ def test_a_delete_of_another_incarnation() -> None:
     in_world(run)
 
 
-def test_a_kind_that_needs_a_version_says_so_by_its_resource() -> None:
+def test_missing_resource_version_error_names_the_resource() -> None:
     async def run(w: World) -> None:
         lease = await w.create(kinds.LEASE, "default", name="x")
         del lease["metadata"]["resourceVersion"]

@@ -30,7 +30,7 @@ def placed(pod: Object) -> tuple[Any, Any, Any]:
     return spec.get("priorityClassName"), spec["priority"], spec["preemptionPolicy"]
 
 
-def test_a_pod_has_what_its_class_says() -> None:
+def test_pod_gets_priority_and_preemption_policy_from_its_class() -> None:
     async def run(w: World) -> None:
         await make_class(w, "late", value=-5, preemptionPolicy="Never")
         assert placed(await pod(w, "p", priorityClassName="late")) == ("late", -5, "Never")
@@ -41,7 +41,7 @@ def test_a_pod_has_what_its_class_says() -> None:
     in_world(run)
 
 
-def test_who_names_no_class_has_the_default_one() -> None:
+def test_pod_without_a_class_gets_the_global_default() -> None:
     async def run(w: World) -> None:
         await make_class(w, "normal", value=7, globalDefault=True)
         made = await pod(w, "p")
@@ -69,7 +69,7 @@ def test_who_names_no_class_has_the_default_one() -> None:
         ),
     ],
 )
-def test_nobody_chooses_a_number(spec: Object, why: str) -> None:
+def test_pod_cannot_set_its_priority_directly(spec: Object, why: str) -> None:
     async def run(w: World) -> None:
         await make_class(w, "low", value=1)
         with pytest.raises(ForbiddenError, match=why):
@@ -78,7 +78,7 @@ def test_nobody_chooses_a_number(spec: Object, why: str) -> None:
     in_world(run)
 
 
-def test_a_pod_keeps_its_priority_when_its_class_goes() -> None:
+def test_pod_keeps_its_priority_when_its_class_is_deleted() -> None:
     async def run(w: World) -> None:
         await make_class(w, "low", value=1)
         made = await pod(w, "p", priorityClassName="low")
@@ -96,7 +96,7 @@ def test_a_pod_keeps_its_priority_when_its_class_goes() -> None:
     in_world(run)
 
 
-def test_of_several_defaults_the_lowest_counts() -> None:
+def test_lowest_of_several_global_default_classes_wins() -> None:
     """Two masters may each let one in, for neither has seen the other's yet."""
     classes = [
         b'{"globalDefault":true,"metadata":{"name":"b"},"value":5}',

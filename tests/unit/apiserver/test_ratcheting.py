@@ -58,7 +58,7 @@ async def delete(w: World, kind: Kind) -> None:
         ),
     ],
 )
-def test_a_mapped_address_may_stay_but_not_come(kind: Kind, body: Object) -> None:
+def test_ipv4_mapped_address_is_rejected_unless_already_stored(kind: Kind, body: Object) -> None:
     async def story(w: World) -> None:
         with pytest.raises(InvalidError, match="an IPv4-mapped IPv6 address"):
             await w.create(kind, "default", name="x", **with_address(body, MAPPED))
@@ -72,7 +72,7 @@ def test_a_mapped_address_may_stay_but_not_come(kind: Kind, body: Object) -> Non
     in_world(story)
 
 
-def test_it_may_move_in_its_list_and_stay_in_a_status_but_not_move_to_another_field() -> None:
+def test_stored_mapped_address_may_move_in_its_list_but_not_to_another_field() -> None:
     async def story(w: World) -> None:
         made = await w.create(kinds.SERVICE, "default", name="x", spec={**BALANCER})
         ingress = [{"ip": MAPPED, "ipMode": "VIP"}]
@@ -85,7 +85,7 @@ def test_it_may_move_in_its_list_and_stay_in_a_status_but_not_move_to_another_fi
     in_world(story)
 
 
-def test_a_pod_whose_status_brought_invalid_annotations() -> None:
+def test_pod_with_stored_invalid_annotations_can_be_patched_and_deleted() -> None:
     async def story(w: World) -> None:
         made = await w.create(
             kinds.POD, "default", name="x", spec={"containers": [{**CONTAINERS[0]}]}

@@ -150,7 +150,7 @@ def test_decisions_equal_brute_force_while_roles_change(first, changes, ring_eve
 
 @settings(max_examples=sized(25, release=100), deadline=None)
 @given(RULES, RULES)
-def test_rules_cover_others_if_they_allow_all_their_requests(wanted, held) -> None:
+def test_rules_cover_other_rules_if_they_allow_all_their_requests(wanted, held) -> None:
     gaps = uncovered_rules(parse_role_rules({"rules": wanted}), parse_role_rules({"rules": held}))
     missing = spelled_out([rule.to_dict() for rule in gaps])
     lacking = spelled_out(wanted) - spelled_out(held)
@@ -158,7 +158,7 @@ def test_rules_cover_others_if_they_allow_all_their_requests(wanted, held) -> No
     assert bool(missing) == bool(lacking)
 
 
-def test_a_rule_with_a_billion_combinations_has_one_gap() -> None:
+def test_coverage_check_of_a_huge_rule_returns_one_uncovered_rule() -> None:
     words = tuple(map(str, range(1000)))
     gaps = uncovered_rules(
         [PolicyRule(words, words, words)], [PolicyRule(words[1:], ("*",), ("*",))]

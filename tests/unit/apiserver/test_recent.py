@@ -15,7 +15,7 @@ def test_a_value_that_is_not_used_is_forgotten() -> None:
     assert recent.get(b"of a short job 0") is None
 
 
-def test_it_has_a_bound() -> None:
+def test_cache_evicts_the_oldest_entry_beyond_10000() -> None:
     recent: CredentialCache[int] = CredentialCache(lambda: 0.0)
     for number in range(10_001):
         recent.put(b"%d" % number, number)

@@ -97,7 +97,7 @@ def test_objects_begin_with_their_metadata_and_resource_version() -> None:
         ),
     ],
 )
-def test_create_refuses(
+def test_invalid_or_duplicate_create_fails_with_the_expected_error(
     kind: kinds.Kind, body: dict[str, object], error: type[StatusError], message: str
 ) -> None:
     async def run(w: World) -> None:
@@ -109,7 +109,7 @@ def test_create_refuses(
     in_world(run)
 
 
-def test_creation_needs_a_namespace_that_is_not_going_away() -> None:
+def test_create_needs_an_existing_non_terminating_namespace() -> None:
     async def run(w: World) -> None:
         with pytest.raises(NotFoundError) as missing:
             await w.create(kinds.CONFIG_MAP, "nowhere", name="a")
@@ -181,7 +181,9 @@ def test_an_update_that_changes_nothing_writes_nothing() -> None:
         ([{"op": "replace", "path": "/data/a", "value": "9"}], PatchType.JSON, {"a": "9"}),
     ],
 )
-def test_patch(patch: object, patch_type: PatchType, data: dict[str, str]) -> None:
+def test_each_patch_type_is_applied(
+    patch: object, patch_type: PatchType, data: dict[str, str]
+) -> None:
     async def run(w: World) -> None:
         await w.create(kinds.CONFIG_MAP, "default", name="x", data={"a": "1"})
         raw = await w.api.patch(
@@ -208,7 +210,7 @@ def test_a_patch_with_a_stale_resource_version_conflicts_and_one_without_does_no
     in_world(run)
 
 
-def test_a_workload_hears_of_its_template_before_its_selector() -> None:
+def test_workload_template_errors_are_listed_before_selector_errors() -> None:
     async def run(w: World) -> None:
         labels = {"app": "d"}
         template = {"metadata": {"labels": labels}, "spec": {"containers": [container()]}}
@@ -225,7 +227,7 @@ def test_a_workload_hears_of_its_template_before_its_selector() -> None:
     in_world(run)
 
 
-def test_status_and_spec_are_written_through_different_doors() -> None:
+def test_status_and_spec_are_written_through_separate_endpoints() -> None:
     async def run(w: World) -> None:
         spec = {
             "selector": {"matchLabels": {"a": "b"}},
@@ -266,7 +268,7 @@ def test_status_and_spec_are_written_through_different_doors() -> None:
     in_world(run)
 
 
-def test_a_dry_run_decides_everything_and_stores_nothing() -> None:
+def test_dry_run_is_processed_but_stores_nothing() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.CONFIG_MAP, "default", name="a", data={"k": "1"})
         before = w.store.state.revision
@@ -333,7 +335,7 @@ def test_pages_are_all_of_one_revision() -> None:
         ("spec.hostNetwork=false", ["a", "b", "c"]),
     ],
 )
-def test_field_selectors(fields: str, found: list[str]) -> None:
+def test_list_filters_pods_by_field_selector(fields: str, found: list[str]) -> None:
     async def run(w: World) -> None:
         for name in "abc":
             await w.create(kinds.POD, "default", name=name, spec={"containers": [container()]})
@@ -384,7 +386,7 @@ def test_an_unknown_field_selector_is_refused() -> None:
         ({}, ConflictError, r'pods/binding "p": pod p has non-empty .spec.schedulingGates'),
     ],
 )
-def test_what_cannot_be_bound(
+def test_invalid_binding_or_binding_of_a_gated_pod_is_rejected(
     change: dict[str, Any], error: type[StatusError], message: str
 ) -> None:
     async def run(w: World) -> None:
@@ -420,7 +422,7 @@ def test_a_pod_is_bound_once() -> None:
     in_world(run)
 
 
-def test_a_pod_that_waited_for_a_node_waits_no_longer_when_it_is_bound() -> None:
+def test_binding_sets_the_pod_scheduled_condition_to_true() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.POD, "default", name="p", spec={"containers": [container()]})
         waiting = [{"type": kind, "status": "False"} for kind in ("Ready", "PodScheduled")]
@@ -437,7 +439,7 @@ def test_a_pod_that_waited_for_a_node_waits_no_longer_when_it_is_bound() -> None
     in_world(run)
 
 
-def test_events_go_away_after_their_time() -> None:
+def test_events_expire_after_their_ttl() -> None:
     async def run(w: World) -> None:
         event = {"involvedObject": {"kind": "Pod", "namespace": "default", "name": "p"}}
         await w.create(kinds.EVENT, "default", name="e", **event)

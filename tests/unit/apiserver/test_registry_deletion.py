@@ -30,7 +30,7 @@ async def exists(w: World, kind: kinds.Kind, name: str, namespace: str = "defaul
     return True
 
 
-def test_a_pod_on_a_node_waits_for_its_agent() -> None:
+def test_scheduled_pod_is_deleted_gracefully() -> None:
     async def run(w: World) -> None:
         await scheduled_pod(w)
         marked = orjson.loads(await w.api.delete(kinds.POD, "p", "default"))["metadata"]
@@ -51,7 +51,7 @@ def test_a_pod_on_a_node_waits_for_its_agent() -> None:
 
 
 @pytest.mark.parametrize("graceful_first", [False, True])
-def test_the_agent_sees_that_a_forced_deletion_leaves_no_time(graceful_first: bool) -> None:
+def test_forced_deletion_shows_zero_grace_period_to_watchers(graceful_first: bool) -> None:
     async def run(w: World) -> None:
         await scheduled_pod(w)
         if graceful_first:
@@ -71,7 +71,7 @@ def test_the_agent_sees_that_a_forced_deletion_leaves_no_time(graceful_first: bo
 
 
 @pytest.mark.parametrize("phase", ["", "Succeeded", "Failed"])
-def test_a_pod_without_processes_goes_at_once(phase: str) -> None:
+def test_unscheduled_or_terminal_pod_is_deleted_immediately(phase: str) -> None:
     async def run(w: World) -> None:
         if phase:
             await scheduled_pod(w)
@@ -104,7 +104,7 @@ def test_propagation_leaves_a_finalizer_for_the_garbage_collector(
     in_world(run)
 
 
-def test_finalizers_hold_an_object_and_none_may_be_added() -> None:
+def test_finalizers_block_deletion_and_cannot_be_added_while_terminating() -> None:
     async def run(w: World) -> None:
         meta = {"name": "a", "finalizers": ["example.com/f"]}
         await w.create(kinds.CONFIG_MAP, "default", metadata=meta)
@@ -135,7 +135,7 @@ RC_TEMPLATE = {"metadata": {"labels": {"a": "b"}}, "spec": POD_SPEC}
         (kinds.REPLICATION_CONTROLLER, {"selector": {"a": "b"}, "template": RC_TEMPLATE}, 0),
     ],
 )
-def test_two_kinds_keep_their_pods_unless_told_otherwise(
+def test_jobs_and_replication_controllers_orphan_pods_by_default(
     kind: kinds.Kind, spec: dict[str, Any], warnings: int
 ) -> None:
     async def run(w: World) -> None:
@@ -154,7 +154,7 @@ def test_two_kinds_keep_their_pods_unless_told_otherwise(
     in_world(run)
 
 
-def test_a_namespace_goes_when_its_content_has_gone() -> None:
+def test_namespace_is_removed_after_its_content_is_finalized() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.NAMESPACE, name="ns")
         assert made["spec"]["finalizers"] == ["kubernetes"]
@@ -169,7 +169,7 @@ def test_a_namespace_goes_when_its_content_has_gone() -> None:
     in_world(run)
 
 
-def test_some_namespaces_are_for_ever() -> None:
+def test_default_namespace_cannot_be_deleted() -> None:
     async def run(w: World) -> None:
         with pytest.raises(ForbiddenError) as refused:
             await w.api.delete(kinds.NAMESPACE, "default")
@@ -180,7 +180,7 @@ def test_some_namespaces_are_for_ever() -> None:
     in_world(run)
 
 
-def test_a_delete_for_another_incarnation_is_refused() -> None:
+def test_delete_with_a_wrong_uid_precondition_is_a_conflict() -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.CONFIG_MAP, "default", name="a")
         with pytest.raises(ConflictError) as refused:
@@ -195,7 +195,7 @@ def test_a_delete_for_another_incarnation_is_refused() -> None:
     in_world(run)
 
 
-def test_a_refusal_within_a_collection_is_the_answer() -> None:
+def test_delete_collection_returns_the_error_of_a_failed_item() -> None:
     async def test(w: World) -> None:
         for name in ("a", "b"):
             await w.create(kinds.CONFIG_MAP, "default", name=name)
@@ -221,7 +221,7 @@ def test_eviction_deletes_with_the_options_it_carries() -> None:
     in_world(run)
 
 
-def test_a_long_grace_given_once_is_not_cut_by_a_delete_that_asks_for_none() -> None:
+def test_second_delete_without_grace_period_keeps_the_first_grace_period() -> None:
     async def run(w: World) -> None:
         await scheduled_pod(w)
         first = orjson.loads(await w.api.delete(kinds.POD, "p", "default", grace_s=90))

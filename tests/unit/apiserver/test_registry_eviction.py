@@ -67,7 +67,7 @@ async def status_of(w: World, name: str = "b") -> Object:
     return found
 
 
-def test_an_eviction_costs_one_disruption_and_says_why_the_pod_goes() -> None:
+def test_eviction_uses_one_disruption_and_sets_the_disruption_condition() -> None:
     async def run(w: World) -> None:
         await running_pod(w)
         await budget(w)
@@ -133,7 +133,7 @@ def test_an_eviction_costs_one_disruption_and_says_why_the_pod_goes() -> None:
         ),
     ],
 )
-def test_refusals(
+def test_eviction_blocked_by_a_pdb_returns_upstream_error_and_retry_after(
     status: Object, error: type[TooManyRequestsError], cause: str, after_s: int
 ) -> None:
     async def run(w: World) -> None:
@@ -164,7 +164,9 @@ def test_refusals(
         ("AlwaysAllow", {"disruptionsAllowed": 0, "currentHealthy": 0}, True),
     ],
 )
-def test_a_pod_that_is_not_ready(policy: str | None, status: Object, *, free: bool) -> None:
+def test_unready_pod_eviction_follows_unhealthy_pod_eviction_policy(
+    policy: str | None, status: Object, *, free: bool
+) -> None:
     async def run(w: World) -> None:
         await running_pod(w, ready=False)
         await budget(w, spec={"unhealthyPodEvictionPolicy": policy} if policy else {}, **status)
@@ -181,7 +183,7 @@ def test_a_pod_that_is_not_ready(policy: str | None, status: Object, *, free: bo
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Succeeded", "Failed"])
-def test_a_pod_that_nobody_counts_on_is_free(phase: str) -> None:
+def test_non_running_pod_is_evicted_regardless_of_the_pdb(phase: str) -> None:
     async def run(w: World) -> None:
         await running_pod(w)
         await set_status(w, kinds.POD, "p", {"phase": phase})
@@ -201,7 +203,7 @@ def test_a_pod_that_nobody_counts_on_is_free(phase: str) -> None:
         ({"selector": None}, True),
     ],
 )
-def test_which_pods_a_budget_covers(spec: Object, *, free: bool) -> None:
+def test_pdb_blocks_eviction_only_of_pods_its_selector_matches(spec: Object, *, free: bool) -> None:
     async def run(w: World) -> None:
         await running_pod(w)
         await budget(w, spec=spec, disruptionsAllowed=0)
@@ -214,7 +216,7 @@ def test_which_pods_a_budget_covers(spec: Object, *, free: bool) -> None:
     in_world(run)
 
 
-def test_several_budgets_are_more_than_upstream_can() -> None:
+def test_eviction_of_a_pod_with_several_pdbs_fails() -> None:
     async def run(w: World) -> None:
         await running_pod(w)
         await budget(w, "a")
@@ -239,7 +241,7 @@ def test_a_dry_run_is_refused_where_the_real_one_would_be_and_changes_nothing() 
     in_world(run)
 
 
-def test_the_options_of_an_eviction_hold() -> None:
+def test_eviction_honors_preconditions_and_grace_period() -> None:
     async def run(w: World) -> None:
         await running_pod(w)
         with pytest.raises(
@@ -257,7 +259,7 @@ def test_the_options_of_an_eviction_hold() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_evictions_that_race_spend_what_there_is_and_no_more(seed: int) -> None:
+def test_concurrent_evictions_do_not_exceed_disruptions_allowed(seed: int) -> None:
     async def run(w: World) -> None:
         for n in range(6):
             await running_pod(w, f"p{n}")

@@ -89,7 +89,7 @@ def test_ephemeral_containers_are_added_and_get_defaults() -> None:
         (debugger("e", targetContainerName="x"), 'targetContainerName: Not found: "x"'),
     ],
 )
-def test_ephemeral_containers_that_are_refused(patch: Object, message: str) -> None:
+def test_invalid_ephemeral_container_changes_are_rejected(patch: Object, message: str) -> None:
     async def run(w: World) -> None:
         await pod(w)
         await patched(w, "ephemeralcontainers", debugger("d"))
@@ -161,7 +161,7 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
         ),
     ],
 )
-def test_resizes_that_are_refused(patch: Object, message: str) -> None:
+def test_invalid_resizes_are_rejected(patch: Object, message: str) -> None:
     async def run(w: World) -> None:
         await pod(w)
         with pytest.raises(InvalidError) as refused:
@@ -192,7 +192,7 @@ def test_a_resize_changes_an_init_container_and_adds_pod_level_resources() -> No
         ({}, {"os": {"name": "windows"}}, "windows"),
     ],
 )
-def test_pods_that_are_never_resized(metadata: Object, spec: Object, sort: str) -> None:
+def test_resize_of_unsupported_pods_is_rejected(metadata: Object, spec: Object, sort: str) -> None:
     async def run(w: World) -> None:
         containers = [{"name": "c", "image": "nginx", "resources": SMALL}]
         made = {"metadata": {"name": "p", **metadata}, "spec": {"containers": containers, **spec}}
@@ -219,7 +219,7 @@ def test_pod_level_resources_are_resized_where_the_agent_reports_them() -> None:
     in_world(run)
 
 
-def test_memory_shrinks_where_the_container_restarts_for_it() -> None:
+def test_memory_limit_can_shrink_with_restart_container_resize_policy() -> None:
     async def run(w: World) -> None:
         policy = [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]
         await pod(w, resizePolicy=policy)
@@ -229,7 +229,7 @@ def test_memory_shrinks_where_the_container_restarts_for_it() -> None:
     in_world(run)
 
 
-def test_ephemeral_containers_come_by_their_subresource_only() -> None:
+def test_ephemeral_containers_are_added_only_through_their_subresource() -> None:
     async def run(w: World) -> None:
         await pod(w)
         with pytest.raises(InvalidError, match="pod updates may not change fields"):
@@ -270,7 +270,7 @@ def test_a_resize_keeps_to_limit_ranges_and_quotas() -> None:
     in_world(run)
 
 
-def test_a_variable_comes_only_from_a_file_in_an_empty_dir() -> None:
+def test_env_file_key_ref_must_reference_an_empty_dir_volume() -> None:
     async def run(w: World) -> None:
         ref = {"fileKeyRef": {"volumeName": "v", "path": "f", "key": "K"}}
         spec = {

@@ -99,7 +99,7 @@ def with_silent_store(test: object) -> None:
 BODY = b'{"metadata":{"name":"a"},"data":{"k":"1"}}'
 
 
-def test_a_create_whose_answer_was_lost_is_recognised() -> None:
+def test_create_succeeds_when_the_store_response_is_lost() -> None:
     async def run(api: LocalApi, store: Silent) -> None:
         store.lose = ["answer"]
         made = await api.create(kinds.CONFIG_MAP, BODY, "default")
@@ -108,7 +108,7 @@ def test_a_create_whose_answer_was_lost_is_recognised() -> None:
     with_silent_store(run)
 
 
-def test_a_create_that_nobody_knows_about_is_reported_as_unknown() -> None:
+def test_create_with_unknown_outcome_returns_a_timeout() -> None:
     async def run(api: LocalApi, store: Silent) -> None:
         store.lose = ["request"]
         with pytest.raises(TimeoutStatusError, match="it may have happened"):
@@ -118,7 +118,7 @@ def test_a_create_that_nobody_knows_about_is_reported_as_unknown() -> None:
     with_silent_store(run)
 
 
-def test_a_patch_whose_answer_was_lost_is_recognised() -> None:
+def test_patch_succeeds_when_the_store_response_is_lost() -> None:
     async def run(api: LocalApi, store: Silent) -> None:
         await api.create(kinds.CONFIG_MAP, BODY, "default")
         store.lose = ["answer"]
@@ -128,7 +128,7 @@ def test_a_patch_whose_answer_was_lost_is_recognised() -> None:
     with_silent_store(run)
 
 
-def test_without_a_store_reads_and_writes_say_so_and_cached_lists_go_on() -> None:
+def test_store_outage_returns_503_but_cached_lists_still_work() -> None:
     async def run(api: LocalApi, store: Silent) -> None:
         await api.create(kinds.CONFIG_MAP, BODY, "default")
         await api.list(kinds.CONFIG_MAP)
@@ -176,7 +176,7 @@ def test_increments_by_many_writers_are_all_counted() -> None:
     in_world(run, slow=True)
 
 
-def test_a_decision_on_a_stale_cache_is_made_again() -> None:
+def test_write_decided_on_a_stale_cache_is_retried_against_the_store() -> None:
     """The cache has not seen yet that the object is gone, is there again, or may be written."""
 
     async def run(w: World) -> None:
@@ -194,7 +194,7 @@ def test_a_decision_on_a_stale_cache_is_made_again() -> None:
     in_world(run)
 
 
-def test_a_get_is_of_now_whether_the_cache_has_seen_it_or_not() -> None:
+def test_get_is_consistent_even_when_the_cache_lags() -> None:
     async def run(w: World) -> None:
         resource = BUILT_IN[kinds.CONFIG_MAP]
         cache, key = w.registry.caches[resource], resource.storage_key("default", "a")
@@ -218,7 +218,7 @@ def test_a_get_is_of_now_whether_the_cache_has_seen_it_or_not() -> None:
     in_world(run)
 
 
-def test_no_object_slips_into_a_namespace_that_ends() -> None:
+def test_no_create_succeeds_after_the_namespace_starts_terminating() -> None:
     """However creates and the end of the namespace interleave: after it, none succeeds."""
 
     async def run(w: World) -> None:
@@ -255,7 +255,7 @@ def test_no_object_slips_into_a_namespace_that_ends() -> None:
     in_world(run, slow=True)
 
 
-def test_pods_deleted_and_bound_at_once_are_one_or_the_other() -> None:
+def test_concurrent_pod_delete_and_bind_are_serialized() -> None:
     async def run(w: World) -> None:
         for index in range(20):
             name = f"p{index}"

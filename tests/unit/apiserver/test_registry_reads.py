@@ -66,7 +66,7 @@ some_writes = st.lists(a_write, min_size=4, max_size=12)
     st.integers(1, 3),
     st.sampled_from(["", "odd=yes"]),
 )
-def test_pages_under_writes_are_one_revision(
+def test_paginated_list_stays_at_one_revision_during_writes(
     ring_events: int,
     before: list[tuple[int, str]],
     between: list[tuple[bool, list[tuple[int, str]]]],
@@ -101,7 +101,7 @@ def test_pages_under_writes_are_one_revision(
     in_world(run, config=RegistryConfig(ring_events=ring_events))
 
 
-def test_a_list_and_its_watch_outlast_the_rewriting_of_a_third_of_a_large_kind() -> None:
+def test_list_and_watch_survive_heavy_writes_and_compaction() -> None:
     """The store has compacted the list's revision, and the changes exceed `ring_bytes`."""
 
     async def run(w: World) -> None:
@@ -122,7 +122,7 @@ def test_a_list_and_its_watch_outlast_the_rewriting_of_a_third_of_a_large_kind()
     in_world(run, config=RegistryConfig(ring_bytes=20_000))
 
 
-def test_a_page_of_a_few_among_many_is_read_on_where_the_store_stopped() -> None:
+def test_filtered_list_continues_where_the_store_scan_stopped() -> None:
     async def run(w: World) -> None:
         for name in "abcdefghi":
             labels = {"found": "yes"} if name in "abceh" else {}
@@ -138,7 +138,7 @@ def test_a_page_of_a_few_among_many_is_read_on_where_the_store_stopped() -> None
 
 @settings(max_examples=25)
 @given(writes, some_writes, st.sampled_from(["", "odd=yes", "odd!=yes"]))
-def test_a_watch_is_the_list_at_every_revision(
+def test_watch_events_reproduce_the_list_at_every_revision(
     before: list[tuple[int, str]], after: list[tuple[int, str]], labels: str
 ) -> None:
     """Also through a selector: what begins to be selected is added, what ceases to be is deleted."""
@@ -187,7 +187,7 @@ async def _until(w: World, events: Any, revision: int) -> Any:
         await events.aclose()
 
 
-def test_a_token_of_a_compacted_revision_comes_back_with_one_that_goes_on() -> None:
+def test_compacted_continue_token_error_carries_a_usable_new_token() -> None:
     async def run(w: World) -> None:
         for name in "abcd":
             await w.create(kinds.CONFIG_MAP, "default", name=name)
@@ -213,7 +213,7 @@ def test_a_token_of_a_compacted_revision_comes_back_with_one_that_goes_on() -> N
     in_world(run, config=NO_HISTORY)
 
 
-def test_a_token_expires_with_its_revision_although_nothing_of_its_kind_has_changed() -> None:
+def test_continue_token_expires_on_compaction_even_if_kind_is_unchanged() -> None:
     async def run(w: World) -> None:
         for name in "abc":
             await w.create(kinds.CONFIG_MAP, "default", name=name)
@@ -239,7 +239,9 @@ def test_a_token_expires_with_its_revision_although_nothing_of_its_kind_has_chan
         ({"send_initial_events": False, "revision": "0"}, []),
     ],
 )
-def test_what_a_watch_begins_with(options: dict[str, Any], kinds_of_events: list[str]) -> None:
+def test_initial_watch_events_depend_on_the_watch_options(
+    options: dict[str, Any], kinds_of_events: list[str]
+) -> None:
     async def run(w: World) -> None:
         for name in "ab":
             await w.create(kinds.CONFIG_MAP, "default", name=name)
@@ -263,7 +265,7 @@ FUTURE = 1_000_000
 
 
 @pytest.mark.parametrize("revision", ["0", "1", "now"])
-def test_a_get_is_not_older_than_it_was_asked_to_be(revision: str) -> None:
+def test_get_is_not_older_than_the_requested_resource_version(revision: str) -> None:
     async def run(w: World) -> None:
         made = await w.create(kinds.CONFIG_MAP, "default", name="a")
         wanted = made["metadata"]["resourceVersion"] if revision == "now" else revision
@@ -283,7 +285,7 @@ def test_a_get_is_not_older_than_it_was_asked_to_be(revision: str) -> None:
     in_world(run)
 
 
-def test_a_cached_get_asks_no_store() -> None:
+def test_get_with_resource_version_0_is_served_from_the_cache() -> None:
     """Whatever the store has by now, "0" is what the cache has."""
 
     async def run(w: World) -> None:
@@ -300,7 +302,7 @@ def test_a_cached_get_asks_no_store() -> None:
     in_world(run)
 
 
-def test_a_get_from_the_future_or_from_nowhere() -> None:
+def test_get_with_future_or_invalid_resource_version_fails() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.CONFIG_MAP, "default", name="a")
         now = (await page(w)).revision
@@ -335,7 +337,7 @@ def test_a_get_from_the_future_or_from_nowhere() -> None:
     in_world(run)
 
 
-def test_a_watch_from_the_future_waits_for_it() -> None:
+def test_watch_from_a_future_resource_version_waits_for_it() -> None:
     """It tells what comes after that revision, and nothing of what comes before."""
 
     async def run(w: World) -> None:
@@ -360,7 +362,7 @@ def test_a_watch_from_the_future_waits_for_it() -> None:
 
 
 @pytest.mark.parametrize("bookmarks", [True, False])
-def test_a_watch_from_the_far_future_ends_with_its_time(bookmarks: bool) -> None:
+def test_watch_from_an_unreached_resource_version_ends_at_its_timeout(bookmarks: bool) -> None:
     async def run(w: World) -> None:
         options = WatchOptions(revision=str(FUTURE), timeout_s=30.0, bookmarks=bookmarks)
         began = w.clock.monotonic()
@@ -371,7 +373,7 @@ def test_a_watch_from_the_far_future_ends_with_its_time(bookmarks: bool) -> None
     in_world(run)
 
 
-def test_the_state_at_a_future_revision_cannot_be_told() -> None:
+def test_initial_events_at_a_future_resource_version_time_out() -> None:
     async def run(w: World) -> None:
         options = WatchOptions(revision=str(FUTURE), send_initial_events=True, bookmarks=True)
         with pytest.raises(TimeoutStatusError, match="Too large resource version"):
@@ -387,7 +389,7 @@ def test_the_state_at_a_future_revision_cannot_be_told() -> None:
 @pytest.mark.parametrize(
     ("limit", "sizes"), [(0, [3] * 6 + [2]), (500, [3] * 6 + [2]), (2, [2] * 10)]
 )
-def test_a_page_stays_within_its_bytes(source: str, limit: int, sizes: list[int]) -> None:
+def test_list_page_is_capped_by_bytes(source: str, limit: int, sizes: list[int]) -> None:
     async def test(w: World) -> None:
         names = [f"c{number:02}" for number in range(20)]
         for name in names:

@@ -59,7 +59,7 @@ async def _outcome(reader: RevisionReader) -> str:
         return str(error)
 
 
-def test_who_comes_while_a_question_is_under_way_gets_the_answer_to_the_next_one() -> None:
+def test_callers_arriving_during_a_revision_read_share_the_next_read() -> None:
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:
         first = tasks.create_task(reader.current_revision())
         await settle()
@@ -80,7 +80,7 @@ def test_who_comes_while_a_question_is_under_way_gets_the_answer_to_the_next_one
     scenario(story)
 
 
-def test_a_store_that_is_away_is_told_to_all_who_asked_for_it_and_to_nobody_else() -> None:
+def test_store_error_reaches_only_the_callers_of_that_read() -> None:
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:
         first = tasks.create_task(_outcome(reader))
         await settle()
@@ -99,7 +99,7 @@ def test_a_store_that_is_away_is_told_to_all_who_asked_for_it_and_to_nobody_else
 
 
 @pytest.mark.parametrize("cancelled", ["who asks", "who is next", "who has just been told to ask"])
-def test_if_one_is_cancelled_the_others_are_answered(cancelled: str) -> None:
+def test_cancelling_one_caller_does_not_affect_other_callers(cancelled: str) -> None:
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:
         first, second, third = (tasks.create_task(reader.current_revision()) for _ in range(3))
         await settle()
@@ -123,7 +123,7 @@ def test_if_one_is_cancelled_the_others_are_answered(cancelled: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_nobody_gets_a_revision_from_before_they_came(seed: int) -> None:
+def test_returned_revision_is_never_older_than_the_call(seed: int) -> None:
     """Whoever comes, goes or is refused: an answer is as new as the store was when it was asked for."""
     rng = random.Random(seed)
 

@@ -8,7 +8,7 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
 
-def test_scaling_shares_no_metadata_with_what_was() -> None:
+def test_scaling_does_not_share_metadata_with_the_old_object() -> None:
     """An update carries metadata over in place: a shared one made it forget all managers."""
     target = ApiRequest("update", BUILT_IN[kinds.DEPLOYMENT], "default", "web")
     managers = [{"manager": "kubectl"}]

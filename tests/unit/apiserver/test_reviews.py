@@ -58,25 +58,27 @@ def ask(kind: str, spec: Object, namespace: str = "") -> Object:
         ),
     ],
 )
-def test_what_a_question_lacks(kind: str, spec: Object, said: str) -> None:
+def test_incomplete_access_review_is_rejected_as_invalid(
+    kind: str, spec: Object, said: str
+) -> None:
     with pytest.raises(InvalidError) as refused:
         ask(kind, spec, "b")
     assert refused.value.message == f'{kind}.authorization.k8s.io "" is invalid: {said}'
     assert {cause.reason for cause in refused.value.causes} == {"FieldValueInvalid"}
 
 
-def test_somebody_may() -> None:
+def test_subject_access_review_allows_an_authorized_user() -> None:
     asked = ABOUT | {"user": "eve", "groups": ["dev"]}
     for kind, namespace in (("SubjectAccessReview", ""), ("LocalSubjectAccessReview", "a")):
         assert ask(kind, asked, namespace)["status"] == {"allowed": True}
 
 
-def test_what_asked_without_a_spec_has_one_in_the_answer() -> None:
+def test_review_without_a_spec_returns_an_empty_spec() -> None:
     """Its type requires one; rules reviews need nothing in it."""
     assert ask("SelfSubjectRulesReview", {})["spec"] == {}
 
 
-def test_whose_a_token_is() -> None:
+def test_token_review_returns_the_user_or_an_error() -> None:
     eve = {"username": "eve", "groups": ["dev"], "uid": "7"}
     assert ask("TokenReview", {"token": "t"})["status"] == {"authenticated": True, "user": eve}
     told = ask("TokenReview", {"token": "t", "audiences": ["vault"]})["status"]

@@ -119,12 +119,14 @@ URL, PATH = f"{W}.clientConfig.url", f"{W}.clientConfig.service.path"
          [f"{W}.matchConditions: Too many: 65: must have at most 64 items"]),
     ],
 )  # fmt: skip
-def test_webhooks(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_webhook_configurations_are_validated(
+    manifest: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(HOOKS, manifest) == expected
     assert refused(MUTATING, manifest) == expected
 
 
-def test_webhooks_that_are_asked_again() -> None:
+def test_bad_reinvocation_policy_and_duplicate_webhook_names_are_rejected() -> None:
     assert refused(MUTATING, hook(reinvocationPolicy="Often")) == [
         f'{W}.reinvocationPolicy: Unsupported value: "Often": supported values: "IfNeeded", "Never"'
     ]
@@ -186,7 +188,7 @@ V, N, K = "spec.validations[0]", "spec.auditAnnotations", "spec.paramKind"
          [f"{N}[0].valueExpression: Required value: must not exceed 5120 bytes in length"]),
     ],
 )  # fmt: skip
-def test_policies(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_admission_policies_are_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(POLICY, manifest) == expected
 
 
@@ -226,7 +228,9 @@ def patch(expression: str = "[JSONPatch{}]") -> dict[str, Any]:
          "spec.matchConstraints.resourceRules.operations", 'Unsupported value: "DELETE"'),
     ],
 )  # fmt: skip
-def test_expressions_and_mutations(address, manifest, field, message) -> None:
+def test_invalid_cel_expressions_and_mutations_are_rejected(
+    address, manifest, field, message
+) -> None:
     [cause] = refused(address, manifest)
     assert cause.startswith(f"{field}: ")
     assert message in cause
@@ -262,11 +266,13 @@ B = "spec.paramRef"
          ["spec.matchResources.resourceRules[0].operations: Required value"]),
     ],
 )  # fmt: skip
-def test_bindings_of_policies(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_admission_policy_bindings_are_validated(
+    manifest: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(BINDING, manifest) == expected
 
 
-def test_statuses_of_policies() -> None:
+def test_admission_policy_status_is_validated() -> None:
     status = {"conditions": [{"type": "A", "status": "True", "reason": "R"}]}
     assert status_refused(POLICY, created(POLICY, policy()), status) == [
         "status.conditions[0].lastTransitionTime: Required value"
@@ -276,7 +282,7 @@ def test_statuses_of_policies() -> None:
     assert cause.endswith("invalid JSONPath: unterminated array")
 
 
-def test_the_status_of_an_api_service() -> None:
+def test_api_service_status_is_initialized_and_validated() -> None:
     address = "apiregistration.k8s.io/v1/APIService"
     local = created(address, {"spec": {}})
     BUILT_IN[API_SERVICE].strategy.set_timestamps(local, None, "2020-01-02T03:04:05Z")
@@ -285,7 +291,7 @@ def test_the_status_of_an_api_service() -> None:
     assert status_refused(address, local, {"conditions": [{"type": "A", "status": "Yes"}]})
 
 
-def test_a_role_reference_without_a_group_means_roles() -> None:
+def test_role_ref_api_group_defaults_to_rbac() -> None:
     address = "rbac.authorization.k8s.io/v1/RoleBinding"
     ref = {"kind": "Role", "name": "r", "apiGroup": ""}
     found = created(address, {"roleRef": ref, "subjects": [{"kind": "User", "name": "u"}]})

@@ -125,7 +125,7 @@ def behavior(**rules: Any) -> dict[str, Any]:
          ['spec.behavior.scaleUp.tolerance: Invalid value: "-1m": must be greater than or equal to 0']),
     ],
 )  # fmt: skip
-def test_autoscalers(change: dict[str, Any], expected: list[str]) -> None:
+def test_hpa_spec_is_validated(change: dict[str, Any], expected: list[str]) -> None:
     assert refused(HPA, MANIFEST, change) == expected
 
 
@@ -139,14 +139,14 @@ def test_autoscalers(change: dict[str, Any], expected: list[str]) -> None:
         ({}, target(apiVersion="example.com/v2"), []),
     ],
 )
-def test_a_targets_group(
+def test_scale_target_ref_api_group_is_validated_on_update(
     before: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
     found = step_refused(HPA, created(HPA, MANIFEST, before), change)
     assert [text.rpartition(": ")[2] for text in found] == expected
 
 
-def test_statuses() -> None:
+def test_negative_desired_replicas_in_hpa_status_is_rejected() -> None:
     found = status_refused(HPA, created(HPA, MANIFEST), {"desiredReplicas": -1})
     assert found == [
         "status.desiredReplicas: Invalid value: -1: must be greater than or equal to 0"

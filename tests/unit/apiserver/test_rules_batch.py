@@ -105,11 +105,11 @@ CODES = {"operator": "In", "values": [1]}
           '"batch.kubernetes.io/job-name":"x"}: must be \'x\'']),
     ],
 )  # fmt: skip
-def test_jobs(change: dict[str, Any], expected: list[str]) -> None:
+def test_job_spec_is_validated(change: dict[str, Any], expected: list[str]) -> None:
     assert refused(JOB, MANIFEST, change) == expected
 
 
-def test_a_jobs_selector_is_its_uid_also_beside_what_was_selected() -> None:
+def test_job_selector_gets_controller_uid_beside_given_labels() -> None:
     job = created(JOB, MANIFEST, spec(selector={"matchLabels": {"job-name": "x"}}))
     uid = {"batch.kubernetes.io/controller-uid": "u-1"}
     assert job["spec"]["selector"] == {"matchLabels": {"job-name": "x", **uid}}
@@ -187,7 +187,9 @@ def test_a_jobs_selector_is_its_uid_also_beside_what_was_selected() -> None:
          [f"{SUCCESS}: Too many: 21: must have at most 20 items"]),
     ],
 )  # fmt: skip
-def test_policies(change: dict[str, Any], expected: list[str]) -> None:
+def test_job_failure_and_success_policies_are_validated(
+    change: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(JOB, MANIFEST, change) == expected
 
 
@@ -211,7 +213,9 @@ def test_policies(change: dict[str, Any], expected: list[str]) -> None:
         ("9" * 30, f'cannot convert string to integer for index: "{"9" * 30}"'),
     ],
 )  # fmt: skip
-def test_sets_of_indexes(text: str, expected: list[tuple[int, int]] | str) -> None:
+def test_job_index_ranges_are_parsed_or_rejected(
+    text: str, expected: list[tuple[int, int]] | str
+) -> None:
     if isinstance(expected, list):
         assert parse_indexes(text, 10) == expected
         return
@@ -244,7 +248,7 @@ APART = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         (False, 0, SIZE, True),
     ],
 )
-def test_a_job_that_rests_may_still_be_steered(
+def test_suspended_inactive_job_allows_scheduling_changes_to_its_template(
     suspended: bool, active: int, change: dict[str, Any], kept: bool
 ) -> None:
     old = created(JOB, MANIFEST, spec(suspend=suspended)) | {"status": {"active": active}}
@@ -271,7 +275,7 @@ def test_a_job_that_rests_may_still_be_steered(
         (spec(), spec(selector={"matchLabels": {"a": "b"}}), ["spec.selector", "spec.selector"]),
     ],
 )  # fmt: skip
-def test_what_of_a_job_changes(
+def test_job_update_rejects_changes_to_immutable_fields(
     before: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
     found = step_refused(JOB, created(JOB, MANIFEST, before), change)
@@ -316,11 +320,11 @@ ZONES = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
           '"OnFailure", "Never"']),
     ],
 )  # fmt: skip
-def test_cron_jobs(change: dict[str, Any], expected: list[str]) -> None:
+def test_cron_job_spec_is_validated(change: dict[str, Any], expected: list[str]) -> None:
     assert refused(CRON, CRON_MANIFEST, change) == expected
 
 
-def test_a_zone_in_a_schedule_may_stay_where_it_was() -> None:
+def test_tz_in_cron_schedule_is_allowed_only_if_already_stored() -> None:
     old = created(CRON, CRON_MANIFEST)
     said_there = copy.deepcopy(old)
     said_there["spec"]["schedule"] = "TZ=UTC 0 * * * *"

@@ -88,14 +88,16 @@ SUB = {"name": "b", "deviceClassName": "gpu"}
          [f"{OPAQUE}.opaque.parameters: Too long: may not be more than 10240 bytes"]),
     ],
 )  # fmt: skip
-def test_claims(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_resource_claims_and_their_templates_are_validated(
+    manifest: dict[str, Any], expected: list[str]
+) -> None:
     found = refused(CLAIM, manifest)
     assert cut(found, expected) == expected
     nested = refused(TEMPLATE, {"spec": manifest})
     assert nested == [text.replace("spec.", "spec.spec.", 1) for text in found]
 
 
-def test_a_claim_is_for_one_device() -> None:
+def test_resource_claim_request_defaults_to_one_device() -> None:
     [request] = created(CLAIM, claim())["spec"]["devices"]["requests"]
     assert request["exactly"] == GPU | {"allocationMode": "ExactCount", "count": 1}
     [request] = created(CLAIM, exactly(allocationMode="All"))["spec"]["devices"]["requests"]
@@ -116,7 +118,9 @@ def test_a_claim_is_for_one_device() -> None:
           '"PreemptLowerPriority", "Never"']),
     ],
 )  # fmt: skip
-def test_classes(address: str, manifest: dict[str, Any], expected: list[str]) -> None:
+def test_device_runtime_and_priority_classes_are_validated(
+    address: str, manifest: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(address, manifest) == expected
 
 
@@ -132,7 +136,7 @@ def test_classes(address: str, manifest: dict[str, Any], expected: list[str]) ->
         (PRIORITY, {"value": 1}, {"description": "d", "globalDefault": True}, []),
     ],
 )  # fmt: skip
-def test_what_never_changes(
+def test_updates_to_immutable_fields_are_rejected(
     address: str, manifest: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
     found = step_refused(address, created(address, manifest), change)
@@ -170,5 +174,5 @@ REMOTE = {"name": "s", "namespace": "n"}
          ["spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present"]),
     ],
 )  # fmt: skip
-def test_api_services(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_api_service_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SERVICE, manifest) == expected

@@ -45,7 +45,9 @@ ELSEWHERE = 'involvedObject.namespace: Invalid value: "{}": does not match event
         ("a", "b", False, True),
     ],
 )
-def test_where_an_event_may_be(namespace: str, about: str, taken: bool, taken_new: bool) -> None:
+def test_event_namespace_must_match_the_involved_object(
+    namespace: str, about: str, taken: bool, taken_new: bool
+) -> None:
     old = {"metadata": {"namespace": namespace}, "involvedObject": {"namespace": about}}
     new = FORM | old
     assert refused(EVENT, old) == ([] if taken else [ELSEWHERE.format(about)])
@@ -73,7 +75,7 @@ NAME_PARTS = ["name part must be non-empty", "name part must consist of alphanum
         ({"reportingInstance": "ä" * 65}, ['reportingInstance: Invalid value: "": can have']),
     ],
 )
-def test_core_events(change: Object, expected: list[str]) -> None:
+def test_core_v1_events_are_validated(change: Object, expected: list[str]) -> None:
     found = refused(EVENT, FORM, change)
     assert [text[: len(start)] for text, start in zip(found, expected, strict=True)] == expected
 
@@ -94,7 +96,7 @@ def test_core_events(change: Object, expected: list[str]) -> None:
         ({"metadata": {"name": "", "generateName": "a-"}}, []),
     ],
 )  # fmt: skip
-def test_new_events(change: Object, expected: list[str]) -> None:
+def test_events_k8s_io_events_are_validated(change: Object, expected: list[str]) -> None:
     found = said(validate_events_v1_create(created(EVENT, FORM, change)))
     assert len(found) == len(expected), found
     assert [text[: len(start)] for text, start in zip(found, expected, strict=True)] == expected
@@ -114,14 +116,16 @@ def test_new_events(change: Object, expected: list[str]) -> None:
         ({"related": {"name": "x"}, "reportingInstance": "j"}, ['related: Invalid value: {"name":"x"}', 'reportingInstance: Invalid value: "j"']),
     ],
 )  # fmt: skip
-def test_what_of_a_new_event_changes(change: Object, expected: list[str]) -> None:
+def test_events_k8s_io_update_may_change_only_the_series(
+    change: Object, expected: list[str]
+) -> None:
     found = said(validate_events_v1_update(created(EVENT, FORM, change), created(EVENT, FORM)))
     assert found == [
         text if text.startswith("series") else f"{text}: {IMMUTABLE}" for text in expected
     ]
 
 
-def test_a_series_that_does_not_change_is_not_looked_at() -> None:
+def test_unchanged_event_series_is_not_revalidated() -> None:
     old = created(EVENT, FORM, {"series": {"count": 1}})
     assert validate_events_v1_update(created(EVENT, FORM, {"series": {"count": 1}}), old) == []
 
@@ -155,7 +159,7 @@ class Interfered:
         return raw
 
 
-def test_what_was_written_in_between_is_not_written_back() -> None:
+def test_event_write_does_not_overwrite_a_concurrent_change() -> None:
     async def run(w: World) -> None:
         between = Interfered(w, "Other")
         await between.create(
@@ -172,7 +176,7 @@ def test_what_was_written_in_between_is_not_written_back() -> None:
     in_world(run)
 
 
-def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
+def test_stale_resource_version_conflicts_without_a_retry() -> None:
     async def run(w: World) -> None:
         undisturbed = Interfered(w)
         await undisturbed.create(
@@ -189,7 +193,7 @@ def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
     in_world(run)
 
 
-def test_each_version_asks_for_its_own() -> None:
+def test_each_event_api_version_applies_its_own_validation() -> None:
     async def run(w: World) -> None:
         verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         with pytest.raises(InvalidError) as error:

@@ -102,7 +102,7 @@ STEPS: list[tuple[Object, Object, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("spec", "was", "becomes", "expected"), STEPS)
-def test_the_steps_of_a_job(
+def test_job_status_transitions_are_validated(
     spec: Object, was: Object, becomes: Object, expected: list[str]
 ) -> None:
     assert status_refused(JOB, job(spec, was), becomes) == expected
@@ -127,7 +127,7 @@ STATUSES = st.builds(
 
 
 @given(was=STATUSES, becomes=STATUSES, spec=st.sampled_from([{}, INDEXED, LIMITED, ELASTIC]))
-def test_whatever_is_taken_keeps_an_end_and_has_one(
+def test_accepted_job_status_keeps_a_single_terminal_condition(
     was: Object, becomes: Object, spec: Object
 ) -> None:
     old, new = job(spec, was), job(spec, becomes)
@@ -142,7 +142,7 @@ def test_whatever_is_taken_keeps_an_end_and_has_one(
 
 
 @given(status=STATUSES)
-def test_a_status_that_stays_is_taken_but_for_two_ends(status: Object) -> None:
+def test_unchanged_status_is_accepted_unless_terminal_conditions_conflict(status: Object) -> None:
     same = job({}, status)
     texts = {cause.message for cause in validate_job_status(copy.deepcopy(same), same)}
     assert all("SuccessCriteriaMet=True and" in text for text in texts)

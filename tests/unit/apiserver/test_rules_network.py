@@ -81,11 +81,11 @@ def to(backend: dict[str, Any]) -> dict[str, Any]:
         (to({"resource": {"apiGroup": "example.com", "kind": "Bucket", "name": "b"}}), []),
     ],
 )  # fmt: skip
-def test_ingresses(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_ingress_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(ING, manifest) == expected
 
 
-def test_where_an_ingress_is() -> None:
+def test_ingress_load_balancer_status_is_validated() -> None:
     points = [{"ip": "10.0.0.256"}, {"hostname": "10.0.0.1"}, {"ip": "10.0.0.1", "hostname": "a.b"}]
     status = {"loadBalancer": {"ingress": points}}
     at = "status.loadBalancer.ingress"
@@ -118,7 +118,7 @@ PARAMETERS = {"kind": "Config", "name": "c"}
           '"Namespace"']),
     ],
 )  # fmt: skip
-def test_ingress_classes(spec: dict[str, Any], expected: list[str]) -> None:
+def test_ingress_class_spec_is_validated(spec: dict[str, Any], expected: list[str]) -> None:
     assert refused(CLASS, {"spec": spec}) == expected
 
 
@@ -164,7 +164,7 @@ P, PEER = "spec.ingress[0].ports[0]", "spec.egress[0].to[0]"
           "than two policyTypes"]),
     ],
 )  # fmt: skip
-def test_network_policies(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_network_policy_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(POLICY, manifest) == expected
 
 
@@ -187,7 +187,7 @@ FAMILY = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24
          ['spec.cidrs[0]: Invalid value: "FD00::/64": must be in canonical form ("fd00::/64")']),
     ],
 )  # fmt: skip
-def test_service_cidrs(cidrs: list[str], expected: list[str]) -> None:
+def test_service_cidr_spec_is_validated(cidrs: list[str], expected: list[str]) -> None:
     assert refused(RANGE, {"spec": {"cidrs": cidrs}}) == expected
 
 
@@ -202,7 +202,9 @@ def test_service_cidrs(cidrs: list[str], expected: list[str]) -> None:
         (None, ["spec.parentRef: Required value"]),
     ],
 )  # fmt: skip
-def test_who_has_an_address(ref: dict[str, Any] | None, expected: list[str]) -> None:
+def test_ip_address_parent_ref_is_validated(
+    ref: dict[str, Any] | None, expected: list[str]
+) -> None:
     found = refused(IP, {"spec": {} if ref is None else {"parentRef": ref}})
     texts = [text.removeprefix("spec.parentRef.") for text in found]
     assert cut(texts, expected) == expected
@@ -245,11 +247,11 @@ def test_who_has_an_address(ref: dict[str, Any] | None, expected: list[str]) -> 
         (address.canonical_cidr_errors, "FD00::/64", 'must be in canonical form ("fd00::/64")'),
     ],
 )
-def test_forms_of_addresses(rule: Any, text: str, expected: str) -> None:
+def test_address_formats_are_validated(rule: Any, text: str, expected: str) -> None:
     assert list(rule(text)) == ([expected] if expected else [])
 
 
-def test_an_ip_address_is_named_by_itself() -> None:
+def test_ip_address_name_must_be_a_canonical_ip() -> None:
     rule = strategy_for(kind_of(IP)).check_name
     assert not rule("10.0.0.1")
     assert list(rule("10.0.0.01")) == ["must not have leading 0s"]
@@ -305,7 +307,7 @@ ZONES = [{"name": f"z{number}"} for number in range(9)]
          ["ports: Too many: 20001: must have at most 20000 items"]),
     ],
 )  # fmt: skip
-def test_endpoint_slices(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_endpoint_slices_are_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SLICE, manifest) == expected
 
 
@@ -323,7 +325,7 @@ def test_endpoint_slices(manifest: dict[str, Any], expected: list[str]) -> None:
          ['spec.parentRef: Invalid value: {"resource":"a","name":"c"}: field is immutable']),
     ],
 )  # fmt: skip
-def test_what_never_changes(
+def test_updates_to_immutable_fields_are_rejected(
     address_: str, old: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
     assert step_refused(address_, created(address_, old), change) == expected
@@ -357,7 +359,7 @@ AT = "status.conditions[0]"
           f"{AT}.message: Too long: may not be more than 32768 bytes"]),
     ],
 )  # fmt: skip
-def test_statuses_of_budgets(status: dict[str, Any], expected: list[str]) -> None:
+def test_pdb_status_is_validated(status: dict[str, Any], expected: list[str]) -> None:
     assert status_refused(PDB, created(PDB, {"spec": {"minAvailable": 1}}), status) == expected
 
 
@@ -374,5 +376,5 @@ def test_statuses_of_budgets(status: dict[str, Any], expected: list[str]) -> Non
           "`operator` is 'In' or 'NotIn'"]),
     ],
 )  # fmt: skip
-def test_budgets(spec: dict[str, Any], expected: list[str]) -> None:
+def test_pdb_spec_is_validated(spec: dict[str, Any], expected: list[str]) -> None:
     assert refused(PDB, {"spec": spec}) == expected

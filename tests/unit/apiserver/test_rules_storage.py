@@ -54,7 +54,7 @@ REQUESTS = "spec.tokenRequests"
           "set but no tokenRequests are specified"]),
     ],
 )  # fmt: skip
-def test_drivers(spec: dict[str, Any], expected: list[str]) -> None:
+def test_csi_driver_spec_is_validated(spec: dict[str, Any], expected: list[str]) -> None:
     assert refused(DRIVER, {"spec": spec}) == expected
 
 
@@ -83,7 +83,7 @@ AT = "spec.drivers[0]"
          ['spec.drivers[1].name: Duplicate value: "a.b"']),
     ],
 )  # fmt: skip
-def test_nodes(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_csi_node_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(NODE, manifest) == expected
 
 
@@ -95,7 +95,9 @@ def test_nodes(manifest: dict[str, Any], expected: list[str]) -> None:
         ({"topologyKeys": ["a"]}, True),
     ],
 )
-def test_a_driver_of_a_node_stays_but_for_its_count(change: dict[str, Any], kept: bool) -> None:
+def test_csi_node_driver_is_immutable_except_allocatable_count(
+    change: dict[str, Any], kept: bool
+) -> None:
     found = step_refused(NODE, created(NODE, nodes()), nodes(**change))
     assert [text.rpartition(": ")[2] for text in found] == (["field is immutable"] if kept else [])
     gone: dict[str, Any] = {"spec": {"drivers": []}}
@@ -121,11 +123,11 @@ def attached(**spec: Any) -> dict[str, Any]:
          [f'spec.source.persistentVolumeName: Invalid value: "A": {SUBDOMAIN}']),
     ],
 )  # fmt: skip
-def test_attachments(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_volume_attachment_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(ATTACHMENT, manifest) == expected
 
 
-def test_statuses_of_attachments() -> None:
+def test_volume_attachment_status_is_validated() -> None:
     status = {
         "attached": True,
         "attachmentMetadata": {"a": "b" * 262144},
@@ -155,7 +157,7 @@ def test_statuses_of_attachments() -> None:
          ["parameters: Too long: may not be more than 512 bytes"]),
     ],
 )  # fmt: skip
-def test_capacities_and_classes(
+def test_storage_capacities_and_classes_are_validated(
     address: str, manifest: dict[str, Any], expected: list[str]
 ) -> None:
     assert refused(address, manifest) == expected
@@ -177,7 +179,7 @@ def test_capacities_and_classes(
          ['storageClassName: Invalid value: "b": field is immutable']),
     ],
 )  # fmt: skip
-def test_what_never_changes(
+def test_updates_to_immutable_fields_are_rejected(
     address: str, manifest: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
     assert step_refused(address, created(address, manifest), change) == expected
@@ -251,7 +253,7 @@ def rule(**fields: Any) -> dict[str, Any]:
           "suffix matching"]),
     ],
 )  # fmt: skip
-def test_flow_schemas(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_flow_schema_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SCHEMA, manifest) == expected
 
 
@@ -303,5 +305,7 @@ L, Q = "spec.limited", "spec.limited.limitResponse.queuing"
           f"{Q}.handSize: Invalid value: 8: should not be greater than queues (-1)"]),
     ],
 )  # fmt: skip
-def test_priority_levels(manifest: dict[str, Any], expected: list[str]) -> None:
+def test_priority_level_configuration_is_validated(
+    manifest: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(LEVEL, manifest) == expected

@@ -71,7 +71,9 @@ def row(address: str) -> Any:
         (ING, {"name": "a", "annotations": CLASS}, BACKEND | {"ingressClassName": "nginx"}, []),
     ],
 )  # fmt: skip
-def test_warnings(address: str, meta: Object, spec: Object, expected: list[str]) -> None:
+def test_create_returns_the_expected_warnings(
+    address: str, meta: Object, spec: Object, expected: list[str]
+) -> None:
     async def run(w: World) -> None:
         served = {"metadata": {"name": "nginx"}, "spec": {"controller": "example.com/ingress"}}
         await w.registry.create(ApiRequest("create", row(f"{ING}Class"), "", user=ADMIN), served)
@@ -83,7 +85,7 @@ def test_warnings(address: str, meta: Object, spec: Object, expected: list[str])
     in_world(run)
 
 
-def test_who_changes_an_object_is_not_told_its_name() -> None:
+def test_update_does_not_warn_about_the_object_name() -> None:
     async def run(w: World) -> None:
         body = orjson.loads(orjson.dumps({"metadata": {"name": "a.b"}, "spec": OWNED}))
         await w.registry.create(ApiRequest("create", row(D), "default", user=ADMIN), body)

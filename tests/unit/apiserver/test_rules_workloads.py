@@ -68,7 +68,7 @@ UNREADABLE = spec(selector={"matchExpressions": [{"key": "a", "operator": "Is"}]
 
 
 @pytest.mark.parametrize("address", [D, RS, RC, DS, STS])
-def test_the_manifest_of_all_cases_is_accepted(address: str) -> None:
+def test_base_manifest_of_each_workload_is_valid(address: str) -> None:
     assert refused(address, manifest(address)) == []
 
 
@@ -116,7 +116,9 @@ def test_the_manifest_of_all_cases_is_accepted(address: str) -> None:
           "StatefulSet is not Supported"]),
     ],
 )  # fmt: skip
-def test_selector_and_template(address: str, change: dict[str, Any], expected: list[str]) -> None:
+def test_workload_selector_and_template_are_validated(
+    address: str, change: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(address, manifest(address), change) == expected
 
 
@@ -194,11 +196,13 @@ def test_selector_and_template(address: str, change: dict[str, Any], expected: l
         (STS, spec(serviceName="a.b"), [f'spec.serviceName: Invalid value: "a.b": {DOTS}']),
     ],
 )  # fmt: skip
-def test_numbers_and_strategies(address: str, change: dict[str, Any], expected: list[str]) -> None:
+def test_workload_counts_and_update_strategies_are_validated(
+    address: str, change: dict[str, Any], expected: list[str]
+) -> None:
     assert refused(address, manifest(address), change) == expected
 
 
-def test_a_stateful_sets_pods_mount_its_claims() -> None:
+def test_stateful_set_template_may_mount_its_volume_claim_templates() -> None:
     mounts = [{"name": "data", "mountPath": "/data"}]
     pod = {"containers": [{"name": "c", "image": "i:1", "volumeMounts": mounts}]}
     change = spec(volumeClaimTemplates=[CLAIM], template={"spec": pod})
@@ -209,7 +213,7 @@ def test_a_stateful_sets_pods_mount_its_claims() -> None:
     assert "volumes" not in stored["spec"]["template"]["spec"]
 
 
-def test_a_stateful_sets_claims_are_checked() -> None:
+def test_stateful_set_volume_claim_templates_are_validated() -> None:
     bad = {"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": "0"}}}}
     at = "spec.volumeClaimTemplates[0].spec"
     assert refused(STS, MANIFEST, spec(volumeClaimTemplates=[bad])) == [
@@ -218,7 +222,7 @@ def test_a_stateful_sets_claims_are_checked() -> None:
     ]
 
 
-def test_a_stateful_sets_name_is_a_label() -> None:
+def test_stateful_set_name_must_be_a_dns_label() -> None:
     assert list(strategy_for(kind_of(STS)).check_name("a.b")) == [DOTS]
     assert not strategy_for(kind_of(D)).check_name("a.b")
 
@@ -241,7 +245,9 @@ def test_a_stateful_sets_name_is_a_label() -> None:
         (D, spec(replicas=3, paused=True, template={"metadata": {"labels": {"b": "c"}}}), ""),
     ],
 )  # fmt: skip
-def test_what_never_changes(address: str, change: dict[str, Any], expected: str) -> None:
+def test_updates_to_immutable_fields_are_rejected(
+    address: str, change: dict[str, Any], expected: str
+) -> None:
     found = step_refused(address, created(address, manifest(address)), change)
     assert [each.partition(":")[0] for each in found] == ([expected] if expected else [])
 
@@ -276,7 +282,9 @@ STATUSES = [
 
 
 @pytest.mark.parametrize(("address", "status", "expected"), STATUSES)
-def test_statuses(address: str, status: dict[str, Any], expected: list[str]) -> None:
+def test_workload_status_is_validated(
+    address: str, status: dict[str, Any], expected: list[str]
+) -> None:
     assert status_refused(address, created(address, manifest(address)), status) == expected
 
 
@@ -292,7 +300,7 @@ def test_statuses(address: str, status: dict[str, Any], expected: list[str]) -> 
         ({}, ["status.collisionCount: Invalid value: 0: cannot be decremented"]),
     ],
 )
-def test_collisions_are_never_forgotten(count: dict[str, Any], expected: list[str]) -> None:
+def test_status_collision_count_cannot_decrease(count: dict[str, Any], expected: list[str]) -> None:
     for address in (D, DS, STS):
         old = created(address, manifest(address)) | {"status": {"collisionCount": 2}}
         assert status_refused(address, old, count) == expected

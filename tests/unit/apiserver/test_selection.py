@@ -57,7 +57,7 @@ def pod(labels: dict[str, str], name: str, node: str, phase: str) -> CacheEntry:
     label_terms=st.lists(label_term, max_size=5),
     field_terms=st.lists(field_term, max_size=4),
 )
-def test_a_selection_is_its_selectors(
+def test_compiled_selection_matches_like_label_and_field_selectors(
     namespace: str,
     labels: dict[str, str],
     values: tuple[str, str, str],
@@ -78,14 +78,14 @@ def test_a_selection_is_its_selectors(
     value=st.sampled_from("ab"),
     asked=st.lists(st.tuples(st.sampled_from(["=", "!="]), st.sampled_from("ab")), max_size=3),
 )
-def test_all_that_is_asked_of_one_field_counts(value: str, asked: list[tuple[str, str]]) -> None:
+def test_all_requirements_on_one_field_must_match(value: str, asked: list[tuple[str, str]]) -> None:
     selector = ",".join(f"status.phase{op}{wanted}" for op, wanted in asked)
     expected = all((value == wanted) is (op == "=") for op, wanted in asked)
     selection = Selection(CODEC, "default", "", selector)
     assert selection.matches(pod({}, "p", "n", value)) is expected
 
 
-def test_thousands_of_requirements_cost_what_the_labels_of_an_object_do() -> None:
+def test_match_cost_does_not_grow_with_the_number_of_requirements() -> None:
     refused = [f"k{n}!=v" for n in range(1000)] + [f"!gone{n}" for n in range(1000)]
     repeated = [f"n>{n}" for n in range(1000)] + [f"n in (1001,m{n})" for n in range(1000)]
     entry = pod({}, "p", "n1", "Running")

@@ -73,7 +73,7 @@ def types_of(obj: dict[str, Any]) -> list[str]:
     return [c["type"] for c in obj.get("status", {}).get("conditions", ())]
 
 
-def test_the_server_says_who_asks_whatever_the_client_says() -> None:
+def test_server_overwrites_the_requester_identity_in_a_csr() -> None:
     async def run(w: World) -> None:
         body = asked(username="kubernetes-admin", groups=["system:masters"], uid="0", extra={})
         body["status"] = {"conditions": [{"type": "Approved", "status": "True"}]}
@@ -118,7 +118,7 @@ def test_the_server_says_who_asks_whatever_the_client_says() -> None:
         ({"expirationSeconds": 599}, "may not specify a duration less than 600 seconds"),
     ],
 )
-def test_what_is_no_request_is_refused(spec: dict[str, Any], said: str) -> None:
+def test_invalid_csr_spec_is_rejected(spec: dict[str, Any], said: str) -> None:
     async def run(w: World) -> None:
         with pytest.raises(InvalidError) as refused:
             await create(w, asked(**spec))
@@ -181,7 +181,7 @@ def test_a_request_signed_by_another_key_is_refused() -> None:
     in_world(run)
 
 
-def test_nobody_asks_to_become_an_administrator() -> None:
+def test_csr_for_system_masters_is_forbidden() -> None:
     async def run(w: World) -> None:
         with pytest.raises(ForbiddenError, match="with system:masters group is not allowed"):
             await create(w, asked(request=ADMINS, signerName=API_CLIENT), ADMIN)
@@ -189,7 +189,7 @@ def test_nobody_asks_to_become_an_administrator() -> None:
     in_world(run)
 
 
-def test_the_spec_stays_as_it_was_made() -> None:
+def test_csr_spec_is_immutable() -> None:
     async def run(w: World) -> None:
         await create(w, asked())
 
@@ -211,7 +211,7 @@ def test_the_spec_stays_as_it_was_made() -> None:
     in_world(run)
 
 
-def test_approval_is_dated_and_final() -> None:
+def test_approval_is_timestamped_and_cannot_be_reverted() -> None:
     async def run(w: World) -> None:
         await create(w, asked())
         changed = await change(w, with_conditions("Approved"), "approval")
@@ -238,7 +238,7 @@ def test_approval_is_dated_and_final() -> None:
     in_world(run)
 
 
-def test_a_certificate_comes_by_status_only_and_once() -> None:
+def test_certificate_is_set_only_through_status_and_only_once() -> None:
     pair = issue(create_ca("ca", now_s=0), Subject("system:kube-dns"), now_s=0)
     certificate = base64.b64encode(pair.certificate).decode()
 
@@ -269,7 +269,7 @@ def test_a_certificate_comes_by_status_only_and_once() -> None:
     in_world(run)
 
 
-def test_a_signer_says_what_failed_and_leaves_the_decision_as_it_is() -> None:
+def test_signer_can_add_failed_condition_but_not_change_approval() -> None:
     async def run(w: World) -> None:
         await create(w, asked())
         decided = await change(w, with_conditions("Approved"), "approval")
@@ -304,7 +304,7 @@ def test_a_signer_says_what_failed_and_leaves_the_decision_as_it_is() -> None:
     in_world(run)
 
 
-def test_who_decides_may_label_too() -> None:
+def test_approval_update_can_change_labels_but_not_the_spec() -> None:
     def edit(obj: dict[str, Any]) -> None:
         with_conditions("Denied")(obj)
         obj["metadata"]["labels"] = {"a": "b"}
@@ -338,7 +338,7 @@ NO_BLOCK = "must contain at least one CERTIFICATE PEM block"
         (b"-----BEGIN CERTIFICATE-----\neA==\n-----END CERTIFICATE-----\n", "error parsing asn1"),
     ],
 )
-def test_what_is_stored_as_a_certificate(text: bytes, fault: str) -> None:
+def test_status_certificate_must_be_valid_pem(text: bytes, fault: str) -> None:
     found = certificates_error(text)
     assert found.startswith(fault)
     assert bool(found) == bool(fault)
@@ -358,7 +358,7 @@ def test_what_is_stored_as_a_certificate(text: bytes, fault: str) -> None:
         (f"a.b/{'c.' * 300}c", ["may not be more than 571 bytes"]),
     ],
 )
-def test_names_of_signers(name: str, said: list[str]) -> None:
+def test_signer_names_are_validated(name: str, said: list[str]) -> None:
     body = asked(signerName=name)
     found = strategy_for(CSR).validate(body)
     assert len(found) == len(said), found
@@ -367,7 +367,7 @@ def test_names_of_signers(name: str, said: list[str]) -> None:
         assert text in cause.message
 
 
-def test_other_kinds_of_keys_are_known() -> None:
+def test_csr_with_an_rsa_key_is_accepted() -> None:
     key = rsa.generate_private_key(65537, 2048)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "jane")])
     built = x509.CertificateSigningRequestBuilder().subject_name(name).sign(key, hashes.SHA256())
@@ -379,7 +379,7 @@ def test_other_kinds_of_keys_are_known() -> None:
     in_world(run)
 
 
-def test_everybody_is_told_the_authority() -> None:
+def test_cluster_info_config_map_publishes_the_ca_and_server_url() -> None:
     ca = create_ca("ca", now_s=0).certificate.decode()
 
     async def run(w: World) -> None:
@@ -401,7 +401,7 @@ def test_everybody_is_told_the_authority() -> None:
 
 @pytest.mark.parametrize("signer", [SIGNER, API_CLIENT, "example.com/other"])
 @pytest.mark.parametrize("user", ["system:apiserver", "system:store", "front-proxy-client"])
-def test_nobody_asks_for_a_name_that_is_trusted_without_rbac(user: str, signer: str) -> None:
+def test_csr_for_a_user_that_bypasses_rbac_is_forbidden(user: str, signer: str) -> None:
     async def run(w: World) -> None:
         request = base64.b64encode(create_request(KEY, Subject(user))).decode()
         with pytest.raises(ForbiddenError, match=f"with {user} user is not allowed"):

@@ -10,7 +10,7 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 
 
-def test_a_pod_with_such_a_field_can_be_patched_and_its_spec_stays_immutable():
+def test_pod_with_stored_unknown_field_is_patchable_and_spec_is_immutable():
     async def story(w):
         spec = {"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v"}]}
         pod = await w.create(POD, "default", name="p", spec=spec)

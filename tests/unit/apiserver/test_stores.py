@@ -29,7 +29,7 @@ NO_FILES = TlsFiles(Path("/none"), Path("/none"), Path("/none"))
         (["etcd://127.0.0.1:2379", "127.0.0.1:22379"], EtcdStore),
     ],
 )
-def test_kind(endpoints: list[str], kind: type) -> None:
+def test_endpoint_list_selects_the_store_type(endpoints: list[str], kind: type) -> None:
     async def main() -> None:
         opened = open_store(endpoints, NO_FILES, clock=VirtualClock(), rng=random.Random(1))
         assert isinstance(opened.store, kind)
@@ -39,7 +39,7 @@ def test_kind(endpoints: list[str], kind: type) -> None:
     run(main())
 
 
-def test_a_store_elsewhere_is_shown_a_certificate_that_may_be_renewed(tmp_path: Path) -> None:
+def test_remote_store_uses_a_reloadable_client_certificate(tmp_path: Path) -> None:
     async def main() -> None:
         files = TestPki(tmp_path).files("system:apiserver")
         endpoints = ["unix:///run/store.sock", "192.0.2.1:2381"]
@@ -63,7 +63,7 @@ def test_a_store_elsewhere_is_shown_a_certificate_that_may_be_renewed(tmp_path: 
         (["192.0.2.1:2381"], "cannot read /none"),
     ],
 )
-def test_refused(endpoints: list[str], message: str) -> None:
+def test_invalid_store_endpoints_are_rejected(endpoints: list[str], message: str) -> None:
     async def main() -> None:
         with pytest.raises(ConfigError, match=message):
             open_store(endpoints, NO_FILES, clock=VirtualClock(), rng=random.Random(1))
@@ -78,6 +78,6 @@ def test_refused(endpoints: list[str], message: str) -> None:
         ("etcd://127.0.0.1:2379", "14841639068965178418", "up to 16 hexadecimal digits"),
     ],
 )
-def test_a_cluster_id_that_cannot_be_used(endpoint: str, cluster: str, said: str) -> None:
+def test_unusable_cluster_id_is_a_config_error(endpoint: str, cluster: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         open_store([endpoint], NO_FILES, clock=SystemClock(), rng=random.Random(1), cluster=cluster)

@@ -69,12 +69,12 @@ VOLUMES: list[tuple[Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("volume", "expected"), VOLUMES)
-def test_volumes(volume: Object, expected: list[str]) -> None:
+def test_pod_volumes_are_validated(volume: Object, expected: list[str]) -> None:
     obj = pod(volumes=[{"name": "v", **volume}], serviceAccountName="a")
     assert cut(refused(obj), expected) == expected
 
 
-def test_the_claim_of_an_ephemeral_volume_is_its_own() -> None:
+def test_pod_cannot_also_reference_the_pvc_of_its_ephemeral_volume() -> None:
     volumes = [
         {"name": "e", "ephemeral": {"volumeClaimTemplate": {"spec": CLAIM}}},
         {"name": "v", "persistentVolumeClaim": {"claimName": "p-e"}},
@@ -153,14 +153,14 @@ def ready(kind: Kind, obj: Object) -> Object:
 
 
 @pytest.mark.parametrize(("obj", "expected"), SERVICES)
-def test_services(obj: Object, expected: list[str]) -> None:
+def test_service_spec_is_validated(obj: Object, expected: list[str]) -> None:
     assert (
         cut(said(strategy_for(kinds.SERVICE).validate(ready(kinds.SERVICE, obj))), expected)
         == expected
     )
 
 
-def test_a_service_of_nobody_may_have_both_families() -> None:
+def test_headless_service_without_selector_defaults_to_dual_stack() -> None:
     spec = ready(kinds.SERVICE, service(clusterIP="None"))["spec"]
     assert (spec["ipFamilyPolicy"], spec["ipFamilies"]) == ("RequireDualStack", ["IPv4", "IPv6"])
     chosen = ready(kinds.SERVICE, service(clusterIP="None", selector={"a": "b"}))["spec"]
@@ -188,7 +188,7 @@ SERVICE_UPDATES: list[tuple[Object, Object, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("was", "sent", "becomes", "expected"), SERVICE_UPDATES)
-def test_updates_of_services(
+def test_service_updates_are_defaulted_to_a_valid_spec(
     was: Object, sent: Object, becomes: Object, expected: list[str]
 ) -> None:
     strategy, old = strategy_for(kinds.SERVICE), ready(kinds.SERVICE, service(**was))
@@ -291,7 +291,7 @@ CORE: list[tuple[str, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("kind", "change", "expected"), CORE)
-def test_core_kinds(kind: str, change: Object, expected: list[str]) -> None:
+def test_core_kinds_are_validated_on_create(kind: str, change: Object, expected: list[str]) -> None:
     strategy = STRATEGIES["v1", kind]
     obj = merge_patch({"metadata": {"name": "x"}, **copy.deepcopy(GOOD[kind])}, change)
     strategy.default(obj)
@@ -330,7 +330,9 @@ STEPS: list[tuple[str, Object, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("kind", "first", "change", "expected"), STEPS)
-def test_steps(kind: str, first: Object, change: Object, expected: list[str]) -> None:
+def test_core_kinds_are_validated_on_update(
+    kind: str, first: Object, change: Object, expected: list[str]
+) -> None:
     strategy = STRATEGIES["v1", kind]
     old = merge_patch({"metadata": {"name": "x"}, **copy.deepcopy(GOOD[kind])}, first)
     strategy.default(old)
@@ -339,7 +341,7 @@ def test_steps(kind: str, first: Object, change: Object, expected: list[str]) ->
     assert cut(said(strategy.validate_update(new, old)), expected) == expected
 
 
-def test_a_namespace_may_have_more_who_hold_it() -> None:
+def test_namespace_keeps_custom_spec_finalizers_beside_kubernetes() -> None:
     obj: Object = {"metadata": {"name": "x"}, "spec": {"finalizers": ["a.b/c"]}}
     strategy = strategy_for(kinds.NAMESPACE)
     strategy.prepare_create(obj)

@@ -24,7 +24,7 @@ _INT = 'strconv.Atoi: parsing "{0}": invalid syntax'
         "@every 1.5s",
     ],
 )
-def test_reads(text: str) -> None:
+def test_valid_cron_schedules_are_accepted(text: str) -> None:
     assert schedule_error(text) == ""
 
 
@@ -50,16 +50,16 @@ def test_reads(text: str) -> None:
         ("@every x", 'failed to parse duration @every x: time: invalid duration "x"'),
     ],
 )
-def test_refuses(text: str, why: str) -> None:
+def test_invalid_cron_schedules_are_rejected_with_upstream_messages(text: str, why: str) -> None:
     assert schedule_error(text) == why
 
 
 @given(st.text(alphabet="*/-,?0159 @everyjanmonhTZ.s", max_size=40))
-def test_never_raises(text: str) -> None:
+def test_schedule_validation_never_raises(text: str) -> None:
     assert isinstance(schedule_error(text), str)
 
 
-def test_long_numbers_cost_no_time() -> None:
+def test_huge_numbers_in_a_schedule_are_rejected_quickly() -> None:
     assert schedule_error("9" * 100_000 + " * * * *").endswith("value out of range")
     assert schedule_error("@every " + "1" * 100_000)
 
@@ -80,7 +80,9 @@ def test_long_numbers_cost_no_time() -> None:
         ("0 0 31 2 *", "2026-01-01T00:00:00+00:00", []),
     ],
 )
-def test_is_due(text: str, after: str, times: list[str]) -> None:
+def test_next_run_times_are_computed_from_the_schedule(
+    text: str, after: str, times: list[str]
+) -> None:
     schedule, now = parse_schedule(text), datetime.fromisoformat(after).timestamp()
     for time in times:
         found = schedule.next_time(now)
@@ -107,7 +109,7 @@ _CHANGES = {
 )
 @example(zone="Europe/Berlin", back=False, minute=30, hour=2, early_min=0)  # left out that day
 @example(zone="Europe/Berlin", back=True, minute=30, hour=2, early_min=0)  # comes twice
-def test_is_due_whenever_clocks_say_so(
+def test_next_run_time_is_correct_across_dst_changes(
     zone: str, back: bool, minute: int, hour: int, early_min: int
 ) -> None:
     """Also when they are set forward or back: the same as looking at every minute."""

@@ -334,7 +334,9 @@ def defaulted(api_version: str, kind: str, obj: dict[str, Any]) -> dict[str, Any
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_specs(api_version: str, kind: str, sent: dict[str, Any], expected: dict[str, Any]) -> None:
+def test_specs_get_upstream_defaults(
+    api_version: str, kind: str, sent: dict[str, Any], expected: dict[str, Any]
+) -> None:
     assert defaulted(api_version, kind, {"spec": sent})["spec"] == expected
 
 
@@ -363,7 +365,7 @@ def test_specs(api_version: str, kind: str, sent: dict[str, Any], expected: dict
         ),
     ],
 )
-def test_whole_objects_of_storage(
+def test_storage_kinds_get_upstream_defaults(
     kind: str, sent: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     made = defaulted("storage.k8s.io/v1", kind, sent)
@@ -371,14 +373,14 @@ def test_whole_objects_of_storage(
     assert made == expected
 
 
-def test_a_binding_names_the_groups_that_are_meant() -> None:
+def test_role_binding_api_groups_are_defaulted() -> None:
     sent = {"roleRef": {"kind": "Role", "name": "r"}, "subjects": [{"kind": "User", "name": "u"}]}
     made = defaulted("rbac.authorization.k8s.io/v1", "RoleBinding", sent)
     assert made["roleRef"]["apiGroup"] == "rbac.authorization.k8s.io"
     assert made["subjects"][0]["apiGroup"] == "rbac.authorization.k8s.io"
 
 
-def test_a_gated_pod_says_why_it_is_not_scheduled() -> None:
+def test_gated_pod_gets_the_scheduling_gated_condition() -> None:
     sent = {"spec": {"containers": [CONTAINER], "schedulingGates": [{"name": "a.b/c"}]}}
     assert defaulted("v1", "Pod", sent)["status"] == {
         "phase": "Pending",
@@ -401,5 +403,5 @@ def test_a_gated_pod_says_why_it_is_not_scheduled() -> None:
         ("StatefulSet", {"replicas", "availableReplicas"}),
     ],
 )
-def test_statuses_have_what_typed_clients_ask_for(kind: str, status: set[str]) -> None:
+def test_workload_status_has_the_fields_typed_clients_require(kind: str, status: set[str]) -> None:
     assert status <= set(defaulted("apps/v1", kind, {"spec": copy.deepcopy(SELECTED)})["status"])

@@ -19,7 +19,7 @@ from wherry.kinds.rules import formats, names
         ("fe80::%eth0/64", False),
     ],
 )
-def test_cidrs(text: str, good: bool) -> None:
+def test_cidrs_are_validated(text: str, good: bool) -> None:
     assert (formats.check_cidr("x", text) == []) is good
 
 
@@ -36,7 +36,7 @@ def test_cidrs(text: str, good: bool) -> None:
         ("224.0.0.1", "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"),
     ],
 )
-def test_addresses_that_traffic_is_sent_to(text: str, reason: str) -> None:
+def test_endpoint_ips_are_validated(text: str, reason: str) -> None:
     said = [cause.message for cause in formats.check_endpoint_ip("x", text)]
     assert said == ([f'Invalid value: "{text}": {reason}'] if reason else [])
 
@@ -55,7 +55,7 @@ def test_addresses_that_traffic_is_sent_to(text: str, reason: str) -> None:
         ("9" * 5000 + "%", False, False),
     ],
 )
-def test_counts_and_percentages(value: Any, zero: bool, good: bool) -> None:
+def test_int_or_percent_values_are_validated(value: Any, zero: bool, good: bool) -> None:
     assert (formats.check_int_or_percent("x", value, most_percent=100) == []) is good
     assert formats.is_zero(value) is zero
 
@@ -64,18 +64,18 @@ def test_counts_and_percentages(value: Any, zero: bool, good: bool) -> None:
     ("text", "good"),
     [("a.b/c", True), ("a.b", False), ("/c", False), ("A/c", False), ("a/ ", False)],
 )
-def test_domain_paths(text: str, good: bool) -> None:
+def test_domain_prefixed_paths_are_validated(text: str, good: bool) -> None:
     assert (formats.check_domain_path("x", text) == []) is good
 
 
 @pytest.mark.parametrize(
     ("text", "good"), [("*.a.b", True), ("a.b", False), ("*", False), ("*.*.a", False)]
 )
-def test_wildcards(text: str, good: bool) -> None:
+def test_wildcard_subdomains_are_validated(text: str, good: bool) -> None:
     assert (not names.wildcard_subdomain_errors(text)) is good
 
 
-def test_long_names_are_answered_and_not_remembered() -> None:
+def test_validation_results_for_long_names_are_not_cached() -> None:
     """Whoever sends them could fill the memory; of a short one the same answer is kept."""
     rule, long, short = names.dns1123_label_errors, "a" * 100_000, "a" * 64
     assert rule(long) == rule(short) == ("must be no more than 63 characters",)

@@ -245,7 +245,9 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
         ),
     ],
 )
-def test_validation(kind: Kind, obj: dict[str, Any], expected: list[str]) -> None:
+def test_each_kind_reports_the_expected_validation_errors(
+    kind: Kind, obj: dict[str, Any], expected: list[str]
+) -> None:
     assert said(kind, obj) == expected
 
 
@@ -281,7 +283,9 @@ def test_validation(kind: Kind, obj: dict[str, Any], expected: list[str]) -> Non
         ),
     ],
 )
-def test_updates(kind: Kind, new: dict[str, Any], old: dict[str, Any], expected: list[str]) -> None:
+def test_each_kind_reports_the_expected_update_errors(
+    kind: Kind, new: dict[str, Any], old: dict[str, Any], expected: list[str]
+) -> None:
     strategy = strategy_for(kind)
     new, old = copy.deepcopy(new), copy.deepcopy(old)
     for obj in (new, old):
@@ -299,14 +303,14 @@ def test_updates(kind: Kind, new: dict[str, Any], old: dict[str, Any], expected:
         (kinds.REPLICATION_CONTROLLER, {"replicas": 0}),
     ],
 )
-def test_workloads_begin_with_a_status(kind: Kind, status: dict[str, Any]) -> None:
+def test_new_workloads_get_an_initial_status(kind: Kind, status: dict[str, Any]) -> None:
     """Typed clients read `status.ready_replicas` right after the create: None has none."""
     obj = {"metadata": {"name": "x"}, **workload(), "status": {"replicas": 7}}
     strategy_for(kind).prepare_create(obj)
     assert obj["status"] == status
 
 
-def test_defaults_of_a_deployment() -> None:
+def test_deployment_gets_default_replicas_and_strategy() -> None:
     obj: dict[str, Any] = {"metadata": {"name": "d"}, **copy.deepcopy(workload())}
     strategy_for(kinds.DEPLOYMENT).default(obj)
     spec = obj["spec"]
@@ -320,7 +324,7 @@ def test_defaults_of_a_deployment() -> None:
     assert "enableServiceLinks" not in spec["template"]["spec"]
 
 
-def test_defaults_of_a_service() -> None:
+def test_service_gets_default_protocol_and_target_port() -> None:
     obj = service({"port": 80}, type="NodePort")
     strategy_for(kinds.SERVICE).default(obj)
     assert obj["spec"] == {
@@ -356,7 +360,7 @@ def test_string_data_of_a_secret_is_folded_into_its_data() -> None:
         (kinds.NETWORK_CONFIG, "other", False),
     ],
 )
-def test_names_of_kinds(kind: Kind, name: str, good: bool) -> None:
+def test_object_names_are_validated_per_kind(kind: Kind, name: str, good: bool) -> None:
     assert (not strategy_for(kind).check_name(name)) is good
 
 
@@ -372,7 +376,9 @@ def test_names_of_kinds(kind: Kind, name: str, good: bool) -> None:
         (names.port_name_errors, "x" * 16, ["must be no more than 15 characters"]),
     ],
 )
-def test_name_rules(rule: NameRule, text: str, reasons: list[str]) -> None:
+def test_name_rules_report_why_a_name_is_invalid(
+    rule: NameRule, text: str, reasons: list[str]
+) -> None:
     assert list(rule(text)) == reasons
 
 
@@ -399,6 +405,6 @@ def test_name_rules(rule: NameRule, text: str, reasons: list[str]) -> None:
         ),
     ],
 )
-def test_metadata(meta: dict[str, Any], expected: int) -> None:
+def test_object_metadata_is_validated(meta: dict[str, Any], expected: int) -> None:
     causes = names.validate_metadata(meta, names.dns1123_subdomain_errors, namespaced=True)
     assert len(causes) == expected, causes

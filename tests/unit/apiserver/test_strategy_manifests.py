@@ -7,7 +7,7 @@ from support.objects.strategy_manifests import GOOD, created, refused
 
 
 @pytest.mark.parametrize("address", GOOD)
-def test_what_is_good_is_accepted(address: str) -> None:
+def test_base_manifests_are_valid_and_defaulting_is_idempotent(address: str) -> None:
     assert refused(address) == []
     once = created(address)
     assert defaulted_again(address, once) == once

@@ -143,7 +143,7 @@ POD: list[tuple[Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("change", "expected"), POD)
-def test_pods(change: Object, expected: list[str]) -> None:
+def test_pod_spec_is_validated_as_upstream(change: Object, expected: list[str]) -> None:
     spec = dict(change)
     obj = pod(spec.pop("metadata", None), **spec)
     assert cut(refused(obj), expected) == expected

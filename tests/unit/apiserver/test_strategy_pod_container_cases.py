@@ -300,6 +300,6 @@ CONTAINER: list[tuple[Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("change", "expected"), CONTAINER)
-def test_containers(change: Object, expected: list[str]) -> None:
+def test_containers_are_validated_as_upstream(change: Object, expected: list[str]) -> None:
     container = {"name": "c", "image": "i", **change}
     assert cut(refused(pod(containers=[container], volumes=VOLUMES)), expected) == expected

@@ -277,5 +277,7 @@ from support.objects.strategy_pods import C, one, pod, refused
         ),
     ],
 )
-def test_containers_that_are_refused(obj: Object, expected: list[str]) -> None:
+def test_invalid_containers_are_rejected_with_upstream_messages(
+    obj: Object, expected: list[str]
+) -> None:
     assert refused(obj) == expected

@@ -54,7 +54,7 @@ def test_the_pull_policy_follows_the_tag(image: str, policy: str) -> None:
     assert default_pull_policy(image) == policy
 
 
-def test_defaults_of_parts() -> None:
+def test_ports_probes_and_resources_get_defaults() -> None:
     obj = pod(
         hostNetwork=True,
         containers=[
@@ -107,7 +107,9 @@ def test_defaults_of_parts() -> None:
         ([{"limits": {"cpu": "1", "memory": "1Gi"}}, {}], "Burstable"),
     ],
 )
-def test_quality_of_service(resources: list[Object], expected: str) -> None:
+def test_qos_class_is_computed_from_container_resources(
+    resources: list[Object], expected: str
+) -> None:
     containers = [{"resources": r} for r in resources]
     assert qos_class({"containers": containers}) == expected
 
@@ -133,14 +135,14 @@ POD_LEVEL: list[tuple[Object, list[Object], list[Object], Object]] = [
 
 
 @pytest.mark.parametrize(("resources", "containers", "inits", "expected"), POD_LEVEL)
-def test_what_a_pod_requests(
+def test_pod_level_requests_are_defaulted_from_containers_and_limits(
     resources: Object, containers: list[Object], inits: list[Object], expected: Object
 ) -> None:
     obj = pod(resources=resources, containers=containers, initContainers=inits)
     assert obj["spec"]["resources"]["requests"] == expected
 
 
-def test_a_new_pods_labels_reach_the_selectors_that_name_their_keys() -> None:
+def test_match_label_keys_are_merged_into_selectors_on_pod_create() -> None:
     near = {"topologyKey": "z", "labelSelector": {}, "matchLabelKeys": ["a"]}
     far = {"topologyKey": "z", "labelSelector": {}, "mismatchLabelKeys": ["b", "none"]}
     wish = {"weight": 1, "podAffinityTerm": {"topologyKey": "z", "matchLabelKeys": ["a"]}}
@@ -172,7 +174,7 @@ def test_a_new_pods_labels_reach_the_selectors_that_name_their_keys() -> None:
     }
 
 
-def test_a_template_waits_with_the_ports_of_the_host() -> None:
+def test_host_network_host_ports_are_defaulted_on_pods_not_templates() -> None:
     ports = [{"containerPort": 80}]
     spec: Object = {
         "hostNetwork": True,

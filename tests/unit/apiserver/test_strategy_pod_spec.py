@@ -221,11 +221,13 @@ from support.objects.strategy_pods import pod, refused
         ),
     ],
 )
-def test_pods_that_are_refused(obj: Object, expected: list[str]) -> None:
+def test_invalid_pod_specs_are_rejected_with_upstream_messages(
+    obj: Object, expected: list[str]
+) -> None:
     assert refused(obj) == expected
 
 
-def test_what_only_pods_are_refused() -> None:
+def test_some_rules_reject_pods_but_not_pod_templates() -> None:
     spec: Object = {
         "containers": [{"name": "c", "image": " i "}],
         "volumes": [

@@ -44,12 +44,14 @@ TOLERATED = (
         ),
     ],
 )
-def test_what_may_change(change: Object, expected: list[str]) -> None:
+def test_pod_update_may_change_only_mutable_spec_fields(
+    change: Object, expected: list[str]
+) -> None:
     old = pod(tolerations=[{"key": "a"}])
     assert step_refused(ADDRESS, old, {"spec": change}) == expected
 
 
-def test_a_gated_pod_may_be_held_to_fewer_nodes_and_let_go() -> None:
+def test_gated_pod_may_narrow_its_node_selector_and_remove_gates() -> None:
     gates = [{"name": "a/b"}, {"name": "a/c"}]
     old = pod(schedulingGates=gates, nodeSelector={"a": "b"})
 
@@ -116,7 +118,7 @@ UPDATES: list[tuple[Object, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("old", "change", "expected"), UPDATES)
-def test_updates(old: Object, change: Object, expected: list[str]) -> None:
+def test_pod_updates_are_validated(old: Object, change: Object, expected: list[str]) -> None:
     assert cut(step_refused(ADDRESS, old, change), expected) == expected
 
 
@@ -130,7 +132,9 @@ def test_updates(old: Object, change: Object, expected: list[str]) -> None:
         ("Always", 0, False),
     ],
 )
-def test_what_has_ended_stays_ended(policy: str, code: int, refused: bool) -> None:
+def test_terminated_container_may_run_again_only_if_restart_policy_allows(
+    policy: str, code: int, refused: bool
+) -> None:
     ended = {"name": "c", "state": {"terminated": {"exitCode": code}}}
     old = {**pod(restartPolicy=policy), "status": {"containerStatuses": [ended]}}
     runs = {"containerStatuses": [{"name": "c", "state": {"running": {}}}]}
@@ -154,12 +158,12 @@ REPORTS: list[tuple[Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("reported", "expected"), REPORTS)
-def test_reports(reported: Object, expected: list[str]) -> None:
+def test_pod_status_updates_are_validated(reported: Object, expected: list[str]) -> None:
     old = {**pod(), "status": {"phase": "Pending"}}
     assert cut(status_refused(ADDRESS, old, reported), expected) == expected
 
 
-def test_a_report_that_does_not_know_of_generations_keeps_them() -> None:
+def test_status_update_without_observed_generation_keeps_the_old_value() -> None:
     def conditions(*generations: int) -> list[Object]:
         return [{"type": "Ready", **({"observedGeneration": g} if g else {})} for g in generations]
 

@@ -48,11 +48,11 @@ WARNINGS: list[tuple[Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("obj", "expected"), WARNINGS)
-def test_warnings(obj: Object, expected: list[str]) -> None:
+def test_suspicious_pod_specs_produce_warnings(obj: Object, expected: list[str]) -> None:
     assert cut(POD.warnings(obj), expected) == expected
 
 
-def test_warnings_of_a_template_say_where_it_is() -> None:
+def test_template_warnings_include_the_template_field_path() -> None:
     template = {"spec": {"nodeSelector": {"beta.kubernetes.io/os": "linux"}}}
     said = "spec.nodeSelector[beta.kubernetes.io/os]: deprecated since"
     (found,) = pod_template_warnings("spec.template", template)
@@ -83,6 +83,6 @@ OTHERS: list[tuple[str, Object, list[str]]] = [
 
 
 @pytest.mark.parametrize(("kind", "obj", "expected"), OTHERS)
-def test_warnings_of_others(kind: str, obj: Object, expected: list[str]) -> None:
+def test_other_core_kinds_produce_warnings(kind: str, obj: Object, expected: list[str]) -> None:
     found = STRATEGIES["v1", kind].warnings({"metadata": {"name": "x"}, **obj})
     assert cut(found, expected) == expected

@@ -139,7 +139,7 @@ KINDS = kinds_known()
 @pytest.mark.parametrize("kind", KINDS, ids=lambda k: f"{k.api_version}/{k.kind}")
 @settings(max_examples=25, suppress_health_check=[HealthCheck.too_slow])
 @given(seed=st.integers(0, 1 << 32))
-def test_rules_never_raise_and_defaults_settle(kind: Kind, seed: int) -> None:
+def test_validation_never_raises_and_defaulting_is_idempotent(kind: Kind, seed: int) -> None:
     rng = random.Random(seed)
     strategy = strategy_for(kind)
     obj, other = made(kind, rng), made(kind, rng)
@@ -165,7 +165,7 @@ def test_rules_never_raise_and_defaults_settle(kind: Kind, seed: int) -> None:
 
 
 @pytest.mark.parametrize("field", ["containers", "tolerations", "volumes", "hostAliases"])
-def test_an_answer_holds_what_somebody_can_read(field: str) -> None:
+def test_number_of_validation_errors_in_a_response_is_capped(field: str) -> None:
     """Three bytes an entry must not become hundreds: a body of 3 MB made a Status of 1 GB."""
     pod = strategy_for(Kind("", "v1", "Pod", "pods"))
     obj: dict[str, Any] = {"spec": {"containers": [], field: [{} for _ in range(20_000)]}}

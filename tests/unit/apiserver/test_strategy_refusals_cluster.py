@@ -144,7 +144,9 @@ RBAC = "rbac.authorization.k8s.io/v1"
         ),
     ],
 )
-def test_what_is_refused(address: str, change: Object, expected: list[str]) -> None:
+def test_invalid_cluster_objects_are_rejected_on_create(
+    address: str, change: Object, expected: list[str]
+) -> None:
     assert refused(address, change) == expected
 
 
@@ -196,7 +198,9 @@ def test_what_is_refused(address: str, change: Object, expected: list[str]) -> N
         ),
     ],
 )
-def test_what_may_not_change(address: str, change: Object, expected: list[str]) -> None:
+def test_updates_to_immutable_fields_are_rejected(
+    address: str, change: Object, expected: list[str]
+) -> None:
     found = step_refused(address, created(address), change)
     assert cut(found, expected) == expected
 
@@ -217,7 +221,7 @@ def test_what_may_not_change(address: str, change: Object, expected: list[str]) 
         ("Pending", "0", "2Gi", ["spec: Forbidden: spec is immutable after creation except"]),
     ],
 )
-def test_a_claim_grows_once_it_is_bound(
+def test_pvc_can_be_expanded_only_when_bound(
     phase: str, capacity: str, size: str, expected: list[str]
 ) -> None:
     address = "v1/PersistentVolumeClaim"

@@ -122,11 +122,13 @@ SLICE = "discovery.k8s.io/v1/EndpointSlice"
         ),
     ],
 )
-def test_what_is_refused(address: str, change: Object, expected: list[str]) -> None:
+def test_invalid_network_objects_are_rejected_on_create(
+    address: str, change: Object, expected: list[str]
+) -> None:
     assert refused(address, change) == expected
 
 
-def test_the_addresses_of_a_slice_stay_of_one_type() -> None:
+def test_endpoint_slice_address_type_is_immutable() -> None:
     slice_ = created(SLICE)
     assert step_refused(SLICE, slice_, {"addressType": "IPv6"}) == [
         'addressType: Invalid value: "IPv6": field is immutable'

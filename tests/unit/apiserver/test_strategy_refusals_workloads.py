@@ -177,7 +177,9 @@ PDB = "policy/v1/PodDisruptionBudget"
         (DS, spec(updateStrategy={"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}), []),
     ],
 )
-def test_what_is_refused(address: str, change: Object, expected: list[str]) -> None:
+def test_invalid_workloads_are_rejected_on_create(
+    address: str, change: Object, expected: list[str]
+) -> None:
     assert refused(address, change) == expected
 
 
@@ -200,6 +202,8 @@ def test_what_is_refused(address: str, change: Object, expected: list[str]) -> N
         ),
     ],
 )
-def test_what_may_not_change(address: str, change: Object, expected: list[str]) -> None:
+def test_updates_to_immutable_fields_are_rejected(
+    address: str, change: Object, expected: list[str]
+) -> None:
     found = step_refused(address, created(address), change)
     assert cut(found, expected) == expected

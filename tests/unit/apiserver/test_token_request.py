@@ -59,7 +59,7 @@ async def pod_of_robot(w: World, node: str = "", name: str = "p") -> Object:
     }
 
 
-def test_an_answer_says_what_was_given() -> None:
+def test_token_request_response_shows_the_granted_spec_and_expiry() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         answer = await ask(w, {"metadata": {"creationTimestamp": None}, "spec": {}})
@@ -158,7 +158,7 @@ def test_an_answer_says_what_was_given() -> None:
         ),
     ],
 )
-def test_what_cannot_be_asked_for(body: Object, code: int, message: str) -> None:
+def test_invalid_token_requests_are_rejected(body: Object, code: int, message: str) -> None:
     async def run(w: World) -> None:
         await pod_of_robot(w)
         other = {"containers": [{"name": "c", "image": "i"}]}
@@ -179,7 +179,7 @@ def test_a_request_with_the_uid_of_another_account_is_refused() -> None:
     in_world(run, config=CONFIG)
 
 
-def test_a_pods_token_names_its_node_and_outlives_a_program_that_reads_it_once() -> None:
+def test_pod_bound_token_names_its_node_and_gets_extended_expiration() -> None:
     async def run(w: World) -> None:
         node = await w.create(kinds.NODE, name="n1")
         ref = await pod_of_robot(w, "n1")
@@ -252,7 +252,7 @@ def who(w: World) -> Authenticator:
     return Authenticator(w.registry, clock=w.clock, tokens=TOKENS, static=static)
 
 
-def test_a_review_says_whose_a_token_is_and_for_whom() -> None:
+def test_token_review_returns_the_user_and_matching_audiences() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         answer = await ask(w, {"spec": {"audiences": ["vault", DEFAULT_ISSUER]}})
@@ -278,7 +278,7 @@ def test_a_review_says_whose_a_token_is_and_for_whom() -> None:
     in_world(run, config=CONFIG)
 
 
-def test_a_review_of_a_token_that_is_only_ours() -> None:
+def test_review_of_a_static_token_returns_only_the_api_audience() -> None:
     async def run(w: World) -> None:
         user, audiences = await who(w).review_token("secret", [])
         assert (user.name, audiences) == ("jane", (DEFAULT_ISSUER,))

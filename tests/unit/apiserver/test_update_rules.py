@@ -85,7 +85,7 @@ async def create(w: World, sample: Object) -> Object:
 
 
 @EACH
-def test_which_kinds_a_put_creates(sample: Object) -> None:
+def test_put_creates_missing_objects_only_for_some_kinds(sample: Object) -> None:
     async def run(w: World) -> None:
         if sample["kind"] not in CREATED_BY_PUT:
             with pytest.raises(NotFoundError):
@@ -101,7 +101,7 @@ def test_which_kinds_a_put_creates(sample: Object) -> None:
 
 
 @EACH
-def test_which_kinds_are_replaced_whatever_their_version(sample: Object) -> None:
+def test_put_without_resource_version_is_allowed_only_for_some_kinds(sample: Object) -> None:
     async def run(w: World) -> None:
         made = await create(w, sample)
         del made["metadata"]["resourceVersion"]
@@ -119,7 +119,7 @@ WITH_STATUS = [each for each in SAMPLES if row_of(each).subresource("status") is
 
 
 @pytest.mark.parametrize("sample", WITH_STATUS, ids=[identify(each) for each in WITH_STATUS])
-def test_what_a_status_update_changes_besides(sample: Object) -> None:
+def test_metadata_changed_by_a_status_update_depends_on_the_kind(sample: Object) -> None:
     async def run(w: World) -> None:
         made = await create(w, sample)
         row, name = row_of(sample), made["metadata"]["name"]
@@ -170,7 +170,7 @@ def sample_of(kind: str) -> Object:
         ("RuntimeClass", ("metadata", "labels"), {"a": "b"}, None),
     ],
 )
-def test_what_counts_as_a_generation(
+def test_generation_is_bumped_only_by_each_kinds_tracked_fields(
     kind: str, path: tuple[str | int, ...], value: Any, generation: int | None
 ) -> None:
     async def run(w: World) -> None:

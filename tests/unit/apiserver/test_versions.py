@@ -84,7 +84,9 @@ STATUS = {
 
 
 @given(st.lists(st.sampled_from(ALL_METRICS[1:]), unique_by=str), st.booleans(), st.booleans())
-def test_an_autoscaler_survives_v1(metrics: list[Any], cpu: bool, status: bool) -> None:
+def test_hpa_round_trips_through_autoscaling_v1(
+    metrics: list[Any], cpu: bool, status: bool
+) -> None:
     spec = {"scaleTargetRef": TARGET, "maxReplicas": 4}
     wanted = [ALL_METRICS[0]] * cpu + metrics
     new = {"desiredReplicas": 0}
@@ -104,7 +106,7 @@ def test_an_autoscaler_survives_v1(metrics: list[Any], cpu: bool, status: bool) 
     assert autoscaling.to_stored(shown) == stored
 
 
-def test_v1_says_metrics_in_its_own_words() -> None:
+def test_hpa_v1_shows_metrics_as_cpu_target_and_annotations() -> None:
     stored = {"metadata": {}, "spec": {"metrics": ALL_METRICS[:2]}, "status": STATUS}
     shown = autoscaling.from_stored(stored)
     assert shown["spec"] == {"targetCPUUtilizationPercentage": 60}
@@ -127,12 +129,12 @@ def test_v1_says_metrics_in_its_own_words() -> None:
 
 
 @pytest.mark.parametrize("text", ["{", "7", '"x"', "{}"])
-def test_an_annotation_that_says_nothing_stays(text: str) -> None:
+def test_unparsable_hpa_metrics_annotation_is_left_unchanged(text: str) -> None:
     obj = {"metadata": {"annotations": {autoscaling.METRICS: text}}, "spec": {}}
     assert autoscaling.to_stored(obj) == obj
 
 
-def test_events_by_other_names() -> None:
+def test_event_fields_convert_between_core_and_events_k8s_io() -> None:
     core = {
         "metadata": {"name": "x"},
         "involvedObject": {"kind": "Pod"},
@@ -160,7 +162,7 @@ def test_events_by_other_names() -> None:
         ("metadata.name=regarding", "metadata.name=regarding"),
     ],
 )
-def test_field_selectors_of_events(asked: str, stored: str) -> None:
+def test_event_field_selectors_are_translated_to_stored_fields(asked: str, stored: str) -> None:
     assert BUILT_IN[kinds.EVENT_V1].conversion.to_stored_selector(asked) == stored
 
 
@@ -237,7 +239,7 @@ def test_both_versions_change_the_same_object() -> None:
     in_world(run)
 
 
-def test_a_binding_without_its_pod_s_path() -> None:
+def test_top_level_bindings_resource_binds_a_pod() -> None:
     async def run(w: World) -> None:
         verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
         container = {"name": "c", "image": "i"}
@@ -276,7 +278,9 @@ def test_a_binding_without_its_pod_s_path() -> None:
         ),
     ],
 )
-def test_a_component_is_well_while_somebody_leads(spec: dict[str, Any], healthy: str) -> None:
+def test_component_status_is_healthy_while_its_leader_lease_is_held(
+    spec: dict[str, Any], healthy: str
+) -> None:
     lease = {"metadata": {"name": "kube-scheduler"}, "spec": spec}
     found = {
         each["metadata"]["name"]: each["conditions"][0]["status"]

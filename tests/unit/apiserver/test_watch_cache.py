@@ -83,7 +83,7 @@ SELECTORS = [
 
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=25)
-def test_a_watch_from_any_revision_replays_to_what_a_list_says(seed: int) -> None:
+def test_watch_from_any_revision_converges_to_the_list(seed: int) -> None:
     """Random writes; watchers from random revisions with random selectors.
 
     After every event a watcher's state is what a list at that event's revision says.
@@ -150,7 +150,7 @@ async def check_replay(w: World, client: Client, before: dict[str, bytes]) -> No
     assert client.state == await listed(w, *client.selection[1:], w.store.state.revision)
 
 
-def test_a_watch_from_before_the_ring_is_expired() -> None:
+def test_watch_older_than_the_event_buffer_is_expired() -> None:
     async def run(w: World) -> None:
         first = w.store.state.revision
         for index in range(10):
@@ -182,7 +182,7 @@ def test_a_watch_without_a_revision_begins_with_the_state_oldest_change_first() 
     in_world(run)
 
 
-def test_bookmarks_move_on_while_nothing_happens_to_the_resource() -> None:
+def test_bookmarks_advance_while_the_resource_is_idle() -> None:
     async def run(w: World) -> None:
         client = Client()
         async with asyncio.TaskGroup() as tasks:
@@ -198,7 +198,7 @@ def test_bookmarks_move_on_while_nothing_happens_to_the_resource() -> None:
     in_world(run)
 
 
-def test_compaction_of_what_the_cache_needs_ends_its_watches_and_it_recovers() -> None:
+def test_compaction_past_the_cache_ends_watches_and_the_cache_recovers() -> None:
     async def run(w: World) -> None:
         client = Client()
         async with asyncio.TaskGroup() as tasks:
@@ -218,7 +218,7 @@ def test_compaction_of_what_the_cache_needs_ends_its_watches_and_it_recovers() -
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_a_consumer_that_does_not_read_is_cut_off_and_nobody_else_is() -> None:
+def test_only_the_slow_watcher_is_terminated() -> None:
     cache = WatchCache(CONFIG_MAP, queue_events=10)
     cache.replace([], 1)
 
@@ -239,9 +239,7 @@ def test_a_consumer_that_does_not_read_is_cut_off_and_nobody_else_is() -> None:
 
 
 @given(taken=st.lists(st.booleans(), max_size=30), ring=st.integers(3, 40))
-def test_what_is_pushed_and_what_is_queued_are_all_events_in_order(
-    taken: list[bool], ring: int
-) -> None:
+def test_pushed_and_queued_events_arrive_once_and_in_order(taken: list[bool], ring: int) -> None:
     """A consumer that sometimes cannot take a push: nothing is lost, doubled or overtaken."""
     cache = WatchCache(CONFIG_MAP, queue_events=ring)
     cache.replace([], 1)
@@ -279,7 +277,7 @@ def test_what_is_pushed_and_what_is_queued_are_all_events_in_order(
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_who_takes_no_push_and_never_wakes_is_cut_off_and_holds_nothing() -> None:
+def test_stalled_watcher_is_terminated_and_removed() -> None:
     cache = WatchCache(CONFIG_MAP, queue_events=10)
     cache.replace([], 1)
     asked = 0
@@ -318,7 +316,9 @@ def put(cache: WatchCache, name: str, revision: int, **more: object) -> None:
     cache.apply([(key, entry, revision)], revision)
 
 
-def test_watchers_of_other_nodes_are_not_even_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pod_event_is_dispatched_only_to_watchers_of_its_node(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A hundred agents watch their pods: a change concerns the old node, the new one, nobody else."""
     cache = WatchCache(POD)
     cache.replace([], 1)

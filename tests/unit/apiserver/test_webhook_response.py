@@ -19,11 +19,11 @@ def read(patch: object) -> AdmissionResponse:
 
 
 @pytest.mark.parametrize("patch", [b64encode(RAW).decode(), encodebytes(RAW).decode(), list(RAW)])
-def test_a_patch_is_read_as_go_reads_bytes(patch: object) -> None:
+def test_webhook_patch_is_decoded_like_a_go_byte_slice(patch: object) -> None:
     assert read(patch).patch_operations() == OPERATIONS
 
 
 @pytest.mark.parametrize("patch", [RAW.decode(), OPERATIONS, [256], "W1 0=", "e30="])
-def test_any_other_patch_is_a_failure_of_the_webhook(patch: object) -> None:
+def test_undecodable_patch_is_a_webhook_failure(patch: object) -> None:
     with pytest.raises(UnavailableError, match="invalid webhook response"):
         read(patch)

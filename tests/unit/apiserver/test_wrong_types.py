@@ -44,7 +44,7 @@ WRONG_KIND: dict[str, Any] = {"apiVersion": "v1", "kind": "Deployment"}
         (kinds.DEPLOYMENT, "scale", [*WRONG_SCALES, WRONG_KIND]),
     ],
 )
-def test_a_put_is_refused_whether_its_object_is_there_or_not(
+def test_put_with_wrong_types_is_400_whether_or_not_the_object_exists(
     kind: Kind, subresource: str, bodies: list[dict[str, Any]], name: str
 ) -> None:
     async def run(w: World) -> None:
@@ -62,7 +62,7 @@ def test_a_put_is_refused_whether_its_object_is_there_or_not(
     in_world(run)
 
 
-def test_a_good_put_of_what_is_missing_is_still_not_found() -> None:
+def test_valid_put_of_a_missing_object_is_404() -> None:
     async def run(w: World) -> None:
         for subresource in ("", "status", "scale"):
             body = {"spec": {"replicas": 1}} if subresource == "scale" else WEB
@@ -83,7 +83,7 @@ def test_a_good_put_of_what_is_missing_is_still_not_found() -> None:
 
 
 @pytest.mark.parametrize("body", WRONG)
-def test_a_binding_is_refused(body: dict[str, Any]) -> None:
+def test_binding_with_wrong_types_is_400(body: dict[str, Any]) -> None:
     async def run(w: World) -> None:
         row = next(row for row in SERVED if row.kind == kinds.BINDING)
         with pytest.raises(BadRequestError):

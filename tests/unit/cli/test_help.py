@@ -60,7 +60,7 @@ def test_examples_have_only_their_commands_flags_and_all_required_ones(contexts)
             assert all(used.intersection(spellings) for spellings in required), line
 
 
-def test_help_begins_with_what_a_new_user_needs():
+def test_help_lists_up_and_install_first():
     text = CliRunner().invoke(wherry, ["--help"]).output
     assert re.findall(r"^  ([a-z-]+)  ", text, re.MULTILINE)[:2] == ["up", "install"]
 
@@ -96,7 +96,7 @@ def test_completion_in_bash_imports_no_command(tmp_path):
     ("name", "remedy"),
     [("start", "wherry up"), ("stop", "systemctl stop wherry"), ("completion", "docs completion")],
 )
-def test_a_command_of_other_tools_is_refused_with_what_to_do_instead(name, remedy):
+def test_commands_of_other_tools_fail_with_a_suggested_alternative(name, remedy):
     done = CliRunner().invoke(wherry, [name])
     assert done.exit_code == 2
     assert f"No such command '{name}'. " in done.output
@@ -110,7 +110,7 @@ def test_docs_prints_a_page(page):
 
 
 @pytest.mark.parametrize("page", ["nothing", "../README", "/etc/passwd", "masters#nothing"])
-def test_docs_refuses_what_the_manual_lacks(page):
+def test_docs_rejects_an_unknown_page(page):
     assert isinstance(CliRunner().invoke(wherry, ["docs", page]).exception, ConfigError)
 
 

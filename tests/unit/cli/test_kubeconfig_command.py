@@ -52,7 +52,9 @@ def config(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_context_comes_and_goes_and_the_rest_stays_as_it_was(cluster: Path, config: Path) -> None:
+def test_adding_and_removing_a_context_preserves_the_rest_of_the_file(
+    cluster: Path, config: Path
+) -> None:
     link = config.with_name("link")
     link.symlink_to(config)
     add_context(link, "dev", cluster)
@@ -76,7 +78,9 @@ def test_a_new_file_is_private(cluster: Path, tmp_path: Path) -> None:
     assert yaml.safe_load(path.read_text())["current-context"] == "dev"
 
 
-def test_names_of_other_clusters_are_refused(cluster: Path, config: Path, tmp_path: Path) -> None:
+def test_contexts_of_other_clusters_are_not_overwritten_or_removed(
+    cluster: Path, config: Path, tmp_path: Path
+) -> None:
     with pytest.raises(ConfigError, match="has a context, cluster or user 'prod' of another"):
         add_context(config, "prod", cluster)
     with pytest.raises(ConfigError, match="no context 'prod' that Wherry wrote"):
@@ -92,7 +96,7 @@ def test_names_of_other_clusters_are_refused(cluster: Path, config: Path, tmp_pa
     add_context(config, "dev", second)
 
 
-def test_a_node_has_no_kubeconfig(config: Path, tmp_path: Path) -> None:
+def test_adding_a_context_requires_a_master_data_dir(config: Path, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="give the --data-dir of a master"):
         add_context(config, "dev", tmp_path)
 
@@ -114,13 +118,13 @@ def test_a_locked_file_is_waited_for_but_not_for_ever(cluster: Path, config: Pat
         remove_context(config, "dev", sleep=lambda _: None)
 
 
-def test_nothing_is_made_where_there_is_nothing_to_remove(tmp_path: Path) -> None:
+def test_removing_a_missing_context_creates_no_files(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no context 'dev' that Wherry wrote"):
         remove_context(tmp_path / ".kube" / "config", "dev")
     assert not any(tmp_path.iterdir())
 
 
-def test_which_file_is_changed(tmp_path: Path) -> None:
+def test_target_file_is_chosen_from_kubeconfig_env_or_home(tmp_path: Path) -> None:
     home, first, second = tmp_path, tmp_path / "first", tmp_path / "second"
     assert user_files({"KUBECONFIG": ""}, home) == [home / ".kube" / "config"]
     files = user_files({"KUBECONFIG": f"{first}::{second}"}, home)
@@ -152,7 +156,9 @@ def test_the_current_context_is_set_and_unset_in_the_first_file_that_has_one(
 
 
 @pytest.mark.usefixtures("two_files")
-def test_wherry_up_sets_the_current_context_there_too(cluster: Path, config: Path) -> None:
+def test_wherry_up_sets_the_current_context_with_several_kubeconfig_files(
+    cluster: Path, config: Path
+) -> None:
     with _temporary_context("dev", cluster):
         assert load().server == "https://127.0.0.1:6443"
     assert "dev" not in config.read_text()

@@ -30,7 +30,7 @@ def joined(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_what_join_found_out_is_the_default(joined: Path) -> None:
+def test_flags_default_to_the_values_saved_by_join(joined: Path) -> None:
     found = flags("--data-dir", joined)
     assert found["role"] == ("node",)
     assert found["runtime"] == "cri"
@@ -38,7 +38,7 @@ def test_what_join_found_out_is_the_default(joined: Path) -> None:
     assert found["apiserver"] == JOINED.apiservers
 
 
-def test_the_command_line_and_a_configuration_file_win(joined: Path) -> None:
+def test_command_line_and_config_file_override_join_defaults(joined: Path) -> None:
     config = joined / "up.yaml"
     config.write_text("runtime: hollow\nmaster: [m=10.0.0.9]\nlog-level: debug\n")
     for arguments in (
@@ -51,7 +51,7 @@ def test_the_command_line_and_a_configuration_file_win(joined: Path) -> None:
         assert (found["name"], found["address"]) == ("n2", "10.0.0.11")
 
 
-def test_without_a_joined_directory_nothing_changes(tmp_path: Path) -> None:
+def test_built_in_defaults_apply_without_a_joined_data_dir(tmp_path: Path) -> None:
     found = flags("--data-dir", tmp_path)
     assert (found["role"], found["runtime"], found["apiserver"]) == (
         ("master", "node"),
@@ -81,7 +81,7 @@ def machine(tmp_path: Path) -> MachineConfig:
     )
 
 
-def test_a_port_is_missed_only_by_who_needs_it(machine: MachineConfig) -> None:
+def test_port_in_use_fails_only_the_role_that_needs_it(machine: MachineConfig) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", machine.ports["secure"]))
         taken.listen()
@@ -98,17 +98,17 @@ def test_a_port_is_missed_only_by_who_needs_it(machine: MachineConfig) -> None:
         ("unix:///run/c.sock", "unix:///run/c.sock"),
     ],
 )
-def test_endpoints_of_container_runtimes(given: str, used: str) -> None:
+def test_runtime_endpoints_are_parsed_to_unix_sockets(given: str, used: str) -> None:
     assert parse_endpoint(given) == used
 
 
 @pytest.mark.parametrize("text", ["", "tcp://127.0.0.1:1", "run/c.sock", "containerd"])
-def test_endpoints_that_are_no_sockets(text: str) -> None:
+def test_non_socket_runtime_endpoints_are_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match=r"--runtime-endpoint .*: expected a socket as unix:///"):
         parse_endpoint(text)
 
 
-def test_a_runtime_that_does_not_run_is_named(tmp_path: Path) -> None:
+def test_unreachable_runtime_error_names_the_socket_and_cause(tmp_path: Path) -> None:
     path = tmp_path / "c.sock"
     assert f"at unix://{path} (No such file or directory)" in why_no_runtime(f"unix://{path}")
     with socket.socket(socket.AF_UNIX) as runtime:
@@ -118,14 +118,14 @@ def test_a_runtime_that_does_not_run_is_named(tmp_path: Path) -> None:
         assert why_no_runtime(f"unix://{path}") == ""
 
 
-def test_a_machine_that_never_joined_is_told_to(machine: MachineConfig) -> None:
+def test_missing_certificates_error_suggests_wherry_join(machine: MachineConfig) -> None:
     with pytest.raises(ConfigError, match=r"ca\.crt is missing: .* run 'wherry join TOKEN"):
         run_preflight(replace(machine, runtime="hollow"))
     with pytest.raises(ConfigError, match=r"agent-n1\.crt is missing: .* run 'wherry join TOKEN"):
         finish_interrupted_renewal(machine)
 
 
-def test_parts_to_disable_may_have_the_names_of_k3s(tmp_path: Path) -> None:
+def test_disable_flag_accepts_k3s_component_names(tmp_path: Path) -> None:
     found = flags("--data-dir", tmp_path, "--disable=local-storage, coredns,", "--disable=overlay")
     assert found["disable"] == ("overlay", "dns", "local-path")
     with pytest.raises(

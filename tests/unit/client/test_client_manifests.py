@@ -19,7 +19,7 @@ OBJECT = {
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_every_form_gives_the_same_object(tmp_path, encoding):
+def test_every_manifest_source_format_yields_the_same_object(tmp_path, encoding):
     file = tmp_path / "a.YML"
     file.write_text(f"---\n{TEXT}---\n", encoding, newline="\r\n")
     (tmp_path / "README.md").write_text("not: a manifest")
@@ -29,14 +29,14 @@ def test_every_form_gives_the_same_object(tmp_path, encoding):
     assert read(sources) == [OBJECT] * len(sources)
 
 
-def test_text_may_be_indented_as_in_a_function():
+def test_indented_manifest_text_is_dedented():
     assert (
         read(["".join(f"\n    {line}" for line in f"{TEXT}---\n{TEXT}".splitlines())])
         == [OBJECT] * 2
     )
 
 
-def test_what_others_need_comes_first_and_webhooks_last():
+def test_dependencies_are_ordered_first_and_webhooks_last():
     given = [
         "ValidatingWebhookConfiguration",
         "Widget",
@@ -63,7 +63,7 @@ def test_what_others_need_comes_first_and_webhooks_last():
         (OBJECT | {"metadata": {"name": 1}}, "metadata.name must be set, to a string"),
     ],
 )
-def test_what_is_no_object_is_refused(source, said):
+def test_manifest_that_is_not_an_object_is_rejected(source, said):
     with pytest.raises(ConfigError, match=said):
         read([source])
 
@@ -97,7 +97,7 @@ def condition(type_, status):
         (WIDGET, {"conditions": ["any text", {"type": ["a list"]}]}, True),
     ],
 )
-def test_ready(kind, status, ready):
+def test_readiness_is_computed_from_kind_and_status(kind, status, ready):
     obj = {"metadata": {}, "spec": {"replicas": 2}, "status": status}
     assert is_ready(kind, obj) is ready
     assert not is_ready(kind, obj | {"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}})

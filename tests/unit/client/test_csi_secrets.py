@@ -12,7 +12,7 @@ def secret(value: bytes) -> dict:
     return {"metadata": {"namespace": "a", "name": "disk"}, "data": {"key": b64encode(value)}}
 
 
-def test_text_is_passed_and_other_bytes_are_refused():
+def test_secret_values_must_be_utf8():
     assert credentials(secret("grün".encode())) == {"key": "grün"}
     with pytest.raises(ConfigError, match="key key of Secret a/disk is not UTF-8"):
         credentials(secret(b"\x80\x81"))

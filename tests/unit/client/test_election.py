@@ -75,7 +75,7 @@ class Candidate:
             self._leaders.discard(self.name)
 
 
-def test_one_leads_and_another_takes_over_when_it_is_cut_off() -> None:
+def test_candidate_takes_over_when_the_leader_is_partitioned() -> None:
     async def main() -> None:
         leaders: set[str] = set()
         api = FakeApi(VirtualClock())
@@ -100,7 +100,7 @@ def test_one_leads_and_another_takes_over_when_it_is_cut_off() -> None:
     "durations",
     [(137, 107, 26), (15, 14, 2), (15.4, 15.3, 14.9), (1.4, 1.3, 0.4)],
 )
-def test_two_never_lead_whatever_durations_are_accepted(durations: Durations, seed: int) -> None:
+def test_at_most_one_leader_for_any_valid_durations(durations: Durations, seed: int) -> None:
     """The leader's calls fail, or hang and are never answered, from a random moment on."""
 
     async def main() -> None:
@@ -127,7 +127,7 @@ def test_two_never_lead_whatever_durations_are_accepted(durations: Durations, se
 
 
 @pytest.mark.parametrize("durations", [(15, 15, 2), (15, 10, 10), (10, 15, 2)])
-def test_other_durations_are_refused(durations: Durations) -> None:
+def test_durations_must_satisfy_retry_below_renew_below_lease(durations: Durations) -> None:
     async def main() -> None:
         Candidate(FakeApi(VirtualClock()), "a", set(), durations)
 
@@ -135,7 +135,7 @@ def test_other_durations_are_refused(durations: Durations) -> None:
         virtual_loop.run(main())
 
 
-def test_the_lease_tells_about_its_holder() -> None:
+def test_lease_carries_the_annotations_of_its_holder() -> None:
     async def main() -> None:
         api = FakeApi(VirtualClock())
         for said in ("one", "", "two"):

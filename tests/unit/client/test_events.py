@@ -13,7 +13,7 @@ from wherry.client.fake import FakeApi
 REF = {"kind": "Pod", "namespace": "d", "name": "a", "uid": "u1"}
 
 
-def test_repeats_are_counted_and_others_are_new() -> None:
+def test_repeated_events_increment_count_and_distinct_ones_are_created() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api = FakeApi(clock)
@@ -36,7 +36,7 @@ def test_repeats_are_counted_and_others_are_new() -> None:
     virtual_loop.run(main())
 
 
-def test_gathered_events_keep_their_order_and_their_counts() -> None:
+def test_batched_events_keep_their_order_and_counts() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api = FakeApi(clock)
@@ -72,7 +72,7 @@ def test_an_event_that_expired_is_written_anew() -> None:
     virtual_loop.run(main())
 
 
-def test_one_object_is_not_written_about_without_end() -> None:
+def test_events_are_rate_limited_per_object() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api = FakeApi(clock)
@@ -93,7 +93,7 @@ def test_one_object_is_not_written_about_without_end() -> None:
     virtual_loop.run(main())
 
 
-def test_names_sort_as_the_events_happened_also_beyond_one_round() -> None:
+def test_event_names_sort_chronologically_across_batches() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api = FakeApi(clock)

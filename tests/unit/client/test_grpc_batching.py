@@ -53,7 +53,7 @@ def test_each_writer_gets_its_own_answer_from_calls_of_at_most_64():
         {"object": bytes(40_000)},
     ],
 )
-def test_a_large_write_and_one_to_another_collection_go_alone(other):
+def test_large_writes_and_writes_to_another_collection_are_not_batched(other):
     assert write([pb.CreateRequest(**other), *creations(2)]) == ([2], [None, b"0", b"1"])
 
 

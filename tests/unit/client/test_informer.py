@@ -64,7 +64,7 @@ async def started(api: Flaky) -> tuple[Informer[Pod], "asyncio.Future[None]"]:
     return informer, task
 
 
-def test_it_follows_and_tells_listeners_and_indices() -> None:
+def test_informer_updates_listeners_and_indexes_on_changes() -> None:
     async def main() -> None:
         api = Flaky()
         await api.create(POD, pod("a", "n1"), "d")
@@ -88,7 +88,7 @@ def test_it_follows_and_tells_listeners_and_indices() -> None:
     virtual_loop.run(main())
 
 
-def test_a_cut_watch_goes_on_from_the_last_revision_without_listing() -> None:
+def test_broken_watch_resumes_from_the_last_revision_without_relisting() -> None:
     async def main() -> None:
         api = Flaky()
         informer, task = await started(api)
@@ -124,7 +124,7 @@ def test_an_expired_revision_lists_again_and_finds_what_was_missed() -> None:
     virtual_loop.run(main())
 
 
-def test_while_nobody_answers_it_keeps_what_it_knew() -> None:
+def test_informer_keeps_its_cache_while_the_server_is_unavailable() -> None:
     async def main() -> None:
         api = Flaky()
         await api.create(POD, pod("a"), "d")
@@ -140,7 +140,7 @@ def test_while_nobody_answers_it_keeps_what_it_knew() -> None:
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_it_follows_in_real_time() -> None:
+def test_informer_recovers_from_watch_errors_on_the_real_clock() -> None:
     async def main() -> None:
         api = Flaky()
         informer, task = await started(api)
@@ -153,7 +153,7 @@ def test_it_follows_in_real_time() -> None:
     asyncio.run(main())
 
 
-def test_an_object_that_does_not_fit_the_view_stays_as_last_known(caplog) -> None:
+def test_undecodable_object_keeps_its_last_known_value(caplog) -> None:
     async def main() -> None:
         api = Flaky()
         await api.create(POD, pod("a", "n1"), "d")
@@ -174,7 +174,7 @@ def test_an_object_that_does_not_fit_the_view_stays_as_last_known(caplog) -> Non
     assert "'d/never': Expected `str`, got `int` - at `$.spec.nodeName`" in caplog.text
 
 
-def test_other_tasks_run_while_a_large_list_passes_the_listeners() -> None:
+def test_large_list_yields_to_other_tasks_while_notifying_listeners() -> None:
     async def main() -> None:
         api = Flaky()
         for number in range(1200):

@@ -39,7 +39,7 @@ def authorization(config: ClientConfig) -> str:
     return asyncio.run(config.credentials.get()).authorization
 
 
-def test_a_proxy_and_the_stored_token_of_oidc(read):
+def test_proxy_url_and_oidc_id_token_are_read(read):
     config = read({"proxy-url": "socks5://p"}, {"auth-provider": {"config": {"id-token": "t"}}})
     assert (config.proxy, authorization(config)) == ("socks5://p", "Bearer t")
 
@@ -63,7 +63,7 @@ def test_flags_override_the_file_or_replace_it(tmp_path):
         load(file, overrides=Overrides(context={"user": "bob"}))
 
 
-def test_of_several_files_the_first_entry_counts_whole(tmp_path):
+def test_first_entry_wins_when_merging_several_kubeconfig_files(tmp_path):
     files = {
         "empty": "",
         "one": "current-context: b\n"
@@ -91,7 +91,7 @@ def test_of_several_files_the_first_entry_counts_whole(tmp_path):
         load(tmp_path / "missing", environment=environment)
 
 
-def test_the_home_directory_comes_before_the_pod(tmp_path):
+def test_home_kubeconfig_takes_precedence_over_in_cluster_config(tmp_path):
     environment = {"HOME": str(tmp_path), **POD}
     with pytest.raises(ConfigError, match=r"no current context in .*/\.kube/config"):
         load(environment=environment, account=tmp_path)
@@ -108,14 +108,14 @@ def test_the_home_directory_comes_before_the_pod(tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_as_windows_editors_save_them(tmp_path, encoding):
+def test_files_with_windows_encodings_and_crlf_are_read(tmp_path, encoding):
     content = text(user={"tokenFile": "token"}).replace("\n", "\r\n")
     (tmp_path / "config").write_bytes(content.encode(encoding))
     (tmp_path / "token").write_bytes("t\r\n".encode(encoding))
     assert authorization(load(tmp_path / "config", environment={})) == "Bearer t"
 
 
-def test_data_wins_over_a_file_and_may_be_folded(read):
+def test_inline_ca_data_overrides_the_ca_file_and_may_span_lines(read):
     cluster = {"certificate-authority": "ca.crt", "certificate-authority-data": "UE\nVN\n"}
     assert read(cluster).ca == b"PEM"
 
@@ -140,7 +140,7 @@ def test_credentials_go_over_https_only(read, cluster, server, sent):
     assert (config.server, authorization(config)) == (server, sent)
 
 
-def test_impersonation(read):
+def test_impersonation_fields_become_impersonate_headers(read):
     user = {"as": "ann", "as-uid": "7", "as-groups": ["a", "b"], "as-user-extra": {"x/y": ["1"]}}
     assert read(user=user).headers == [
         ("Impersonate-User", "ann"),
@@ -151,7 +151,7 @@ def test_impersonation(read):
     ]
 
 
-def test_an_exec_plugin(read, tmp_path):
+def test_exec_plugin_is_configured_from_the_user_entry(read, tmp_path):
     plugin = {"apiVersion": f"{V1}beta1", "command": "bin/login", "args": ["-n", 1]}
     plugin |= {"env": [{"name": "B", "value": "inner"}], "provideClusterInfo": True}
     extensions = [{"name": "client.authentication.k8s.io/exec", "extension": {"audience": "a"}}]
@@ -198,7 +198,7 @@ def test_errors_name_the_field(read, cluster, user, message):
         ("current-context: x\ncontexts: 3", "contexts is not a list of mappings"),
     ],
 )
-def test_a_file_that_is_no_kubeconfig(tmp_path: Path, content, message):
+def test_malformed_kubeconfig_is_a_config_error(tmp_path: Path, content, message):
     (tmp_path / "config").write_text(content)
     with pytest.raises(ConfigError, match=f"cannot read {tmp_path}/config: {message}"):
         load(tmp_path / "config", environment={})

@@ -17,7 +17,7 @@ def line(time_ns: int, text: str = "", pod: str = "p") -> LogLine:
 
 
 @given(nodes=st.lists(TIMES, max_size=4), size=st.integers(1, 4))
-def test_answers_are_merged_by_time(nodes: list[list[int]], size: int):
+def test_log_lines_from_nodes_are_merged_by_time(nodes: list[list[int]], size: int):
     shown: list[int] = []
 
     async def show(lines) -> None:
@@ -33,7 +33,9 @@ def test_answers_are_merged_by_time(nodes: list[list[int]], size: int):
 
 
 @given(times=TIMES, cuts=st.lists(st.integers(0, 12), max_size=4), complete=st.booleans())
-def test_a_reconnect_repeats_and_loses_nothing(times: list[int], cuts: list[int], complete: bool):
+def test_reconnect_neither_repeats_nor_loses_lines(
+    times: list[int], cuts: list[int], complete: bool
+):
     lines = [line(t * OVERLAP_NS // 3, str(n), "pq"[n % 3 == 0]) for n, t in enumerate(times)]
     cursor, shown = Cursor(0), []
     for cut in [*(sorted(cuts) if complete else cuts), len(lines)]:

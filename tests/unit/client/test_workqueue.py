@@ -12,7 +12,7 @@ from support import virtual_loop
 from wherry.client.workqueue import WorkQueue
 
 
-def test_a_key_added_often_is_handed_out_once() -> None:
+def test_duplicate_keys_are_deduplicated() -> None:
     async def main() -> None:
         queue = WorkQueue(Random(1))
         for key in ("a", "b", "a", "a"):
@@ -23,7 +23,7 @@ def test_a_key_added_often_is_handed_out_once() -> None:
     virtual_loop.run(main())
 
 
-def test_a_key_added_while_worked_on_comes_again_only_after_done() -> None:
+def test_key_added_while_processing_is_requeued_after_done() -> None:
     async def main() -> None:
         queue = WorkQueue(Random(1))
         queue.add("a")
@@ -36,7 +36,7 @@ def test_a_key_added_while_worked_on_comes_again_only_after_done() -> None:
     virtual_loop.run(main())
 
 
-def test_failures_wait_longer_each_time_until_forgotten() -> None:
+def test_rate_limited_backoff_grows_until_forget() -> None:
     async def main() -> None:
         queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
         waits = []
@@ -53,7 +53,7 @@ def test_failures_wait_longer_each_time_until_forgotten() -> None:
     virtual_loop.run(main())
 
 
-def test_the_earliest_of_several_times_counts() -> None:
+def test_add_after_keeps_the_earliest_deadline() -> None:
     async def main() -> None:
         queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
         queue.add_after("a", 5.0)
@@ -116,7 +116,7 @@ def test_no_key_is_worked_on_twice_at_once_and_none_is_lost(adds: list[tuple[str
     virtual_loop.run(main())
 
 
-def test_a_key_that_pauses_comes_again_after_the_pause_and_holds_no_other_back() -> None:
+def test_done_with_a_delay_postpones_only_that_key() -> None:
     async def main() -> None:
         queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
         began = loop.time()

@@ -58,7 +58,7 @@ async def resources_of(w: World, name: str) -> list[str]:
     return [rule["resources"][0] for rule in (await w.get(CLUSTER_ROLE, name)).get("rules") or ()]
 
 
-def test_an_aggregated_role_follows_its_parts() -> None:
+def test_aggregated_cluster_role_tracks_the_selected_roles() -> None:
     async def story(w: World) -> None:
         await role(w, "edit", "secrets", gathers=True)
         await role(w, "view", into="edit", gathers=True)
@@ -73,7 +73,7 @@ def test_an_aggregated_role_follows_its_parts() -> None:
     play("clusterrole-aggregation", story)
 
 
-def test_a_token_is_valid_while_its_secret_holds_it() -> None:
+def test_service_account_token_is_valid_while_its_secret_holds_it() -> None:
     async def story(w: World) -> None:
         async def data() -> dict[str, str]:
             await asyncio.sleep(1)

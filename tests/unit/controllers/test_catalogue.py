@@ -43,7 +43,9 @@ PAGE = ROOT / "docs" / "new-controller.md"
         (["*", "-nodelifecycle", "-taint-eviction-controller"], None),
     ],
 )
-def test_which_controllers_run(words: list[str], chosen: set[str] | None) -> None:
+def test_controllers_flag_selects_the_controllers_to_run(
+    words: list[str], chosen: set[str] | None
+) -> None:
     if chosen is None:
         chosen = ALL - {"node-lifecycle-controller", "taint-eviction-controller"}
     assert {row.name for row in select_controllers(words)} == chosen
@@ -57,7 +59,7 @@ def test_unknown_names_are_refused(word: str) -> None:
     assert f'"{name}" is not in the list of known controllers' in result.output
 
 
-def test_rows_have_the_names_of_their_controllers() -> None:
+def test_catalogue_names_match_the_controller_names() -> None:
     config = ControllerManagerConfig(
         "m",
         root_ca="ca",

@@ -59,7 +59,9 @@ async def churn(w: World, name: str) -> None:
     await asyncio.sleep(TIMEOUT_S)
 
 
-def test_tables_level_off(caplog: pytest.LogCaptureFixture) -> None:
+def test_controller_and_scheduler_state_does_not_grow_under_churn(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     caplog.set_level("ERROR")  # a captured warning would keep its informer alive
 
     async def story(w: World, late: LateApi) -> None:

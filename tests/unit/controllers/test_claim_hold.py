@@ -67,7 +67,7 @@ def places(volumes: list[Json]) -> set[tuple[str, str]]:
     }
 
 
-def test_a_hold_stops_the_old_pod_and_keeps_the_new_one_until_it_is_released() -> None:
+def test_pvc_hold_stops_the_old_pod_and_blocks_the_new_until_release() -> None:
     async def story(m: Masters) -> None:
         await create_pod(m, "old")
         await node_of_pod(m)
@@ -90,7 +90,7 @@ def test_a_hold_stops_the_old_pod_and_keeps_the_new_one_until_it_is_released() -
 
 
 @pytest.mark.parametrize(("owner", "told"), [("", "has no controller"), ("Job", "of Job x")])
-def test_a_pod_that_would_not_come_back_is_not_stopped(owner: str, told: str) -> None:
+def test_pvc_hold_is_refused_if_a_pod_would_not_be_recreated(owner: str, told: str) -> None:
     async def story(m: Masters) -> None:
         await create_pod(m, "p", owner)
         await node_of_pod(m)
@@ -102,7 +102,7 @@ def test_a_pod_that_would_not_come_back_is_not_stopped(owner: str, told: str) ->
 
 
 @pytest.mark.parametrize("steps", range(1, 9))
-def test_a_holder_that_dies_leaves_both_volumes_on_one_node_and_the_pod_running(steps: int) -> None:
+def test_crashed_holder_leaves_both_pvs_on_one_node_and_the_pod_running(steps: int) -> None:
     async def story(m: Masters) -> None:
         a, b = hold(m, "a"), hold(m, "b")
         first = (await m.until(CLAIM))[0]["spec"]["volumeName"]
@@ -129,7 +129,7 @@ def test_a_holder_that_dies_leaves_both_volumes_on_one_node_and_the_pod_running(
     play(story)
 
 
-def test_a_holder_that_wakes_up_after_its_hold_has_expired_cannot_switch() -> None:
+def test_holder_cannot_renew_or_switch_after_its_hold_expired() -> None:
     async def story(m: Masters) -> None:
         await hold(m).take()
         await hold(m).prepare("n2", "/v/a.one")
@@ -142,7 +142,7 @@ def test_a_holder_that_wakes_up_after_its_hold_has_expired_cannot_switch() -> No
     play(story)
 
 
-def test_a_hold_that_cannot_be_read_expires() -> None:
+def test_unparsable_hold_annotation_expires() -> None:
     async def story(m: Masters) -> None:
         await m.patch(CLAIM, "a", metadata={"annotations": {HOLD: "yes"}})
         await m.event("The hold for an unknown holder was not renewed")
@@ -150,7 +150,7 @@ def test_a_hold_that_cannot_be_read_expires() -> None:
     play(story)
 
 
-def test_without_an_announcement_a_volume_keeps_its_path() -> None:
+def test_local_pv_path_is_immutable_without_a_prepared_switch() -> None:
     async def story(m: Masters) -> None:
         name = (await m.until(VOLUME))[0]["metadata"]["name"]
         with pytest.raises(InvalidError, match="immutable"):

@@ -288,7 +288,7 @@ def test_a_deployment_rolls_out_updates_and_is_undone(server: Any) -> None:
     play(server, story)
 
 
-def test_scaling_and_deleting_a_deployment(server: Any) -> None:
+def test_deployment_scales_and_deleting_it_removes_its_pods(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         made = await cluster.create(kinds.DEPLOYMENT, deployment(2))
         await eventually(lambda: settled(cluster, 2, "nginx:1"))
@@ -404,7 +404,7 @@ def test_pods_of_a_deleted_node_leave_the_slices(publish: bool, left: set[str]) 
     play(fake, story)
 
 
-def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any) -> None:
+def test_namespace_gets_a_service_account_and_is_deleted_with_its_content(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         made = await cluster.create(
             kinds.NAMESPACE, {"metadata": {"name": "shop"}, "spec": {"finalizers": ["kubernetes"]}}
@@ -436,7 +436,7 @@ def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any
     play(server, story, root_ca="PEM")
 
 
-def test_a_silent_node_is_marked_tainted_and_emptied_and_comes_back(server: Any) -> None:
+def test_unreachable_node_is_tainted_evicted_and_recovers(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         alive = {"n1", "n2"}
         for name in sorted(alive):
@@ -512,7 +512,7 @@ def test_pods_of_a_deleted_node_are_removed(server: Any) -> None:
     play(server, story, agent=False)
 
 
-def test_pods_leave_a_node_that_is_out_of_service() -> None:
+def test_pods_on_an_out_of_service_node_are_force_deleted() -> None:
     """Its agent cannot say that they have ended."""
 
     async def story(cluster: Cluster) -> None:
@@ -532,7 +532,7 @@ def test_pods_leave_a_node_that_is_out_of_service() -> None:
     play(fake, story, agent=False, node_grace_s=1e6)
 
 
-def test_nodes_that_fall_silent_together_are_evicted_in_turn() -> None:
+def test_eviction_of_unreachable_nodes_is_rate_limited_per_zone() -> None:
     """Three of zone b, which is lost as a whole; none of zone c, where three of five are."""
 
     async def story(cluster: Cluster) -> None:
@@ -563,7 +563,7 @@ def test_nodes_that_fall_silent_together_are_evicted_in_turn() -> None:
     play(fake, story, agent=False)
 
 
-def test_a_share_of_a_stateful_set_is_of_what_it_wants(server: Any) -> None:
+def test_percentage_pdb_is_based_on_stateful_set_desired_replicas(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.create(kinds.STATEFUL_SET, stateful_set(4))
         selector = {"matchLabels": {"app": "web"}}
@@ -594,7 +594,7 @@ def history(cluster: Cluster) -> dict[str, int]:
     }
 
 
-def test_a_stateful_set_keeps_names_and_claims(server: Any) -> None:
+def test_stateful_set_keeps_stable_pod_names_and_pvcs(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         claim = {
             "metadata": {"name": "data"},
@@ -635,7 +635,7 @@ def test_a_stateful_set_keeps_names_and_claims(server: Any) -> None:
     play(server, story)
 
 
-def test_a_new_stateful_set_adopts_what_the_last_one_orphaned(server: Any) -> None:
+def test_recreated_stateful_set_adopts_orphaned_pods_and_revisions(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         def owned(kind: Kind, uid: str) -> bool:
             owners = [o["metadata"].get("ownerReferences", [{}]) for o in cluster.all(kind)]
@@ -656,7 +656,7 @@ def test_a_new_stateful_set_adopts_what_the_last_one_orphaned(server: Any) -> No
     play(server, story)
 
 
-def test_a_daemon_set_has_a_pod_on_every_node_and_is_undone(server: Any) -> None:
+def test_daemon_set_runs_on_every_node_and_can_be_rolled_back(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         def where(image: str) -> list[str]:
             return sorted(pod["spec"]["nodeName"] for pod in cluster.running(image))
@@ -686,7 +686,7 @@ def test_a_daemon_set_has_a_pod_on_every_node_and_is_undone(server: Any) -> None
 
 
 @pytest.mark.parametrize("elect", [True, False])
-def test_it_is_ready_when_its_caches_are(elect: bool) -> None:
+def test_controller_manager_is_ready_when_its_caches_have_synced(elect: bool) -> None:
     async def main() -> None:
         clock = VirtualClock()
         config = ControllerManagerConfig(identity="test", leader_elect=elect)
@@ -760,7 +760,7 @@ def test_a_cron_job_runs_each_minute_and_its_jobs_expire() -> None:
     play(registry, story)
 
 
-def test_a_deployment_tells_that_its_replica_set_is_refused() -> None:
+def test_deployment_reports_a_failed_replica_set_creation() -> None:
     def progress(cluster: Cluster) -> list[str]:
         conditions = cluster.all(kinds.DEPLOYMENT)[0].get("status", {}).get("conditions", ())
         return [c["reason"] for c in conditions if c["type"] == "Progressing"]

@@ -170,15 +170,15 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_cron_job_actions_follow_its_schedule_and_existing_jobs(case: Case) -> None:
     assert brief(reconcile(case.cron, case.jobs, now=case.now).actions) == case.want
 
 
-def test_it_looks_again_when_the_next_job_is_due() -> None:
+def test_cron_job_is_requeued_when_the_next_job_is_due() -> None:
     assert reconcile(cron(ran()), (), now=NOON + 10).again_s == 290
 
 
-def test_a_job_is_made_from_the_template_and_says_when_it_was_due() -> None:
+def test_job_is_created_from_the_template_with_its_scheduled_time() -> None:
     [create, _] = reconcile(cron(ran(), timeZone="Asia/Kolkata"), (), now=NOON).actions
     assert isinstance(create, Create)
     assert create.body == {

@@ -184,7 +184,7 @@ def hosts(*more: str, name: str = "n1") -> Subject:
         (JOINING, SUBJECT, {"pem": b"x"}, "PEM block type must be CERTIFICATE REQUEST"),
     ],
 )
-def test_who_may_have_what(
+def test_csr_is_approved_or_denied_by_requester_and_subject(
     user: User, subject: Subject, more: dict[str, Any], decision: str | None
 ) -> None:
     verdict = judge_node_csr(seen(request(user, subject, **more)), RESERVED)
@@ -214,7 +214,7 @@ def test_who_may_have_what(
         (hosts("10.0.0.1"), {}, "may not serve"),
     ],
 )
-def test_an_approval_makes_no_request_another_signers(
+def test_approved_csr_is_signed_only_if_it_fits_its_signer(
     subject: Subject, more: dict[str, Any], said: str
 ) -> None:
     answer = certificate_to_issue(seen(request(ADMIN, subject, **more)), RESERVED)
@@ -228,7 +228,7 @@ def test_an_approval_makes_no_request_another_signers(
         assert answer.subject.server == subject.server
 
 
-def test_wherry_init_gives_no_worker_a_host_of_the_api_servers() -> None:
+def test_init_omits_api_server_hosts_from_worker_certificates() -> None:
     m1, n1 = ClusterHost("m1", "10.0.0.1"), ClusterHost("n1.example.org", "10.0.0.11")
     made = certificate_subjects([m1], [m1, n1], service_ip="10.96.0.1", sans=["*.example.org"])
     assert made["agent-n1.example.org"].hosts == ("10.0.0.11",)
@@ -260,7 +260,7 @@ def test_no_signer_gives_out_a_subject_that_the_store_trusts(signer: str) -> Non
         (None, 20, 5000, 20),
     ],
 )
-def test_how_long_it_lasts(
+def test_certificate_lifetime_is_capped_by_request_maximum_and_ca_expiry(
     wanted: float | None, most: float, ca_left: float, expected: float
 ) -> None:
     assert lifetime_s(wanted, most, ca_left) == expected
@@ -276,7 +276,7 @@ def test_how_long_it_lasts(
         ({"certificate": base64.b64encode(b"x").decode()}, 3600),
     ],
 )
-def test_how_long_a_request_is_kept(status: dict[str, Any], kept_s: int) -> None:
+def test_csr_retention_depends_on_its_status(status: dict[str, Any], kept_s: int) -> None:
     body = {"metadata": meta("x"), "status": status}  # made a minute before NOW
     assert cleaner.deletable_after(seen(body)) == NOW - 60 + kept_s
 
@@ -350,7 +350,7 @@ def test_a_joining_node_gets_its_certificate() -> None:
     in_world(run)
 
 
-def test_who_asks_for_too_much_is_told_why() -> None:
+def test_overreaching_csr_is_denied_with_a_reason() -> None:
     async def run(w: World) -> None:
         async with managed(w):
             service = {"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}}
@@ -365,7 +365,7 @@ def test_who_asks_for_too_much_is_told_why() -> None:
     in_world(run)
 
 
-def test_no_node_serves_at_a_masters_address() -> None:
+def test_node_csr_for_a_master_address_is_denied() -> None:
     async def run(w: World) -> None:
         async with managed(w):
             subsets = [{"addresses": [{"ip": "10.0.0.11"}], "ports": [{"port": 6443}]}]
@@ -391,7 +391,7 @@ def test_no_node_serves_at_a_masters_address() -> None:
         (N1, node_subject("n1", "192.0.2.7"), ("n1",)),  # its address has become a --tls-san
     ],
 )
-def test_no_node_gets_a_host_of_any_master_also_of_a_stopped_one(
+def test_node_certificate_gets_no_master_host_even_of_a_stopped_master(
     tmp_path: Path, user: User, subject: Subject, served: tuple[str, ...] | None
 ) -> None:
     first = master(tmp_path, ClusterHost("m1", "10.0.0.1"), "K8s.example.org.")
@@ -420,7 +420,7 @@ def test_a_request_waits_until_the_api_servers_names_are_known() -> None:
     in_world(run)
 
 
-def test_a_person_approves_a_users_certificate() -> None:
+def test_user_csr_is_signed_only_after_manual_approval() -> None:
     async def run(w: World) -> None:
         async with managed(w):
             status = await answer(w, ADMIN, Subject("jane", ("devs",)), signer=API_CLIENT)
@@ -435,7 +435,7 @@ def test_a_person_approves_a_users_certificate() -> None:
     in_world(run)
 
 
-def test_what_a_signer_cannot_sign_fails_although_approved() -> None:
+def test_approved_csr_that_cannot_be_signed_is_marked_failed() -> None:
     async def run(w: World) -> None:
         async with managed(w):
             await ask(w, ADMIN, Subject("jane", ("system:masters",)))
@@ -565,7 +565,7 @@ def test_a_request_that_cannot_be_encoded_fails(tmp_path: Path, monkeypatch: Any
     assert approved(MINIO, tmp_path, signer=SERVING).startswith("cannot sign: ")
 
 
-def test_without_an_authority_nothing_is_decided() -> None:
+def test_csr_stays_pending_without_a_signing_ca() -> None:
     async def run(w: World) -> None:
         async with managed(w, signing=False):
             assert await answer(w, JOINING, SUBJECT) == {}

@@ -44,7 +44,9 @@ async def left(w: World, kind: kinds.Kind) -> list[str]:
 @pytest.mark.parametrize(
     ("propagation", "stay"), [("Background", []), ("Foreground", []), ("Orphan", ["c"])]
 )
-def test_custom_resources_own_and_are_owned(propagation: str, stay: list[str]) -> None:
+def test_garbage_collection_handles_custom_resource_owners_and_dependents(
+    propagation: str, stay: list[str]
+) -> None:
     async def story(w: World) -> None:
         await define(w)
         between = await make(w, "b", kinds.SECRET, metadata=owned_by(await make(w, "a")))
@@ -57,7 +59,7 @@ def test_custom_resources_own_and_are_owned(propagation: str, stay: list[str]) -
     controlled("garbagecollector", story)
 
 
-def test_dependents_go_with_the_definition_but_not_while_it_is_merely_not_served() -> None:
+def test_dependents_are_collected_when_the_crd_is_deleted_not_when_unserved() -> None:
     async def story(w: World) -> None:
         await define(w)
         await make(w, "b", kinds.SECRET, metadata=owned_by(await make(w)))
@@ -70,7 +72,7 @@ def test_dependents_go_with_the_definition_but_not_while_it_is_merely_not_served
     controlled("garbagecollector", story)
 
 
-def test_an_owner_is_absent_only_if_a_server_that_knows_its_kind_says_so() -> None:
+def test_owner_counts_as_absent_only_if_the_server_knows_its_kind() -> None:
     async def story(w: World) -> None:
         ghost = {
             "apiVersion": V1.api_version,
@@ -91,7 +93,7 @@ def test_an_owner_is_absent_only_if_a_server_that_knows_its_kind_says_so() -> No
     controlled("garbagecollector", story)
 
 
-def test_a_namespace_goes_after_its_custom_resources() -> None:
+def test_namespace_deletion_waits_for_its_custom_resources() -> None:
     async def story(w: World) -> None:
         await define(w)
         await w.create(kinds.NAMESPACE, name="shop")
@@ -120,7 +122,7 @@ def test_a_quota_counts_a_kind_that_is_defined_later() -> None:
     controlled("resourcequota", story)
 
 
-def test_a_budget_follows_the_scale_of_a_custom_resource() -> None:
+def test_pdb_uses_the_scale_subresource_of_a_custom_resource() -> None:
     async def story(w: World) -> None:
         await define(w, version(subresources={"scale": SCALE}))
         spec = {"containers": [{"name": "c", "image": "i"}]}
@@ -135,7 +137,7 @@ def test_a_budget_follows_the_scale_of_a_custom_resource() -> None:
     controlled("disruption", story)
 
 
-def test_an_autoscaler_scales_a_custom_resource_and_tells_of_its_bad_selector() -> None:
+def test_hpa_scales_a_custom_resource_and_reports_an_invalid_selector() -> None:
     async def story(w: World) -> None:
         await define(w, version(subresources={"scale": SCALE}))
         await make(w, spec={"size": 9}, status={"selector": "a b"})

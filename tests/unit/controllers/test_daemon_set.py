@@ -182,12 +182,12 @@ def decide(ds: DaemonSet, *pods: Pod, nodes: tuple[Node, ...] = tuple(NODES), **
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_daemon_pods_are_created_and_deleted_to_match_nodes(case: Case) -> None:
     actions = decide(daemon_set(**case.spec), *case.pods, nodes=case.nodes).actions
     assert brief(actions) == case.want
 
 
-def test_counters() -> None:
+def test_status_counters_are_computed_from_pods_and_nodes() -> None:
     pods = new("a", "n1"), old("b", "n2", ready=False), new("c", "n4")
     tainted = node("n4", ("k", "NoSchedule"))
     counted = status_of(decide(daemon_set(), *pods, nodes=(*NODES, tainted)).actions)
@@ -203,7 +203,7 @@ def test_counters() -> None:
     }
 
 
-def test_a_stale_cache_decides_the_status_only_and_not_for_this_generation() -> None:
+def test_stale_cache_updates_only_status_and_not_observed_generation() -> None:
     actions = decide(daemon_set(), current=False).actions
     assert brief(actions) == []
     assert "observedGeneration" not in status_of(actions)
@@ -214,7 +214,7 @@ def test_a_daemon_set_that_is_being_deleted_is_left_alone() -> None:
     assert decide(ds).actions == ()
 
 
-def test_the_template_gets_its_revision_before_any_pod() -> None:
+def test_controller_revision_is_created_before_any_pod() -> None:
     ds = daemon_set("nginx:3")
     actions = reconcile(ds, [], NODES, [OLD, NEW], now=NOW).actions
     [(verb, kind, name)] = brief(actions)  # type: ignore[misc]
@@ -226,7 +226,7 @@ def test_the_template_gets_its_revision_before_any_pod() -> None:
     assert other != name
 
 
-def test_revisions_beyond_the_limit_go_unless_pods_are_of_them() -> None:
+def test_revisions_beyond_the_history_limit_are_deleted_unless_in_use() -> None:
     ds = daemon_set(revisionHistoryLimit=0, updateStrategy={"type": "OnDelete"})
     pods = [new("b", "n2"), new("c", "n3")]
     assert brief(decide(ds, old("a", "n1"), *pods).actions) == []
@@ -241,7 +241,7 @@ def test_a_revision_that_pods_use_counts_towards_the_limit() -> None:
     assert brief(actions) == [("delete", oldest.metadata.name)]
 
 
-def test_a_new_pod_counts_when_it_was_ready_for_long_enough() -> None:
+def test_new_pod_is_available_only_after_min_ready_seconds() -> None:
     ds = daemon_set(minReadySeconds=60)
     young = new("a", "n1", ready_for_s=50)
     result = decide(ds, young, old("b", "n2"), new("c", "n3", ready_for_s=90))
@@ -249,7 +249,7 @@ def test_a_new_pod_counts_when_it_was_ready_for_long_enough() -> None:
     assert result.again_s == pytest.approx(10)
 
 
-def test_a_failed_pod_is_replaced_later_and_later() -> None:
+def test_failed_pod_is_replaced_with_exponential_backoff() -> None:
     failed, others = new("a", "n1", phase="Failed"), (new("b", "n2"), new("c", "n3"))
     held = decide(daemon_set(), failed, *others, wait_s=lambda _: 8.0)
     assert (brief(held.actions), held.again_s) == ([], 8.0)
@@ -264,7 +264,7 @@ def test_a_failed_pod_is_replaced_later_and_later() -> None:
     assert backoff.remaining_s(key, now + 1800) == 0
 
 
-def test_a_daemon_is_meant_for_one_node_and_tolerates_what_befalls_it() -> None:
+def test_daemon_pod_gets_node_affinity_and_default_tolerations() -> None:
     own = [
         {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}
         | {"tolerationSeconds": 300},
@@ -340,16 +340,18 @@ TERM = {
         ({}, node("n1", ("node.kubernetes.io/unschedulable", "NoSchedule")), NodeFit(True, True)),
     ],
 )
-def test_where_a_daemon_belongs(spec: Json, at: Node, want: NodeFit) -> None:
+def test_node_eligibility_is_computed_from_the_pod_template(
+    spec: Json, at: Node, want: NodeFit
+) -> None:
     assert compile_node_fit({"spec": spec})(at) == want
 
 
-def test_bursts_are_bounded() -> None:
+def test_at_most_250_pods_are_created_per_reconcile() -> None:
     many = tuple(node(f"n{i:04}") for i in range(600))
     actions: list[Action] = decide(daemon_set(), nodes=many).actions
     assert sum(isinstance(action, Create) for action in actions) == 250
 
 
-def test_a_pod_that_names_no_node_is_left_to_the_scheduler() -> None:
+def test_pod_without_node_name_or_affinity_has_no_target_node() -> None:
     adopted = pod("x", node="")
     assert target_node(adopted) == ""

@@ -39,7 +39,9 @@ def settled(story: SetStory, image: str) -> bool:
 
 @pytest.mark.parametrize("surge", [False, True])
 @pytest.mark.parametrize("seed", range(4))
-def test_it_never_takes_more_pods_than_it_may_nor_makes_one_twice(seed: int, surge: bool) -> None:
+def test_rolling_update_respects_max_unavailable_and_never_duplicates_pods(
+    seed: int, surge: bool
+) -> None:
     async def main() -> None:
         updating = False
 
@@ -71,7 +73,7 @@ def test_it_never_takes_more_pods_than_it_may_nor_makes_one_twice(seed: int, sur
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_whatever_happens_every_node_ends_up_with_one_pod(seed: int) -> None:
+def test_every_node_converges_to_one_pod_under_random_faults(seed: int) -> None:
     """Pods fail and vanish, nodes are tainted, and writes arrive after their sender's death."""
 
     async def main() -> None:

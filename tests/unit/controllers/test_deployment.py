@@ -109,7 +109,7 @@ def condition(result: Result, type_: str = "Progressing") -> tuple[str, str]:
     return found["status"], found["reason"]
 
 
-def test_a_deployment_without_replicas_names_its_replica_set_when_it_is_done() -> None:
+def test_zero_replica_deployment_reports_its_replica_set_as_progressed() -> None:
     first = reconcile(deployment(0), [], now=NOW)
     assert condition(first) == ("True", "NewReplicaSetCreated")
     stored = {"conditions": status_of(first)["conditions"]}
@@ -144,14 +144,14 @@ def test_hashes_differ_by_template_and_by_collision_count() -> None:
     assert all(set(h) <= set("bcdfghjklmnpqrstvwxz2456789") for h in hashes)
 
 
-def test_the_new_set_is_found_by_its_template_the_oldest_first() -> None:
+def test_new_replica_set_is_the_oldest_with_a_matching_template() -> None:
     sets = [replica_set("v1", 1, age_s=5), replica_set("v1", 1, age_s=50), replica_set("v2", 1)]
     assert find_new_replica_set(deployment(), sets) is sets[1]
     assert find_new_replica_set(deployment(image="v3"), sets) is None
 
 
 @pytest.mark.parametrize("name", ["a" * 253, "a." * 126 + "a", "aa." + "a." * 124 + "aa"])
-def test_the_set_of_a_deployment_with_the_longest_name_has_a_valid_one(name: str) -> None:
+def test_longest_deployment_name_yields_a_valid_replica_set_name(name: str) -> None:
     d = deployment()
     result = reconcile(replace(d, metadata=replace(d.metadata, name=name)), [], now=NOW)
     [made] = [a.body["metadata"]["name"] for a in result.actions if isinstance(a, Create)]
@@ -160,7 +160,7 @@ def test_the_set_of_a_deployment_with_the_longest_name_has_a_valid_one(name: str
     assert made.endswith(f"-{template_hash(template('v1'))}")
 
 
-def test_the_first_set_is_created_with_the_hash_everywhere() -> None:
+def test_first_replica_set_is_created_with_the_pod_template_hash() -> None:
     d = deployment(3, metadata={"annotations": {"kubernetes.io/change-cause": "first"}})
     result = reconcile(d, [], now=NOW)
     [create] = [a for a in result.actions if isinstance(a, Create)]
@@ -181,7 +181,7 @@ def test_the_first_set_is_created_with_the_hash_everywhere() -> None:
     assert condition(result, "Available") == ("False", "MinimumReplicasUnavailable")
 
 
-def test_a_taken_name_changes_the_hash() -> None:
+def test_name_collision_increments_collision_count() -> None:
     result = reconcile(deployment(), [], now=NOW, name_taken=True)
     assert not [a for a in result.actions if isinstance(a, Create)]
     assert status_of(result)["collisionCount"] == 1
@@ -199,7 +199,7 @@ def test_undo_raises_the_old_revision_above_all_others() -> None:
     assert annotations["web"] == {REVISION: "3"}
 
 
-def test_old_sets_beyond_the_history_limit_go() -> None:
+def test_old_replica_sets_beyond_the_history_limit_are_deleted() -> None:
     sets = [replica_set(f"v{n}", 0, revision=n) for n in (1, 2, 3, 4)]
     sets.append(replica_set("v5", 10, revision=5))
     d = deployment(image="v5", revisionHistoryLimit=2)
@@ -307,7 +307,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_sizes(case: Case) -> None:
+def test_replica_set_sizes_follow_the_rollout_strategy(case: Case) -> None:
     got = sizes(reconcile(case.d, case.sets, now=NOW, old_pods=case.old_pods))
     was = {rs.metadata.name: rs.replicas for rs in case.sets}
     assert {name: n for name, n in got.items() if n != was[name]} == case.want
@@ -324,7 +324,7 @@ def test_sizes(case: Case) -> None:
         ("100%", 0, 3, (3, 0)),
     ],
 )
-def test_bounds(
+def test_max_surge_and_max_unavailable_are_resolved_from_replicas(
     surge: int | str, unavailable: int | str, replicas: int, want: tuple[int, int]
 ) -> None:
     got = rollout.rolling_update_bounds(deployment(replicas, **rolling(surge, unavailable)))
@@ -403,7 +403,9 @@ def progressing(reason: str, *, status: str = "True", ago_s: float = 0) -> Json:
         ),
     ],
 )
-def test_progress(d: Deployment, sets: list[ReplicaSet], want: tuple[str, str]) -> None:
+def test_progressing_condition_reflects_the_rollout_state(
+    d: Deployment, sets: list[ReplicaSet], want: tuple[str, str]
+) -> None:
     # what moved is judged against the last status, which a found set has none of
     if want[1] == "FoundNewReplicaSet":
         d = replace(d, status=replace(d.status, replicas=2, updated_replicas=2))
@@ -414,14 +416,14 @@ def test_progress(d: Deployment, sets: list[ReplicaSet], want: tuple[str, str]) 
     assert condition(result) == want
 
 
-def test_it_looks_again_when_the_deadline_ends() -> None:
+def test_deployment_is_requeued_at_the_progress_deadline() -> None:
     d = deployment(2, status=progressing("ReplicaSetUpdated", ago_s=100))
     d = replace(d, status=replace(d.status, replicas=2, updated_replicas=2))
     sets = [replica_set("v1", 2, available=0, desired=2, most=3)]
     assert reconcile(d, sets, now=NOW).again_s == pytest.approx(501, abs=1)
 
 
-def test_counters_and_a_sets_failure_show_in_the_status() -> None:
+def test_status_shows_replica_counts_and_replica_failure() -> None:
     failure = {
         "type": "ReplicaFailure",
         "status": "True",
@@ -444,7 +446,9 @@ def test_counters_and_a_sets_failure_show_in_the_status() -> None:
     ("status", "want"),
     [({"terminatingReplicas": 1}, 3), ({"observedGeneration": 0}, 2), ({}, None)],
 )
-def test_terminating_pods_are_summed_where_all_sets_tell(status: Json, want: int | None) -> None:
+def test_terminating_replicas_are_summed_only_if_all_replica_sets_report(
+    status: Json, want: int | None
+) -> None:
     sets = [replica_set("v1", 8, terminatingReplicas=2), replica_set("v2", 3, **status)]
     result = reconcile(deployment(image="v2"), sets, now=NOW)
     assert status_of(result)["terminatingReplicas"] == want
@@ -576,7 +580,7 @@ IMAGES = ["v1", "v2", "bad", "v3"]
 
 @settings(max_examples=sized(37, release=150))
 @given(replicas=st.integers(1, 12), surge=bounds, unavailable=bounds, story=moves)
-def test_a_rolling_update_keeps_its_promises_at_every_step(
+def test_rolling_update_respects_max_surge_and_max_unavailable_throughout(
     replicas: int, surge: int | str, unavailable: int | str, story: list[tuple[str, int]]
 ) -> None:
     world = World(deployment(replicas, **rolling(surge, unavailable)))
@@ -633,7 +637,7 @@ def test_a_resize_in_the_middle_of_a_rollout_converges(
 
 
 @pytest.mark.parametrize("text", ["²", "9" * 5000], ids=["superscript", "too long for int"])
-def test_an_annotation_that_is_no_number_counts_as_missing(text: Any) -> None:
+def test_non_numeric_replica_set_annotation_is_treated_as_missing(text: Any) -> None:
     def passed(value: Any) -> dict[str, int]:
         edited = replica_set("v1", 5, revision=value, desired=value, most=value)
         return sizes(reconcile(deployment(20), [edited, replica_set("v0", 5)], now=NOW))

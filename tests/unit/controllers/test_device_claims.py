@@ -30,7 +30,7 @@ def results(s: Story) -> list[Json]:
     return [result for each in found for result in each or ()]
 
 
-def test_a_device_goes_from_pod_to_pod() -> None:
+def test_device_is_reallocated_when_its_pod_finishes() -> None:
     async def told(s: Story) -> None:
         await s.create(pod_with("p", resourceClaims=OWN))
         assert 'resource claim template "one" not found' in s.said("p")
@@ -51,7 +51,7 @@ def test_a_device_goes_from_pod_to_pod() -> None:
     play(told)
 
 
-def test_pods_share_a_claim_which_stays_until_the_last_has_gone() -> None:
+def test_shared_claim_stays_reserved_until_its_last_pod_is_gone() -> None:
     async def told(s: Story) -> None:
         config = {"opaque": {"driver": DRIVER, "parameters": {"mode": "fast"}}}
         await s.create(device_class(config=[config]), devices("n1", "a"), devices("n2", "b"))
@@ -73,7 +73,7 @@ def test_pods_share_a_claim_which_stays_until_the_last_has_gone() -> None:
     play(told)
 
 
-def test_a_users_own_allocation_stays_and_a_useless_one_is_given_back() -> None:
+def test_manual_allocation_is_kept_and_one_on_a_deleted_node_is_released() -> None:
     async def told(s: Story) -> None:
         attached = {"name": "a", "bindingConditions": ["Up"], "bindingFailureConditions": ["Down"]}
         await s.create(
@@ -90,7 +90,7 @@ def test_a_users_own_allocation_stays_and_a_useless_one_is_given_back() -> None:
     play(told)
 
 
-def test_binding_conditions() -> None:
+def test_pod_is_bound_only_when_device_binding_conditions_are_true() -> None:
     async def told(s: Story) -> None:
         attached = {"name": "a", "bindingConditions": ["Up"], "bindingFailureConditions": ["Down"]}
         await s.create(device_class(), devices("n1", attached), device_claim("c"))
@@ -156,7 +156,7 @@ def test_admin_access_needs_a_label_on_the_namespace() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_no_device_is_given_out_twice_whatever_dies(seed: int) -> None:
+def test_no_device_is_allocated_twice_despite_crashes(seed: int) -> None:
     async def told(s: Story) -> None:
         def all_devices_are_used() -> bool:
             taken = [each["device"] for each in results(s)]

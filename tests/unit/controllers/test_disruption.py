@@ -59,7 +59,9 @@ def patch_of(result: Result) -> Json:
         ({}, pods(2), (0, 0, 2, 0)),
     ],
 )
-def test_counts(spec: Json, given: list[Pod], want: tuple[int, ...]) -> None:
+def test_pdb_status_counts_are_computed_from_spec_and_pods(
+    spec: Json, given: list[Pod], want: tuple[int, ...]
+) -> None:
     status = patch_of(reconcile(budget(**spec), given, SCALES, NOW))
     counts = ("expectedPods", "desiredHealthy", "currentHealthy", "disruptionsAllowed")
     assert tuple(status[c] for c in counts) == want
@@ -70,7 +72,7 @@ def test_counts(spec: Json, given: list[Pod], want: tuple[int, ...]) -> None:
     assert condition["reason"] == ("SufficientPods" if allowed else "InsufficientPods")
 
 
-def test_the_sets_of_one_deployment_share_its_scale() -> None:
+def test_replica_sets_of_one_deployment_count_its_scale_once() -> None:
     given = [
         *(pod(f"new{n}") for n in range(2)),
         *(pod(f"old{n}", owner_name="old") for n in range(3)),
@@ -80,7 +82,7 @@ def test_the_sets_of_one_deployment_share_its_scale() -> None:
     assert (status["expectedPods"], status["desiredHealthy"]) == (7, 6)
 
 
-def test_what_was_evicted_is_not_healthy_until_it_is_overdue() -> None:
+def test_evicted_pod_counts_as_unhealthy_until_the_deletion_timeout() -> None:
     dates = {"r0": format_time(NOW - 10), "r1": format_time(NOW - DELETION_TIMEOUT_S - 1)}
     given = [*pods(3), pod("r3", deletionTimestamp=format_time(NOW))]
     was = {"disruptedPods": {**dates, "r3": format_time(NOW), "gone": format_time(NOW)}}
@@ -93,7 +95,7 @@ def test_what_was_evicted_is_not_healthy_until_it_is_overdue() -> None:
     assert (told.reason, told.ref["name"]) == ("NotDeleted", "r1")
 
 
-def test_a_controller_that_nobody_knows_allows_nothing() -> None:
+def test_unknown_controller_allows_zero_disruptions() -> None:
     result = reconcile(budget({"disruptionsAllowed": 2}, maxUnavailable=1), pods(2), {}, NOW)
     status = patch_of(result)
     assert status["disruptionsAllowed"] == 0
@@ -114,7 +116,9 @@ def test_a_controller_that_nobody_knows_allows_nothing() -> None:
         ("acme.io/v1", "Fleet", 'no matches for kind "Fleet" in version "acme.io/v1"'),
     ],
 )
-def test_why_a_share_cannot_be_counted(api_version: str, kind: str, why: str) -> None:
+def test_percentage_pdb_reports_sync_failed_without_an_owner_scale(
+    api_version: str, kind: str, why: str
+) -> None:
     ref = {**owner(kind, "x"), "apiVersion": api_version}
     given = [pod("r0", ownerReferences=[ref])]
     status = patch_of(reconcile(budget(minAvailable="50%"), given, SCALES, NOW))
@@ -125,7 +129,7 @@ def test_why_a_share_cannot_be_counted(api_version: str, kind: str, why: str) ->
 
 
 @pytest.mark.parametrize("count", range(4))
-def test_a_status_that_is_right_is_not_written(count: int) -> None:
+def test_unchanged_pdb_status_is_not_written(count: int) -> None:
     status = patch_of(reconcile(budget(minAvailable=2), pods(count), SCALES, NOW))
     again = reconcile(budget(status, minAvailable=2), pods(count), SCALES, NOW + 60)
     assert again.actions == []
@@ -137,7 +141,7 @@ def target(status: str = "True", reason: str = "PreemptionByScheduler", **fields
     return pod("a", status={"conditions": conditions}, **fields)
 
 
-def test_a_mark_that_no_deletion_follows_is_reset_and_can_be_set_again() -> None:
+def test_stale_disruption_target_condition_is_reset_and_can_be_set_again() -> None:
     assert pod_disruption.reconcile(target(), NOW + 20) == Result(again_s=100)
     [reset] = patch_of(pod_disruption.reconcile(target(), NOW + 120))["conditions"]
     assert (reset["status"], reset.get("reason")) == ("False", None)
@@ -156,5 +160,5 @@ def test_a_mark_that_no_deletion_follows_is_reset_and_can_be_set_again() -> None
         target(deletionTimestamp=format_time(NOW)),
     ],
 )
-def test_marks_that_are_never_stale(given: Pod) -> None:
+def test_disruption_target_condition_is_kept_when_not_stale(given: Pod) -> None:
     assert pod_disruption.reconcile(given, NOW + 999) == Result()

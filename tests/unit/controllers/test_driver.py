@@ -61,11 +61,13 @@ def seen(uid: str = "", revision: str = "1", *, read_to: int = 1, deleting: bool
         pytest.param(0, seen("other"), True, id="deleted and made again"),
     ],
 )
-def test_expectations_compare_states(revision: int, look: Seen, met: bool) -> None:
+def test_expectation_is_met_when_the_cache_shows_the_write(
+    revision: int, look: Seen, met: bool
+) -> None:
     assert is_met(Expected(POD, "default/x", "u", revision, NOW), look) is met
 
 
-def test_nothing_is_expected_of_a_kind_whose_definition_was_deleted() -> None:
+def test_expectations_are_dropped_when_the_crd_is_deleted() -> None:
     caches = {POD: seen("u")}
     expectations = Expectations(lambda kind, _key: caches.get(kind))
     expectations.deleted("key", POD, "default/x", "u", now_s=0.0)
@@ -74,7 +76,7 @@ def test_nothing_is_expected_of_a_kind_whose_definition_was_deleted() -> None:
     assert expectations.current("key", now_s=1.0)
 
 
-def test_an_expectation_that_is_never_met_is_forgotten() -> None:
+def test_unmet_expectation_expires() -> None:
     expectations = Expectations(lambda _kind, _key: seen())
     written = view(Meta, {"metadata": meta("x", resourceVersion="7")}).metadata
     expectations.wrote("key", POD, written, now_s=0.0)
@@ -159,7 +161,7 @@ def told(api: FakeApi) -> list[tuple[str, str, str, int]]:
     return [(e["type"], e["reason"], e["message"], e["count"]) for e in api.objects(kinds.EVENT)]
 
 
-def test_it_creates_once_and_tells() -> None:
+def test_driver_creates_once_and_emits_an_event() -> None:
     def decide(_key: str, env: Environment) -> Sequence[Action]:
         return [] if not env.current or env.caches[POD].values() else [a_pod(20)]
 
@@ -175,7 +177,7 @@ def test_it_creates_once_and_tells() -> None:
     play(decide, story)
 
 
-def test_a_refusal_is_told_remembered_and_retried_later_and_later() -> None:
+def test_rejected_write_emits_an_event_and_is_retried_with_backoff() -> None:
     def decide(_key: str, env: Environment) -> Sequence[Action]:
         return [] if env.caches[POD].values() else [a_pod()]
 
@@ -271,7 +273,7 @@ def test_pods_are_patched_in_parallel_and_a_conflict_stops_no_other() -> None:
     play(decide, story, api=Slow)
 
 
-def test_while_nobody_answers_it_tries_at_a_steady_pace() -> None:
+def test_unavailable_server_is_retried_at_a_fixed_rate_without_warnings() -> None:
     def decide(_key: str, env: Environment) -> Sequence[Action]:
         return [] if env.caches[POD].values() else [a_pod()]
 
@@ -289,7 +291,7 @@ def test_while_nobody_answers_it_tries_at_a_steady_pace() -> None:
     play(decide, story)
 
 
-def test_a_terminating_namespace_is_no_failure() -> None:
+def test_namespace_terminating_error_is_not_a_failure() -> None:
     async def story(api: Refusing, controller: Scripted) -> None:
         api.error = ForbiddenError("being terminated", causes=[Cause("NamespaceTerminating", "")])
         await put(api)
@@ -300,7 +302,7 @@ def test_a_terminating_namespace_is_no_failure() -> None:
     play(lambda *_: [a_pod()], story)
 
 
-def test_conflicts_and_vanished_objects_only_mean_to_look_again() -> None:
+def test_conflict_and_not_found_only_requeue() -> None:
     stale: Action = Patch(CONFIG_MAP, "default", "c", {"data": {"a": "1"}}, revision="999")
     gone: list[Action] = [
         Patch(CONFIG_MAP, "default", "gone", {"data": {}}),
@@ -319,7 +321,7 @@ def test_conflicts_and_vanished_objects_only_mean_to_look_again() -> None:
     play(lambda *_: next(turns, gone), story)
 
 
-def test_a_bug_in_a_controller_is_retried_and_stops_nobody(
+def test_controller_exception_is_retried_and_does_not_block_other_keys(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def decide(key: str, _env: Environment) -> Sequence[Action]:
@@ -338,7 +340,7 @@ def test_a_bug_in_a_controller_is_retried_and_stops_nobody(
     play(decide, story)
 
 
-def test_a_name_that_exists_is_an_error_unless_it_may() -> None:
+def test_already_exists_is_ignored_with_exists_ok() -> None:
     exists = Create(CONFIG_MAP, "default", {"metadata": {"name": "c"}}, exists_ok=True)
 
     async def story(api: Refusing, controller: Scripted) -> None:
@@ -350,7 +352,7 @@ def test_a_name_that_exists_is_an_error_unless_it_may() -> None:
 
 
 @pytest.mark.parametrize(("answer_s", "made"), [(1.0, 2), (60.0, 0)])
-def test_a_leader_that_stops_waits_for_what_it_has_sent(answer_s: float, made: int) -> None:
+def test_stopping_leader_waits_for_in_flight_writes(answer_s: float, made: int) -> None:
     """Once it has ended the next leader lists, and must find the pods; a dead server delays nobody."""
 
     class Slow(Refusing):
@@ -380,7 +382,7 @@ def test_a_leader_that_stops_waits_for_what_it_has_sent(answer_s: float, made: i
     run(main())
 
 
-def test_fetching_asks_the_server() -> None:
+def test_fetch_reads_from_the_api_server() -> None:
     async def story(api: Refusing, _controller: Scripted) -> None:
         await api.create(NAMESPACE, b'{"metadata":{"name":"n"}}')
         await put(api)
@@ -452,7 +454,7 @@ def test_a_creation_whose_answer_was_lost_is_not_repeated() -> None:
     play(decide, story, api=Lossy)
 
 
-def test_a_long_task_runs_once_and_its_outcome_outlives_the_masters() -> None:
+def test_long_task_runs_once_and_its_result_survives_an_api_outage() -> None:
     started, may_end = [], asyncio.Event()
 
     async def work() -> Result:

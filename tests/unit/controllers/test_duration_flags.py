@@ -15,11 +15,11 @@ def grace_period(text: str) -> float:
     ("text", "seconds"),
     [("8760h0m0s", 31_536_000), ("1.5m", 90), ("1500ms", 1.5), ("40", 40), ("0.5", 0.5), ("0", 0)],
 )
-def test_accepted(text: str, seconds: float) -> None:
+def test_go_durations_and_plain_seconds_are_accepted(text: str, seconds: float) -> None:
     assert grace_period(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["nan", "-5", "-5s", "", "5d"])
-def test_refused(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     with pytest.raises(click.BadParameter):
         grace_period(text)

@@ -72,7 +72,9 @@ GOING = {"deletionTimestamp": format_time(NOW)}
         pytest.param(backend("a", phase="Failed"), {}, None, id="ended"),
     ],
 )
-def test_conditions(given_pod: Pod, spec: Json, want: tuple[bool, ...] | None) -> None:
+def test_ready_serving_and_terminating_are_derived_from_the_pod(
+    given_pod: Pod, spec: Json, want: tuple[bool, ...] | None
+) -> None:
     found = placed(endpoints.reconcile(service(**spec), [given_pod], {}, []))
     got = [tuple(e["conditions"][c] for c in ("ready", "serving", "terminating")) for e in found]
     assert got == ([] if want is None else [want])
@@ -106,7 +108,7 @@ def test_a_slice_is_labelled_owned_and_complete() -> None:
 
 
 @pytest.mark.parametrize("families", [["IPv4"], ["IPv6"], ["IPv6", "IPv4"]])
-def test_each_family_has_a_slice_and_endpoints_has_the_first(families: list[str]) -> None:
+def test_each_ip_family_gets_a_slice_and_endpoints_uses_the_primary(families: list[str]) -> None:
     ips = {"IPv4": "10.0.0.1", "IPv6": "fd00::1"}
     both = pod("a", status={"podIP": "10.0.0.1", "podIPs": [{"ip": ip} for ip in ips.values()]})
     headless = service(clusterIP="None", clusterIPs=["None"], ipFamilies=families)
@@ -198,7 +200,7 @@ def where(slices: list[EndpointSlice]) -> dict[str, str]:
 @given(
     sizes=st.lists(st.sets(st.integers(0, 250), max_size=250), min_size=1, max_size=4),
 )
-def test_slices_follow_and_endpoints_stay_where_they_are(sizes: list[set[int]]) -> None:
+def test_endpoints_keep_their_slice_as_pods_come_and_go(sizes: list[set[int]]) -> None:
     slices: list[EndpointSlice] = []
     for wanted in sizes:
         pods = [backend(f"p{n}", f"10.0.{n // 200}.{n % 200 + 1}") for n in sorted(wanted)]
@@ -223,7 +225,7 @@ def test_one_change_writes_one_slice() -> None:
     assert (patch.uid, patch.revision) != ("", "")
 
 
-def test_endpoints_list_ready_and_not_ready_apart() -> None:
+def test_endpoints_separate_ready_and_not_ready_addresses() -> None:
     pods = [
         backend("a", "10.0.0.2"),
         backend("b", "10.0.0.1"),
@@ -243,7 +245,7 @@ def test_endpoints_list_ready_and_not_ready_apart() -> None:
     assert [a["ip"] for a in patch.body["subsets"][0]["addresses"]] == ["10.0.0.2"]
 
 
-def test_more_than_a_thousand_addresses_are_cut_and_said_so() -> None:
+def test_endpoints_over_1000_addresses_are_truncated_and_annotated() -> None:
     pods = [backend(f"p{n}", f"10.1.{n // 200}.{n % 200 + 1}") for n in range(1001)]
     [create] = legacy_endpoints.reconcile(service(), pods, None)
     assert isinstance(create, Create)
@@ -253,7 +255,7 @@ def test_more_than_a_thousand_addresses_are_cut_and_said_so() -> None:
     }
 
 
-def test_a_pod_below_a_headless_service_has_a_hostname() -> None:
+def test_pod_with_matching_subdomain_gets_an_endpoint_hostname() -> None:
     named = view(
         Pod,
         {
@@ -266,7 +268,7 @@ def test_a_pod_below_a_headless_service_has_a_hostname() -> None:
     assert endpoint["hostname"] == "a-0"
 
 
-def test_the_memo_changes_no_decision() -> None:
+def test_memoization_does_not_change_the_result() -> None:
     plain, near = service(), service(trafficDistribution="PreferSameZone", ports=[{"port": 1}])
     a, b, sick = backend("a"), backend("b", "10.0.0.2"), backend("b", "10.0.0.2", ready=False)
     node = view(Node, {"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z"}}})
@@ -283,7 +285,7 @@ def test_the_memo_changes_no_decision() -> None:
         assert legacy_endpoints.reconcile(web, pods, None, of_object) == fresh
 
 
-def test_a_label_that_the_service_loses_is_taken_off() -> None:
+def test_label_removed_from_the_service_is_removed_from_its_endpoints() -> None:
     bare = replace(service(), metadata=replace(service().metadata, labels={}))
     slices = perform([], endpoints.reconcile(service(), [], {}, []))
     [made] = legacy_endpoints.reconcile(service(), [], None)

@@ -56,7 +56,7 @@ async def write(w: World, **fields: Any) -> None:
     await w.api.patch(ENDPOINTS, "db", orjson.dumps(fields), "default")
 
 
-def test_endpoints_are_followed_from_creation_to_deletion() -> None:
+def test_endpoints_are_mirrored_from_creation_to_deletion() -> None:
     async def story(w: World) -> None:
         meta = {"name": "db", "labels": {"a": "1"}, "annotations": {"note": "n"}}
         first = subset("10.1.2.3", waiting=("10.1.2.4",))
@@ -92,7 +92,7 @@ def test_endpoints_are_followed_from_creation_to_deletion() -> None:
     mirroring(story)
 
 
-def test_a_slice_holds_a_hundred_and_a_subset_a_thousand() -> None:
+def test_mirroring_caps_slices_at_100_and_subsets_at_1000_addresses() -> None:
     async def story(w: World) -> None:
         ips = [f"10.0.{n // 250}.{n % 250 + 1}" for n in range(1010)]
         await w.create(ENDPOINTS, "default", name="db", subsets=[subset(*ips)])
@@ -107,7 +107,7 @@ def test_a_slice_holds_a_hundred_and_a_subset_a_thousand() -> None:
     mirroring(story)
 
 
-def test_some_are_not_mirrored() -> None:
+def test_no_mirroring_with_skip_label_selector_or_missing_service() -> None:
     async def story(w: World) -> None:
         await w.create(ENDPOINTS, "default", name="no-service", subsets=[subset("10.0.0.1")])
         await w.create(ENDPOINTS, "default", name="db", subsets=[subset("10.0.0.1")])

@@ -146,7 +146,7 @@ def brief(action: Action) -> object:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_gc_actions_are_derived_from_owners_and_dependents(case: Case) -> None:
     owners = case.owners or [SOLID] * len(case.meta.owner_references)
     result = reconcile(REPLICA_SET, case.meta, owners, case.dependents)
     assert [brief(a) for a in result.actions] == case.want
@@ -220,7 +220,7 @@ def collecting(
     in_world(main)
 
 
-def test_aggregated_kinds_have_their_preferred_version_and_outlast_an_outage() -> None:
+def test_aggregated_kinds_use_the_preferred_version_and_survive_an_outage() -> None:
     def api(version: str, *verbs: str) -> AggregatedApi:
         resources = (
             (AggregatedResource("fs", "F", namespaced=True, verbs=verbs),) if verbs else None
@@ -273,7 +273,7 @@ def test_discovery_is_read_only_while_there_is_an_api_service() -> None:
 
 @pytest.mark.parametrize("propagation", ["Foreground", "Background"])
 @pytest.mark.parametrize("size", [1, 2, 5])
-def test_a_circle_of_owners_ends(size: int, propagation: str) -> None:
+def test_owner_reference_cycle_is_collected(size: int, propagation: str) -> None:
     async def story(w: World) -> None:
         made = [await make(w, CONFIG_MAP, f"c{n}") for n in range(size)]
         for n, obj in enumerate(made):
@@ -288,7 +288,7 @@ def test_a_circle_of_owners_ends(size: int, propagation: str) -> None:
     collecting(story)
 
 
-def test_a_reference_from_another_namespace_harms_only_who_has_it() -> None:
+def test_cross_namespace_owner_reference_affects_only_the_dependent() -> None:
     async def story(w: World) -> None:
         await w.create(NAMESPACE, name="other")
         owner = await make(w, CONFIG_MAP, "owner")
@@ -305,7 +305,7 @@ def test_a_reference_from_another_namespace_harms_only_who_has_it() -> None:
     collecting(story)
 
 
-def test_an_object_without_a_namespace_is_not_collected_for_an_owner_that_has_one() -> None:
+def test_cluster_scoped_object_with_a_namespaced_owner_is_not_collected() -> None:
     async def story(w: World) -> None:
         owner = await make(w, CONFIG_MAP, "owner")
         await make(w, PRIORITY_CLASS, "wide", by(owner))
@@ -316,7 +316,7 @@ def test_an_object_without_a_namespace_is_not_collected_for_an_owner_that_has_on
     collecting(story)
 
 
-def test_an_owner_counts_in_every_version_that_is_served() -> None:
+def test_owner_reference_resolves_in_every_served_version() -> None:
     async def story(w: World) -> None:
         target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
         spec = {"maxReplicas": 2, "scaleTargetRef": target}
@@ -332,7 +332,7 @@ def test_an_owner_counts_in_every_version_that_is_served() -> None:
     collecting(story)
 
 
-def test_dependents_are_orphaned_that_no_cache_shows_yet() -> None:
+def test_orphan_deletion_covers_dependents_not_yet_cached() -> None:
     async def story(w: World) -> None:
         owner = await make(w, CONFIG_MAP, "owner")
         names = [f"d{n}" for n in range(20)]
@@ -347,7 +347,7 @@ def test_dependents_are_orphaned_that_no_cache_shows_yet() -> None:
 
 
 @pytest.mark.parametrize("kind", [CONFIG_MAP, CLUSTER_ROLE], ids=lambda kind: kind.kind)
-def test_aggregated_dependents_are_orphaned_that_no_cache_shows_yet(kind: Kind) -> None:
+def test_orphan_deletion_covers_aggregated_dependents_not_yet_cached(kind: Kind) -> None:
     other = FakeApi(SystemClock())
 
     async def story(w: World) -> None:

@@ -50,26 +50,26 @@ def test_a_new_template_gets_a_revision_after_all_others() -> None:
     assert written(template("nginx:3"), made) is None
 
 
-def test_a_template_that_comes_back_raises_its_old_revision() -> None:
+def test_rolled_back_template_renumbers_its_old_revision() -> None:
     old = revision(1, "nginx:1")
     action = written(template("nginx:1"), old, revision(2, "nginx:2"))
     assert isinstance(action, Patch)
     assert (action.name, action.body, action.revision) == ("r1", {"revision": 3}, "1")
 
 
-def test_another_collision_count_is_another_name() -> None:
+def test_collision_count_changes_the_revision_name() -> None:
     names = {revision_name(OWNER, template(), count) for count in range(3)}
     assert len(names) == 3
 
 
-def test_of_two_revisions_of_one_template_the_newer_is_current_and_neither_is_old() -> None:
+def test_newest_duplicate_revision_is_current_and_none_counts_as_old() -> None:
     history = split_revisions(template("nginx:1"), [revision(3, "nginx:1"), revision(1, "nginx:1")])
     assert history.current is not None
     assert history.current.revision == 3
     assert (len(history.same), history.old) == (2, [])
 
 
-def test_the_oldest_unused_revisions_beyond_the_limit_go() -> None:
+def test_oldest_unused_revisions_beyond_the_limit_are_deleted() -> None:
     revisions = [revision(n, f"nginx:{n}") for n in (5, 3, 1, 4, 2)]
     history = split_revisions(template("nginx:5"), revisions)
 

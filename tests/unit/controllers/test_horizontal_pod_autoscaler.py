@@ -242,7 +242,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
-def test_a_pass(case: Case) -> None:
+def test_scale_and_conditions_are_computed_from_metrics(case: Case) -> None:
     said, status = brief(decide(hpa(*case.metrics), case.target, failure=case.failure))
     assert said == case.want
     signs = {"True": "+", "False": "-"}
@@ -251,7 +251,7 @@ def test_a_pass(case: Case) -> None:
     assert ("lastScaleTime" in status) == any(each.startswith("scale ") for each in said)
 
 
-def test_the_status_says_what_the_metrics_are_and_is_written_once() -> None:
+def test_status_reports_current_metrics_and_is_written_once() -> None:
     _, status = brief(decide(hpa(MEMORY, PODS, CPU), target(3, 500)))
     memory = {"name": "memory", "container": "web", "current": {"averageValue": "1Mi"}}
     assert status["currentMetrics"] == [
@@ -263,7 +263,7 @@ def test_the_status_says_what_the_metrics_are_and_is_written_once() -> None:
     assert (len(told), written) == (1, {})
 
 
-def test_a_new_leader_begins_with_what_there_is() -> None:
+def test_new_leader_seeds_the_stabilization_window_with_current_replicas() -> None:
     memory = ScalingHistory()
     assert brief(decide(hpa(), target(6, 100), memory=memory))[0] == []
     assert [r.replicas for r in memory.recent] == [6, 2]
@@ -431,7 +431,7 @@ def test_replicas_follow_the_metrics_of_an_adapter(
     scaling(story)
 
 
-def test_two_autoscalers_of_the_same_pods_stop_each_other() -> None:
+def test_two_hpas_selecting_the_same_pods_are_both_inactive() -> None:
     async def story(w: World, api: Metered, _: Callable[[], None]) -> None:
         await workload(w, REPLICA_SET, "web", selector={"matchLabels": {"app": "web"}})
         await workload(w, REPLICATION_CONTROLLER, "old", selector={"app": "web"}, replicas=1)
@@ -449,7 +449,7 @@ def test_two_autoscalers_of_the_same_pods_stop_each_other() -> None:
     scaling(story)
 
 
-def test_a_new_leader_keeps_to_a_policy_that_the_former_one_has_used() -> None:
+def test_scaling_policy_limit_survives_a_leader_change() -> None:
     async def story(w: World, api: Metered, succeed: Callable[[], None]) -> None:
         await workload(w, REPLICA_SET, "web", selector={"matchLabels": {"app": "web"}})
         slowly = {"policies": [{"type": "Pods", "value": 1, "periodSeconds": 120}]}

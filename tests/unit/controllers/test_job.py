@@ -227,7 +227,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_job_actions_are_derived_from_spec_and_pods(case: Case) -> None:
     assert brief(list(reconcile(case.job, case.pods, now=NOW).actions)) == case.want
 
 
@@ -356,11 +356,11 @@ INDEXED_CASES = [
 
 
 @pytest.mark.parametrize("case", INDEXED_CASES, ids=lambda c: c.id)
-def test_indexes_and_policies(case: Case) -> None:
+def test_indexed_jobs_and_job_policies_yield_the_expected_actions(case: Case) -> None:
     assert brief(list(reconcile(case.job, case.pods, now=NOW).actions)) == case.want
 
 
-def test_a_pod_says_its_index_everywhere() -> None:
+def test_indexed_pod_carries_its_completion_index_in_metadata_and_env() -> None:
     last = pod("a", "Failed", index=0, annotations={INDEX_FAILURES: "1", INDEX_IGNORED: "2"})
     wanted = indexed(
         {"failedIndexes": ""}, parallelism=1, **PER_INDEX | {"backoffLimitPerIndex": 5}
@@ -399,7 +399,7 @@ def test_a_long_name_keeps_room_for_the_index() -> None:
         pytest.param(pod("a", tracked=False), None, False, id="released"),
     ],
 )
-def test_a_pod_that_nobody_counts_is_abandoned(pod: Pod, job: Job | None, abandoned: bool) -> None:
+def test_pod_that_no_job_tracks_is_abandoned(pod: Pod, job: Job | None, abandoned: bool) -> None:
     assert is_abandoned(pod, job) is abandoned
 
 
@@ -457,6 +457,6 @@ def test_the_deadline_does_not_run_while_a_job_is_suspended() -> None:
     assert resumed["startTime"] == format_time(NOW + 1000)
 
 
-def test_a_job_that_ends_while_suspended_has_a_start() -> None:
+def test_job_finishing_while_suspended_gets_a_start_time() -> None:
     status = written(job({"startTime": None, "succeeded": 1}, suspend=True))
     assert status["startTime"] == status["completionTime"] == format_time(NOW)

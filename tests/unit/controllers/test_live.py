@@ -45,7 +45,7 @@ async def finalize(w: World, name: str) -> None:
 @pytest.mark.parametrize(
     "moment", [("list", kinds.POD), ("list", kinds.SECRET), ("delete", kinds.SECRET)], ids=str
 )
-def test_a_namespace_that_is_made_again_keeps_its_content(moment: tuple[str, Kind]) -> None:
+def test_recreated_namespace_keeps_its_content(moment: tuple[str, Kind]) -> None:
     async def story(w: World, late: LateApi) -> None:
         async def successor() -> None:
             await w.api.delete(kinds.SECRET, "data", "shop")
@@ -63,7 +63,7 @@ def test_a_namespace_that_is_made_again_keeps_its_content(moment: tuple[str, Kin
     with_late_caches(story, "namespace")
 
 
-def test_dependents_stay_when_the_finalizer_of_a_definition_is_removed() -> None:
+def test_dependents_stay_when_the_crd_finalizer_is_removed() -> None:
     async def story(w: World, _late: LateApi) -> None:
         await define(w)
         owner = await make(w, metadata={"finalizers": ["example.test/backup"]})
@@ -80,7 +80,7 @@ def test_dependents_stay_when_the_finalizer_of_a_definition_is_removed() -> None
     with_late_caches(story, "garbagecollector")
 
 
-def test_dependents_go_when_the_deletion_of_their_owner_is_seen_after_its_definitions() -> None:
+def test_dependents_are_collected_if_crd_deletion_is_seen_before_the_owners() -> None:
     async def story(w: World, late: LateApi) -> None:
         await define(w)
         await make(w, "b", kinds.SECRET, metadata=owned_by(await make(w)))
@@ -94,7 +94,7 @@ def test_dependents_go_when_the_deletion_of_their_owner_is_seen_after_its_defini
     with_late_caches(story, "garbagecollector")
 
 
-def test_dependents_go_although_no_watch_ever_showed_their_owner() -> None:
+def test_dependents_are_collected_even_if_the_owner_was_never_cached() -> None:
     async def story(w: World, late: LateApi) -> None:
         await define(w)
         await asyncio.sleep(1)
@@ -121,7 +121,7 @@ def test_dependents_of_a_kind_that_was_just_defined_are_orphaned_too() -> None:
     with_late_caches(story, "garbagecollector")
 
 
-def test_the_claims_of_an_orphaning_stateful_set_get_no_owner_again() -> None:
+def test_pvcs_orphaned_by_a_stateful_set_are_not_readopted() -> None:
     async def story(w: World, late: LateApi) -> None:
         spec = WORKLOAD | {
             "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": CLAIM}],
@@ -142,7 +142,7 @@ def test_the_claims_of_an_orphaning_stateful_set_get_no_owner_again() -> None:
 
 
 @pytest.mark.parametrize("kind", [kinds.REPLICA_SET, kinds.STATEFUL_SET], ids=lambda k: k.kind)
-def test_pods_stay_when_a_scale_down_was_taken_back(kind: Kind) -> None:
+def test_pods_are_kept_when_a_scale_down_was_reverted(kind: Kind) -> None:
     async def story(w: World, late: LateApi) -> None:
         await make(w, "web", kind, spec=WORKLOAD)
         await asyncio.sleep(1)
@@ -187,7 +187,7 @@ def test_no_pod_is_removed_by_force_from_a_node_that_is_back_in_service() -> Non
     with_late_caches(story, "podgc")
 
 
-def test_a_bootstrap_token_that_got_more_time_stays() -> None:
+def test_bootstrap_token_with_extended_expiration_is_not_deleted() -> None:
     async def story(w: World, late: LateApi) -> None:
         def expiring(in_s: float) -> dict[str, str]:
             date = format_time(w.clock.now() + in_s)
@@ -236,7 +236,7 @@ def test_a_volume_stays_attached_to_a_node_that_has_begun_to_use_it() -> None:
     with_late_caches(story, "attachdetach")
 
 
-def test_a_pod_that_is_gone_preempts_nothing() -> None:
+def test_deleted_pod_does_not_preempt() -> None:
     async def story(w: World, late: LateApi) -> None:
         await w.create(kinds.NAMESPACE, name="kube-system")
         await w.create(kinds.PRIORITY_CLASS, name="high", value=9)

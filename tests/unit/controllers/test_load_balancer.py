@@ -112,7 +112,7 @@ def story(tell: Callable[[Cluster], Awaitable[None]]) -> Callable[[], None]:
 
 
 @story
-async def test_the_addresses_are_those_of_ready_nodes(c: Cluster) -> None:
+async def test_load_balancer_addresses_are_the_ips_of_ready_nodes(c: Cluster) -> None:
     assert await c.add("a") == BOTH
     assert await c.add("pinned", 81, loadBalancerIP="192.0.2.2") == "192.0.2.2"
     await c.ready("n1", "Unknown")
@@ -124,7 +124,7 @@ async def test_the_addresses_are_those_of_ready_nodes(c: Cluster) -> None:
 
 
 @story
-async def test_a_port_of_the_nodes_belongs_to_its_first_service(c: Cluster) -> None:
+async def test_host_port_belongs_to_the_first_service_that_claims_it(c: Cluster) -> None:
     assert await c.add("old", 81) == await c.add("a") == await c.add("udp", 80, "UDP") == BOTH
     await c.patch(SERVICE, "old", spec={"ports": [{"port": 80}]})
     assert await c.shown("old") == "port 80/TCP of the nodes is taken by Service kube-system/a"
@@ -134,7 +134,7 @@ async def test_a_port_of_the_nodes_belongs_to_its_first_service(c: Cluster) -> N
 
 
 @story
-async def test_the_ports_of_the_hosts_are_not_given_away(c: Cluster) -> None:
+async def test_reserved_host_ports_are_not_assigned(c: Cluster) -> None:
     assert set(PORTS.values()) <= HOST_PORTS["TCP"]
     await c.create(CONFIG_MAP, CONFIG, data={"reservedPorts": "2222"})
     for port, protocol in ((22, "TCP"), (8472, "UDP"), (2222, "TCP"), (7000, "TCP")):
@@ -147,7 +147,7 @@ async def test_the_ports_of_the_hosts_are_not_given_away(c: Cluster) -> None:
 
 
 @story
-async def test_a_further_port_that_conflicts_costs_no_address(c: Cluster) -> None:
+async def test_adding_a_conflicting_port_keeps_the_service_address(c: Cluster) -> None:
     async def refused() -> list[int]:
         return [p.port for p in (await c.get("a")).status.load_balancer.ingress[0].ports if p.error]
 
@@ -172,7 +172,7 @@ async def test_policy_local_lists_the_nodes_with_endpoints(c: Cluster) -> None:
 
 
 @story
-async def test_a_pool_gives_each_address_once_and_none_of_a_node(c: Cluster) -> None:
+async def test_pool_assigns_each_address_once_and_skips_node_ips(c: Cluster) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.2-192.0.2.4"})
     assert await c.add("a", loadBalancerIP="192.0.2.4") == "192.0.2.4"
     assert await c.add("ssh", 22) == "192.0.2.3"
@@ -207,7 +207,7 @@ async def test_no_service_gets_the_address_of_the_api_servers(c: Cluster) -> Non
     assert await c.add("b") == "192.0.2.78"
 
 
-def test_the_forms_of_a_pool() -> None:
+def test_pool_accepts_cidrs_ranges_and_single_addresses() -> None:
     text = "\ufeff10.0.0.0/30,\r\n10.0.1.7 10.0.2.1-10.0.2.2\r\n"
     pool = ("10.0.0.1", "10.0.0.2", "10.0.1.7", "10.0.2.1", "10.0.2.2")
     assert parse_settings({"addresses": text}).pool == pool
@@ -225,7 +225,7 @@ def test_the_forms_of_a_pool() -> None:
         ("reservedPorts", "ssh", "not a port number"),
     ],
 )
-def test_invalid_settings(key: str, value: str, why: str) -> None:
+def test_invalid_settings_are_rejected(key: str, value: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         parse_settings({key: value})
 
@@ -252,7 +252,9 @@ async def test_metallbs_annotation_asks_for_an_address(c: Cluster) -> None:
 
 
 @story
-async def test_services_with_one_key_and_different_ports_share_an_address(c: Cluster) -> None:
+async def test_services_with_the_same_sharing_key_and_distinct_ports_share_an_ip(
+    c: Cluster,
+) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.11"})
     ours, key = "192.0.2.11", {SHARED: "dns"}
     assert await c.ask("tcp", key, 53, loadBalancerIP=ours) == ours
@@ -271,7 +273,7 @@ async def test_services_with_one_key_and_different_ports_share_an_address(c: Clu
 
 
 @story
-async def test_an_installed_metallb_gets_its_services(c: Cluster) -> None:
+async def test_services_are_left_to_metallb_when_it_is_installed(c: Cluster) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10"})
     assert await c.add("named", loadBalancerClass="metallb.io/metallb") == "192.0.2.10"
     await c.install("quay.io/metallb/controller:v0.14.9", "--lb-class=metallb.io/metallb")

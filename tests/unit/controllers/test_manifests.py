@@ -57,7 +57,9 @@ ITEM = '{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "w\
         ),
     ],
 )
-def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> None:
+def test_manifest_files_are_parsed_in_common_formats_and_encodings(
+    data: bytes, want: list[tuple[int, str]]
+) -> None:
     assert [(each.line, str(each.identity)) for each in parse_manifests(data)] == want
 
 
@@ -102,7 +104,7 @@ def test_a_broken_file_names_the_line(text: str, why: str) -> None:
         ("x" * 250 + ".yaml", f"manifest-{'x' * 200}-"),
     ],
 )
-def test_each_file_has_a_record_of_a_valid_name(name: str, record: str) -> None:
+def test_record_name_is_derived_from_the_file_name(name: str, record: str) -> None:
     assert record_name(name).startswith(record)
     assert len(record_name(name)) == len(record) + 8 * record.endswith("-")
 
@@ -216,7 +218,7 @@ async def warnings(w: World) -> dict[str, str]:
         pytest.param(lambda path: path.symlink_to("absent-disk/new.yaml"), id="a broken link"),
     ],
 )
-def test_nothing_is_pruned_while_a_file_is_unknown(
+def test_pruning_is_deferred_while_a_file_is_empty_or_invalid(
     tmp_path: Path, spoil: Callable[[Path], object]
 ) -> None:
     old, new = tmp_path / "old.yaml", tmp_path / "new.yaml"
@@ -268,7 +270,7 @@ def test_files_are_read_again_before_a_deletion(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_what_holds_data_is_never_pruned(tmp_path: Path) -> None:
+def test_namespaces_volumes_and_other_data_holders_are_never_pruned(tmp_path: Path) -> None:
     size, modes = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"]}
     specs = {
         NAMESPACE: {},
@@ -296,7 +298,7 @@ def test_what_holds_data_is_never_pruned(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_another_file_of_the_same_name_inherits_nothing(tmp_path: Path) -> None:
+def test_recreated_file_does_not_prune_objects_of_the_deleted_file(tmp_path: Path) -> None:
     file = tmp_path / "app.yaml"
 
     async def story(_: World, seen: Seen) -> None:
@@ -310,7 +312,7 @@ def test_another_file_of_the_same_name_inherits_nothing(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_records_of_an_earlier_leader(tmp_path: Path) -> None:
+def test_records_written_by_an_earlier_release_are_honored(tmp_path: Path) -> None:
     """They have the form that release 8e0634af writes."""
 
     async def main(w: World) -> None:
@@ -358,7 +360,7 @@ def test_retries_do_not_bring_back_what_an_administrator_deleted(tmp_path: Path)
     play(tmp_path, story)
 
 
-def test_the_leader_applies_them_whatever_controllers_run(tmp_path: Path) -> None:
+def test_leader_applies_manifests_regardless_of_enabled_controllers(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text(config_map("a"))
 
     async def main(w: World) -> None:

@@ -68,7 +68,7 @@ FINE = {
 }
 
 
-def test_what_is_not_going_yet_is_deleted_by_its_uid() -> None:
+def test_content_not_yet_terminating_is_deleted_by_uid() -> None:
     going = obj("p", deletionTimestamp=DATE)
     content = {CONFIG_MAP: [obj("a"), obj("b")], SECRET: [going], EVENT: [obj("e"), going]}
     result = reconcile(namespace(), content, now=NOW)
@@ -80,7 +80,7 @@ def test_what_is_not_going_yet_is_deleted_by_its_uid() -> None:
     assert result.again_s == 0.0
 
 
-def test_what_remains_is_said() -> None:
+def test_remaining_content_is_reported_in_conditions() -> None:
     going = [
         obj(n, deletionTimestamp=DATE, finalizers=f) for n, f in (("p", ["x/held"]), ("q", []))
     ]
@@ -107,7 +107,7 @@ def test_what_remains_is_said() -> None:
     assert again.actions == []
 
 
-def test_a_refused_deletion_is_said_and_repeated() -> None:
+def test_failed_content_deletion_is_reported_and_retried() -> None:
     result = reconcile(namespace(), {POD: [obj("p")]}, failure="no", now=NOW)
     assert told(result)["NamespaceDeletionContentFailure"] == (
         "True",
@@ -117,7 +117,7 @@ def test_a_refused_deletion_is_said_and_repeated() -> None:
     assert result.actions[1:] == [deleted(POD, "p")]
 
 
-def test_after_a_refusal_only_some_deletions_are_tried() -> None:
+def test_at_most_64_deletions_are_tried_after_a_failure() -> None:
     content = {POD: [obj(f"p{n}") for n in range(100)]}
     assert len(reconcile(namespace(), content, now=NOW).actions) == 100
     assert len(reconcile(namespace(), content, failure="no", now=NOW).actions[1:]) == 64
@@ -129,7 +129,7 @@ def test_an_empty_namespace_is_finalized() -> None:
     assert result.again_s is None
 
 
-def test_conditions_turn_when_nothing_remains() -> None:
+def test_conditions_are_cleared_when_no_content_remains() -> None:
     remaining = {
         "type": "NamespaceContentRemaining",
         "status": "True",
@@ -140,7 +140,7 @@ def test_conditions_turn_when_nothing_remains() -> None:
     assert isinstance(result.actions[1], Finalize)
 
 
-def test_a_namespace_stays_while_an_aggregated_api_cannot_say_what_it_holds() -> None:
+def test_namespace_is_not_finalized_while_aggregated_discovery_fails() -> None:
     result = reconcile(namespace(), {}, undiscovered=["a.test/v1"], now=NOW)
     assert told(result)["NamespaceDeletionDiscoveryFailure"][:2] == ("True", "DiscoveryFailed")
     assert not [a for a in result.actions if isinstance(a, Finalize)]

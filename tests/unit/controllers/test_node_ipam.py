@@ -43,7 +43,9 @@ def node(name: str, cidrs: str = "") -> Json:
         ),
     ],
 )  # fmt: skip
-def test_allocate(ranges: list[PodRange], taken: list[str], given: list[str]) -> None:
+def test_free_pod_cidrs_are_allocated_to_nodes(
+    ranges: list[PodRange], taken: list[str], given: list[str]
+) -> None:
     nodes = [node("a"), *(node(f"n{i}", each) for i, each in enumerate(taken)), node("b")]
     found = []
     for action in allocate_pod_cidrs(ranges, nodes).actions:

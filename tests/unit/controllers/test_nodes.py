@@ -132,7 +132,7 @@ UNREACHABLE = {("unreachable", "NoSchedule"), ("unreachable", "NoExecute")}
         ),
     ],
 )
-def test_taints(
+def test_taints_are_derived_from_node_conditions_and_heartbeat(
     given_node: Node, heartbeat: NodeHeartbeat, cut_off: bool, want: set[tuple[str, str]] | None
 ) -> None:
     assert taints(reconcile(given_node, [], heartbeat, now=NOW, cut_off=cut_off)) == want
@@ -157,14 +157,16 @@ def test_taints(
         ({"kubernetes.io/arch": "amd64", "beta.kubernetes.io/arch": "amd64"}, None),
     ],
 )
-def test_the_old_labels_say_what_the_stable_ones_do(labels: Json, added: Json | None) -> None:
+def test_beta_node_labels_are_synced_from_the_stable_labels(
+    labels: Json, added: Json | None
+) -> None:
     known = node(ready("True"))
     known = replace(known, metadata=replace(known.metadata, labels=labels))
     bodies = [a.body for a in reconcile(known, [], FRESH, now=NOW).actions if isinstance(a, Patch)]
     assert bodies == ([] if added is None else [{"metadata": {"labels": added}}])
 
 
-def test_a_silent_node_is_marked_in_the_words_of_upstream() -> None:
+def test_node_without_heartbeat_is_marked_with_upstream_messages() -> None:
     known = node(ready("True"), {"type": "DiskPressure", "status": "False"})
     [status, emit, _taints] = reconcile(known, [], STALE, now=NOW).actions
     assert isinstance(status, Patch)
@@ -187,7 +189,7 @@ def test_a_deleted_node_that_a_finalizer_holds_is_still_watched() -> None:
     assert needs_no_execute_taint(held, silent=True)
 
 
-def test_its_pods_are_not_ready_any_more() -> None:
+def test_pods_of_an_unreachable_node_are_marked_not_ready() -> None:
     unknown = node(ready("Unknown"), taints=[taint(*t) for t in sorted(UNREACHABLE)])
     pods = [pod("a"), pod("b", ready=False), pod("c", phase="Succeeded")]
     result = reconcile(unknown, pods, FRESH, now=NOW)
@@ -198,7 +200,7 @@ def test_its_pods_are_not_ready_any_more() -> None:
     assert not [a for a in result.actions if isinstance(a, Patch) and a.kind.kind == "Pod"]
 
 
-def test_silence_is_measured_on_our_own_clock() -> None:
+def test_heartbeat_age_is_measured_on_the_controller_clock() -> None:
     def lease(renewed: float) -> Lease:
         return view(
             Lease, {"metadata": meta("n1"), "spec": {"renewTime": format_micro_time(renewed)}}
@@ -264,7 +266,7 @@ async def passes(ears: Ears, controller: NodeLifecycleController, seconds: int) 
     return False
 
 
-def test_a_gap_in_our_own_contact_is_nobodys_silence() -> None:
+def test_controller_api_outage_does_not_count_as_missed_heartbeats() -> None:
     async def main() -> None:
         ears = Ears()
         controller = NodeLifecycleController(grace_s=40.0, monotonic=lambda: ears.now_s)
@@ -278,7 +280,7 @@ def test_a_gap_in_our_own_contact_is_nobodys_silence() -> None:
     virtual_loop.run(main())
 
 
-def test_the_server_is_asked_before_a_node_is_given_up() -> None:
+def test_lease_is_read_live_before_marking_a_node_unreachable() -> None:
     async def main() -> None:
         ears = Ears()
         controller = NodeLifecycleController(grace_s=40.0, monotonic=lambda: ears.now_s)
@@ -311,7 +313,7 @@ def test_the_server_is_asked_before_a_node_is_given_up() -> None:
         (60, 60, ZoneState.FULL_DISRUPTION, 0.1),
     ],
 )
-def test_how_fast_a_zone_may_be_evicted(
+def test_zone_eviction_rate_depends_on_its_share_of_unready_nodes(
     not_ready: int, nodes: int, state: ZoneState, rate: float
 ) -> None:
     zone, well = ZoneNodeCounts(nodes, nodes - not_ready), ZoneNodeCounts(1, 1)
@@ -384,12 +386,14 @@ def tolerating(*tolerations: Json) -> Pod:
         ),
     ],
 )
-def test_when_a_pod_must_go(tolerations: list[Json], want: float | None) -> None:
+def test_eviction_time_is_computed_from_tolerations(
+    tolerations: list[Json], want: float | None
+) -> None:
     date = taint_eviction.eviction_time(tolerating(*tolerations), [NO_EXECUTE], {})
     assert (None if date is None else date - NOW) == want
 
 
-def test_pods_are_evicted_when_their_time_has_come() -> None:
+def test_pods_are_evicted_when_toleration_seconds_expire() -> None:
     patient = tolerating({"operator": "Exists", "tolerationSeconds": 130})
     result = taint_eviction.reconcile([patient, pod("q")], [NO_EXECUTE], {}, now=NOW)
     assert [a.name for a in result.actions if isinstance(a, Delete)] == ["q"]
@@ -399,7 +403,7 @@ def test_pods_are_evicted_when_their_time_has_come() -> None:
     assert result.again_s == 30
 
 
-def test_a_pod_that_comes_to_a_tainted_node_has_its_whole_time() -> None:
+def test_toleration_period_starts_when_the_pod_lands_on_a_tainted_node() -> None:
     spec = {"tolerations": [{"operator": "Exists", "tolerationSeconds": 90}]}
     bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(NOW - 5)}
     scheduled = pod("p", spec=spec, status={"conditions": [bound]})
@@ -408,7 +412,7 @@ def test_a_pod_that_comes_to_a_tainted_node_has_its_whole_time() -> None:
     assert taint_eviction.eviction_time(made_there, [NO_EXECUTE], {}) == NOW + 90
 
 
-def test_a_taint_without_a_date_counts_from_when_it_was_seen() -> None:
+def test_taint_without_time_added_counts_from_when_it_was_first_seen() -> None:
     undated = replace(NO_EXECUTE, time_added=None)
     patient = tolerating({"operator": "Exists", "tolerationSeconds": 130})
     assert taint_eviction.eviction_time(patient, [undated], {("k", ""): NOW - 5}) == NOW + 125
@@ -431,7 +435,9 @@ GOING: Json = {"deletionTimestamp": format_time(NOW)}
         pytest.param(pod("a", node="out"), False, id="out of service, not deleted"),
     ],
 )
-def test_pod_garbage(given_pod: Pod, removed: bool) -> None:
+def test_pod_gc_force_deletes_pods_of_missing_or_out_of_service_nodes(
+    given_pod: Pod, removed: bool
+) -> None:
     actions = podgc.reconcile(
         [given_pod], frozenset(["gone"]), frozenset(["out"]), terminated_threshold=1, now=NOW
     )
@@ -440,7 +446,7 @@ def test_pod_garbage(given_pod: Pod, removed: bool) -> None:
     )
 
 
-def test_a_pod_says_why_the_cluster_ended_it() -> None:
+def test_pod_gc_and_taint_eviction_set_the_disruption_target_condition() -> None:
     """Or a Job could not tell a disruption from a failure, nor that the pod has ended."""
     lost, *_ = podgc.reconcile(
         [pod("a", node="gone")], frozenset(["gone"]), frozenset(), terminated_threshold=1, now=NOW
@@ -463,7 +469,7 @@ def test_a_pod_says_why_the_cluster_ended_it() -> None:
     ]
 
 
-def test_the_oldest_ended_pods_beyond_the_threshold_go() -> None:
+def test_oldest_terminated_pods_beyond_the_threshold_are_deleted() -> None:
     pods = [
         pod(f"p{n}", phase="Succeeded", creationTimestamp=format_time(NOW - 100 * n))
         for n in range(4)

@@ -99,7 +99,7 @@ def test_a_claim_without_a_class_is_bound_expanded_and_reclaimed() -> None:
 
 
 @pytest.mark.parametrize("end", ["returns", "is deleted"])
-def test_a_volume_waits_for_its_node_even_if_it_was_deleted_first(end: str) -> None:
+def test_deleted_pv_is_kept_until_its_node_has_removed_the_data(end: str) -> None:
     async def story(m: Masters) -> None:
         async with node(m):
             name = await bound_volume(m)
@@ -118,7 +118,7 @@ def test_a_volume_waits_for_its_node_even_if_it_was_deleted_first(end: str) -> N
     play(story)
 
 
-def test_retain_withdraws_the_request() -> None:
+def test_switching_to_retain_cancels_the_pending_data_deletion() -> None:
     async def story(m: Masters) -> None:
         async with node(m):
             name = await bound_volume(m)
@@ -133,7 +133,7 @@ def test_retain_withdraws_the_request() -> None:
 
 
 @pytest.mark.parametrize("rescue", ["none", "unseen Retain", "no uid", "another claim"])
-def test_the_data_of_a_rescued_volume_is_not_deleted(rescue: str) -> None:
+def test_data_of_a_rebound_or_retained_pv_is_not_deleted(rescue: str) -> None:
     async def story(world: World) -> None:
         heir = await world.create(CLAIM, "default", name="c", spec=claim_spec())
         uid = {"no uid": "", "another claim": heir["metadata"]["uid"]}.get(rescue, "gone")
@@ -158,7 +158,7 @@ def test_the_data_of_a_rescued_volume_is_not_deleted(rescue: str) -> None:
     in_world(story)
 
 
-def test_refusals_become_events() -> None:
+def test_unsupported_pvcs_get_events_and_no_volume() -> None:
     cases = {
         "cannot be a block volume": {"volumeMode": "Block"},
         "only the access modes": {"accessModes": ["ReadWriteMany"]},
@@ -180,7 +180,7 @@ def test_refusals_become_events() -> None:
     play(story)
 
 
-def test_the_class_does_not_displace_another_default() -> None:
+def test_local_path_class_does_not_displace_another_default_storage_class() -> None:
     async def story(m: Masters) -> None:
         meta = {"annotations": {IS_DEFAULT_CLASS[0]: "true"}}
         await m.create(STORAGE_CLASS, "own", metadata=meta, provisioner="example.com/disks")
@@ -209,7 +209,7 @@ def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace(use: str) ->
 
 
 @pytest.mark.parametrize("key", ["csi.storage.k8s.io/fstype", "fsType", "fstype"])
-def test_a_class_names_its_file_system(key: str) -> None:
+def test_fs_type_is_read_from_storage_class_parameters(key: str) -> None:
     assert csi_parameters.fs_type(StorageClass(parameters={"type": "ssd", key: "xfs"})) == "xfs"
 
 
@@ -259,7 +259,7 @@ def test_classes_of_ranchers_provisioner_are_served_unless_it_is_installed() -> 
     ("chosen", "cached_uid", "abandoned"),
     [("other", "", True), ("v", "", False), ("", "", False), ("other", "of an earlier one", False)],
 )
-def test_a_living_claim_abandons_a_volume_only_by_choosing_another(
+def test_pv_is_abandoned_by_an_existing_pvc_only_if_it_names_another_pv(
     chosen: str, cached_uid: str, abandoned: bool
 ) -> None:
     async def story(world: World) -> None:
@@ -282,7 +282,9 @@ def test_a_living_claim_abandons_a_volume_only_by_choosing_another(
         ("other", {}, False),
     ],
 )
-def test_which_claims_get_a_new_disk(provisioner: str, spec: Json, created: bool) -> None:
+def test_only_matching_unbound_pvcs_are_provisioned(
+    provisioner: str, spec: Json, created: bool
+) -> None:
     meta = {"name": "c", "uid": "u", "annotations": {STORAGE_PROVISIONER: provisioner}}
     claim = {"metadata": meta, "spec": claim_spec(storageClassName="fast", **spec)}
     caches = {

@@ -161,7 +161,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
-def test_proposals(case: Case) -> None:
+def test_replica_proposals_match_upstream_calculator_cases(case: Case) -> None:
     metric = view(ResourceMetric, {"name": "cpu", "target": case.target})
     used = {f"p{at}": UsageSample(u, NOW, 30.0) for at, u in enumerate(case.used) if u is not None}
     answer = propose_replicas(
@@ -179,7 +179,7 @@ def test_proposals(case: Case) -> None:
         assert answer == case.want
 
 
-def test_samples_are_of_a_whole_pod_or_of_one_container() -> None:
+def test_usage_samples_cover_the_whole_pod_or_one_container() -> None:
     def metrics(name: str, *containers: Json) -> Json:
         time = {"timestamp": format_time(NOW), "window": "1m30s"}
         return {"metadata": {"name": name}, "containers": containers, **time}

@@ -122,12 +122,12 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_pods_are_created_and_deleted_to_match_replicas(case: Case) -> None:
     result = reconcile(from_replica_set(case.rs), case.pods, now=NOW, current=case.current)
     assert brief(list(result.actions)) == case.want
 
 
-def test_it_looks_again_when_a_pod_becomes_available() -> None:
+def test_replica_set_is_requeued_when_min_ready_seconds_elapse() -> None:
     rs = from_replica_set(replica_set(1, min_ready_s=60))
     assert reconcile(rs, [pod("a", ready_for_s=50)], now=NOW).again_s == pytest.approx(10)
 
@@ -150,7 +150,7 @@ def test_a_pod_is_made_from_the_template_and_owned() -> None:
     assert create.telling.success == ("SuccessfulCreate", "Created pod: {name}")
 
 
-def test_a_refused_creation_shows_as_condition_until_it_succeeds() -> None:
+def test_failed_create_sets_replica_failure_until_it_succeeds() -> None:
     rs = replica_set(1)
     [status, _create] = reconcile(from_replica_set(rs), [], now=NOW, failure="no room").actions
     assert isinstance(status, Patch)
@@ -201,7 +201,9 @@ CHEAPEST_FIRST: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize(("cheap", "dear"), [*itertools.combinations(CHEAPEST_FIRST, 2)])
-def test_the_cheapest_pod_is_deleted(cheap: dict[str, Any], dear: dict[str, Any]) -> None:
+def test_scale_down_deletes_the_lowest_ranked_pod(
+    cheap: dict[str, Any], dear: dict[str, Any]
+) -> None:
     world = [pod("a", **dear), pod("z", **cheap)]  # names would decide the other way
     result = reconcile(
         from_replica_set(replica_set(1)), world, now=NOW, related={"crowded": 3, "n1": 1}
@@ -209,7 +211,7 @@ def test_the_cheapest_pod_is_deleted(cheap: dict[str, Any], dear: dict[str, Any]
     assert ("delete", "z") in brief(list(result.actions))
 
 
-def test_claim_adopts_releases_and_leaves_strangers() -> None:
+def test_claim_adopts_orphans_releases_mismatches_and_ignores_foreign_pods() -> None:
     rs = replica_set(1)
     world = [
         pod("mine"),
@@ -252,7 +254,7 @@ worlds = st.lists(
 
 
 @given(world=worlds, replicas=st.integers(0, 8))
-def test_it_converges(world: list[Pod], replicas: int) -> None:
+def test_repeated_reconciles_converge_to_desired_replicas(world: list[Pod], replicas: int) -> None:
     rs = from_replica_set(replica_set(replicas))
     for step in range(3):
         actions = reconcile(rs, world, now=NOW).actions
@@ -287,7 +289,9 @@ def perform(
     ("before", "ready", "pause_s"),
     [(0, 0, 0), (0, 1, 0.5), (24, 25, 0.2), (29, 30, 0), (0, 20, 0), (20, 19, 0)],
 )
-def test_only_pods_that_become_ready_one_by_one_share_a_status(before, ready, pause_s) -> None:
+def test_status_writes_are_paced_only_when_pods_become_ready_one_by_one(
+    before, ready, pause_s
+) -> None:
     pods = [pod(f"p{n}", ready=n < ready) for n in range(30)]
     result = reconcile(from_replica_set(replica_set(30, **steady(before))), pods, now=NOW)
     assert result.paced(len(pods)).pause_s == pytest.approx(pause_s)
@@ -297,7 +301,9 @@ def test_only_pods_that_become_ready_one_by_one_share_a_status(before, ready, pa
     ("age_s", "failure", "actions"),
     [(1, "", [Create]), (1, "quota", [Patch, Create]), (10, "", [Patch, Create])],
 )
-def test_only_the_first_attempt_at_pods_goes_before_the_status(age_s, failure, actions) -> None:
+def test_pod_creation_precedes_the_status_write_only_on_the_first_attempt(
+    age_s, failure, actions
+) -> None:
     new = from_replica_set(replica_set(2, observedGeneration=0))
     result = reconcile(new, [], now=NOW - 60 + age_s, failure=failure)
     assert [type(action) for action in result.actions] == actions

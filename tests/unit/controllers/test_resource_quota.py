@@ -71,7 +71,7 @@ def pod(cpu: str = "", **spec: Any) -> Json:
     return {"containers": [{"name": "c", "image": "i", "resources": resources}], **spec}
 
 
-def test_a_quota_is_charged_at_once_and_credited_soon() -> None:
+def test_quota_is_charged_on_admission_and_released_by_the_controller() -> None:
     async def story(w: World) -> None:
         await w.create(POD, "default", name="before", spec=pod("100m"))
         await quota(w, {"pods": "2", "requests.cpu": "1", "count/pods": "9"})
@@ -152,7 +152,7 @@ SELECTED = {"selector": {"matchLabels": {"a": "b"}}, "template": TEMPLATE}
         ),
     ],
 )
-def test_what_objects_take(kind: Kind, spec: Json, taken: Json) -> None:
+def test_quota_usage_is_computed_per_object_kind(kind: Kind, spec: Json, taken: Json) -> None:
     async def story(w: World) -> None:
         await quota(w, dict.fromkeys(taken, "10Gi" if kind == PERSISTENT_VOLUME_CLAIM else "10"))
         await w.create(kind, "default", name="x", spec=spec)
@@ -192,7 +192,7 @@ def test_what_objects_take(kind: Kind, spec: Json, taken: Json) -> None:
         ),
     ],
 )
-def test_scopes(scope: Json, matching: Json, other: Json) -> None:
+def test_scoped_quota_counts_only_matching_pods(scope: Json, matching: Json, other: Json) -> None:
     async def story(w: World) -> None:
         await w.create(PRIORITY_CLASS, name="system-node-critical", value=2000001000)
         await quota(w, {"pods": "1"}, **scope)
@@ -208,7 +208,7 @@ def test_scopes(scope: Json, matching: Json, other: Json) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_it_is_exact_whoever_writes_at_once(seed: int) -> None:
+def test_quota_is_never_exceeded_by_concurrent_writers(seed: int) -> None:
     """Never more objects than allowed, whatever is created, deleted and counted meanwhile."""
     most = 5
 
@@ -250,7 +250,7 @@ def test_it_is_exact_whoever_writes_at_once(seed: int) -> None:
     counting(story, slow=True)
 
 
-def test_a_new_leader_credits_what_was_deleted_before_it_started() -> None:
+def test_new_leader_releases_quota_of_objects_deleted_earlier() -> None:
     async def before(w: World) -> None:
         await w.create(RESOURCE_QUOTA, "default", name="q", spec={"hard": {"pods": "1"}})
         full = orjson.dumps({"status": {"hard": {"pods": "1"}, "used": {"pods": "1"}}})
@@ -263,7 +263,7 @@ def test_a_new_leader_credits_what_was_deleted_before_it_started() -> None:
     counting(story, before=before)
 
 
-def test_a_pod_that_shrinks_is_credited_soon() -> None:
+def test_quota_usage_drops_after_a_pod_is_resized_down() -> None:
     async def story(w: World) -> None:
         await w.create(POD, "default", name="p", spec=pod("1"))
         await quota(w, {"requests.cpu": "1"})

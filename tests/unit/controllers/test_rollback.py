@@ -168,7 +168,7 @@ def test_the_target_is_the_last_complete_revision_not_the_previous_one() -> None
     tell(story)
 
 
-def test_a_rollback_that_fails_too_is_the_end() -> None:
+def test_failed_rollback_is_not_rolled_back_again() -> None:
     async def story(shop: Shop) -> None:
         await shop.create("v1", ON, strategy={"type": "Recreate"})
         shop.broken.add("v1")
@@ -190,7 +190,9 @@ def test_a_rollback_that_fails_too_is_the_end() -> None:
         ("v1", None, ""),
     ],
 )
-def test_no_rollback(first: str, value: str | None, said: str) -> None:
+def test_no_rollback_when_disabled_or_without_a_complete_revision(
+    first: str, value: str | None, said: str
+) -> None:
     async def story(shop: Shop) -> None:
         await shop.create(first, ON)
         await shop.update("bad", {ON_FAILURE: value})

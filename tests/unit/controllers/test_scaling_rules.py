@@ -136,7 +136,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
-def test_rules(case: Case) -> None:
+def test_replicas_are_limited_by_bounds_stabilization_and_policies(case: Case) -> None:
     answer = allowed(case.asked, case.current, **case.rest)
     said = (answer.replicas, answer.limited.reason, answer.able.reason)
     assert said == (case.want, case.limited, case.able)
@@ -166,7 +166,7 @@ rules = st.fixed_dictionaries(
         st.tuples(st.none() | st.integers(-40, 40), st.floats(0, 4000)), max_size=5
     ).map(tuple),
 )
-def test_the_bounds_hold_whatever_happened_before(
+def test_replicas_stay_within_min_and_max_for_any_history(
     asked: int, bounds: list[int], behavior: Json | None, recent: Any, changes: Any
 ) -> None:
     least, current, most = bounds

@@ -59,7 +59,7 @@ async def state(w: World, name: str) -> tuple[str, str] | None:
     return ready["status"], ready["reason"]
 
 
-def test_addresses_come_from_further_ranges_when_the_first_is_full() -> None:
+def test_cluster_ips_come_from_extra_service_cidrs_when_the_first_is_full() -> None:
     async def story(w: World) -> None:
         await add(w, "a-single-address", "192.0.2.9/32")
         await add(w, "more", "fd00::/64", "192.0.2.0/30")
@@ -75,7 +75,7 @@ def test_addresses_come_from_further_ranges_when_the_first_is_full() -> None:
 
 
 @pytest.mark.parametrize("way_out", ["delete the Service", "cover the address"])
-def test_a_range_stays_while_a_service_needs_it(way_out: str) -> None:
+def test_service_cidr_is_not_deleted_while_a_service_uses_it(way_out: str) -> None:
     async def story(w: World) -> None:
         async with controller(w):
             await add(w, "more", "192.0.2.0/24")
@@ -120,7 +120,9 @@ def test_no_service_gets_an_address_once_the_deletion_of_its_range_has_begun() -
         (["192.0.2.0/24", "198.51.100.0/24"], "one IP for each IP family"),
     ],
 )
-def test_only_a_second_family_may_be_added(cidrs: list[str], refusal: str) -> None:
+def test_service_cidr_update_may_only_add_a_second_ip_family(
+    cidrs: list[str], refusal: str
+) -> None:
     async def story(w: World) -> None:
         await add(w, "more", "192.0.2.0/24")
         change = w.api.patch(SERVICE_CIDR, "more", orjson.dumps({"spec": {"cidrs": cidrs}}))

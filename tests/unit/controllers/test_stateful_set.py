@@ -161,7 +161,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_reconcile(case: Case) -> None:
+def test_pods_are_created_updated_and_deleted_by_ordinal(case: Case) -> None:
     actions = decide(stateful_set(case.replicas, **case.spec), *case.pods).actions
     assert brief(actions) == case.want
 
@@ -171,7 +171,7 @@ def only_pod(actions: Any) -> Json:
     return body
 
 
-def test_a_pod_has_a_name_a_host_name_and_claims_of_its_own() -> None:
+def test_pod_gets_its_own_name_hostname_and_pvcs() -> None:
     own = template("nginx:2")
     own["spec"]["volumes"] = [{"name": "data", "emptyDir": {}}, {"name": "tmp", "emptyDir": {}}]
     sts = stateful_set(template=own, **WITH_DATA)
@@ -199,7 +199,7 @@ def test_a_pod_has_a_name_a_host_name_and_claims_of_its_own() -> None:
     assert claim.body["spec"] == DATA["spec"]
 
 
-def test_events_are_in_the_words_of_upstream() -> None:
+def test_event_messages_match_upstream() -> None:
     actions = decide(stateful_set(**WITH_DATA)).actions
     told = [a.telling for a in actions if isinstance(a, Create) and a.telling is not None]
     assert [t.success for t in told] == [
@@ -212,14 +212,14 @@ def test_events_are_in_the_words_of_upstream() -> None:
     )
 
 
-def test_below_the_partition_a_pod_is_made_as_it_was() -> None:
+def test_pod_below_the_partition_is_recreated_from_the_old_revision() -> None:
     sts = stateful_set(**rolling(partition=2))
     assert only_pod(decide(sts, old(0)).actions)["spec"]["containers"][0]["image"] == "nginx:1"
     last = only_pod(decide(sts, old(0), old(1)).actions)
     assert last["spec"]["containers"][0]["image"] == "nginx:2"
 
 
-def test_counters() -> None:
+def test_status_counters_are_computed_from_pods() -> None:
     counted = status_of(decide(stateful_set(), old(0), old(1, **DOWN), new(2, **GOING)).actions)
     assert counted == {
         "observedGeneration": 1,
@@ -236,13 +236,13 @@ def test_counters() -> None:
     assert done["currentReplicas"] == done["updatedReplicas"] == 3
 
 
-def test_a_stale_cache_decides_the_status_only_and_not_for_this_generation() -> None:
+def test_stale_cache_updates_only_status_and_not_observed_generation() -> None:
     actions = decide(stateful_set(), new(0), current=False).actions
     assert brief(actions) == []
     assert "observedGeneration" not in status_of(actions)
 
 
-def test_the_template_gets_its_revision_before_any_pod() -> None:
+def test_controller_revision_is_created_before_any_pod() -> None:
     sts = stateful_set(image="nginx:3")
     [(verb, kind, _)] = brief(decide(sts).actions)  # type: ignore[misc]
     assert (verb, kind) == ("create", "ControllerRevision")
@@ -250,7 +250,7 @@ def test_the_template_gets_its_revision_before_any_pod() -> None:
     assert (brief(taken), status_of(taken)["collisionCount"]) == ([], 1)
 
 
-def test_revisions_beyond_the_limit_go_unless_a_partition_holds_on_to_them() -> None:
+def test_old_revisions_are_deleted_unless_a_partition_still_uses_them() -> None:
     pods = [new(n) for n in range(3)]
     done = {"currentRevision": NEW.metadata.name}
     sts = stateful_set(status=done, revisionHistoryLimit=0)
@@ -259,13 +259,13 @@ def test_revisions_beyond_the_limit_go_unless_a_partition_holds_on_to_them() -> 
     assert brief(decide(held, old(0), old(1), new(2)).actions) == []
 
 
-def test_it_looks_again_when_a_pod_becomes_available() -> None:
+def test_stateful_set_is_requeued_when_min_ready_seconds_elapse() -> None:
     sts = stateful_set(minReadySeconds=60)
     result = decide(sts, new(0, ready_for_s=50))
     assert (brief(result.actions), result.again_s) == ([], pytest.approx(10))
 
 
-def test_an_adopted_pod_gets_the_labels_of_its_name() -> None:
+def test_adopted_pod_gets_pod_name_and_index_labels() -> None:
     adopted = owned("StatefulSet", "web-0", NEW.metadata.name)
     [patch] = [a for a in decide(stateful_set(1), adopted).actions if isinstance(a, Patch)][1:]
     assert patch.body["metadata"]["labels"] == {
@@ -307,7 +307,7 @@ def test_claims_get_the_owner_that_the_retention_policy_asks_for(
             assert brief(actions) == [("patch", "data-web-1"), *gone(1)]  # in this order
 
 
-def test_claims_of_others_are_left_alone() -> None:
+def test_pvcs_controlled_by_another_owner_are_left_alone() -> None:
     sts = stateful_set(
         1, persistentVolumeClaimRetentionPolicy={"whenDeleted": "Delete"}, **WITH_DATA
     )
@@ -316,7 +316,7 @@ def test_claims_of_others_are_left_alone() -> None:
         assert brief(decide(sts, new(0), claims=claim(0, other)).actions) == []
 
 
-def test_a_pod_is_not_made_while_its_claim_is_about_to_go() -> None:
+def test_pod_is_not_created_while_its_pvc_is_about_to_be_deleted() -> None:
     going = decide(stateful_set(**WITH_DATA), claims=claim(0, **GOING)).actions
     assert brief(going) == ["FailedCreate"]
     policy = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
@@ -336,13 +336,13 @@ def test_a_pod_is_not_made_on_the_claim_of_a_deleted_set_of_the_same_name() -> N
         assert made in brief(decide(sts, claims=claim(0, *owners)).actions)
 
 
-def test_a_pod_that_waits_gets_a_claim_that_was_deleted_again() -> None:
+def test_deleted_pvc_of_a_pending_pod_is_recreated() -> None:
     waiting = new(0, phase="Pending", ready=False)
     actions: list[Action] = list(decide(stateful_set(**WITH_DATA), waiting).actions)
     assert brief(actions) == [("create", "PersistentVolumeClaim", "data-web-0")]
 
 
-def test_another_owner_of_a_claim_is_written_back_as_it_was() -> None:
+def test_other_owner_references_of_a_pvc_are_preserved() -> None:
     sts = stateful_set(
         1, persistentVolumeClaimRetentionPolicy={"whenDeleted": "Delete"}, **WITH_DATA
     )
@@ -353,7 +353,7 @@ def test_another_owner_of_a_claim_is_written_back_as_it_was() -> None:
 
 
 @pytest.mark.parametrize(("spec", "count"), [({}, 1), (PARALLEL, 501)])
-def test_a_pass_costs_what_exists_and_not_what_replicas_says(spec: Json, count: int) -> None:
+def test_reconcile_cost_does_not_grow_with_spec_replicas(spec: Json, count: int) -> None:
     pods, sts = (old(0), old(10**9, phase="Failed")), stateful_set(2**31 - 1, **spec, **WITH_DATA)
     actions = decide(sts, *pods).actions
     assert sum(isinstance(each, Create) and each.kind == POD for each in actions) == count

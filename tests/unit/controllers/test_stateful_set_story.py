@@ -85,7 +85,7 @@ def revision(pod: Pod) -> str:
 
 @pytest.mark.parametrize("most_away", [1, 2])
 @pytest.mark.parametrize("seed", range(4))
-def test_pods_come_and_go_in_order(seed: int, most_away: int) -> None:
+def test_pods_are_created_and_deleted_in_ordinal_order(seed: int, most_away: int) -> None:
     async def main() -> None:
         order = Order(most_away)
         async with SetStory(seed, StatefulSetController, order) as story:
@@ -108,7 +108,7 @@ def test_pods_come_and_go_in_order(seed: int, most_away: int) -> None:
 
 @pytest.mark.parametrize("policy", ["OrderedReady", "Parallel"])
 @pytest.mark.parametrize("seed", range(3))
-def test_whatever_happens_each_name_ends_up_with_one_pod(seed: int, policy: str) -> None:
+def test_each_ordinal_converges_to_one_pod_under_random_faults(seed: int, policy: str) -> None:
     """Pods fail and vanish, the set is resized, and writes arrive after their sender's death."""
 
     async def main() -> None:

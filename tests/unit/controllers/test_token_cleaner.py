@@ -40,7 +40,9 @@ def secret(name: str, expiration: str, kind: str = TOKEN) -> dict[str, Any]:
         ({**secret("a", ""), "data": {"expiration": "?"}}, None),
     ],
 )
-def test_when_a_token_expires(body: dict[str, Any], expected: float | None) -> None:
+def test_expiry_is_read_from_the_bootstrap_token_secret(
+    body: dict[str, Any], expected: float | None
+) -> None:
     assert token_expiry_s(msgspec.json.decode(orjson.dumps(body), type=Secret)) == expected
 
 

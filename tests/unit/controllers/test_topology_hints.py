@@ -60,7 +60,9 @@ PODS = [
         ),
     ],
 )
-def test_traffic_distribution(distribution: str | None, hints: list[Json | None]) -> None:
+def test_hints_follow_the_traffic_distribution_field(
+    distribution: str | None, hints: list[Json | None]
+) -> None:
     [create] = endpoints.reconcile(service(trafficDistribution=distribution), PODS, NODES, [])
     assert isinstance(create, Create)
     found = {e["addresses"][0]: e.get("hints") for e in create.body["endpoints"]}
@@ -90,7 +92,9 @@ def test_traffic_distribution(distribution: str | None, hints: list[Json | None]
         ([], {}),
     ],
 )
-def test_shares_of_the_zones(nodes: list[Node], shares: dict[str, float]) -> None:
+def test_zone_shares_are_computed_from_node_cpu(
+    nodes: list[Node], shares: dict[str, float]
+) -> None:
     assert zone_cpu_shares(nodes) == pytest.approx(shares)
 
 
@@ -111,7 +115,9 @@ def test_shares_of_the_zones(nodes: list[Node], shares: dict[str, float]) -> Non
         ),
     ],
 )
-def test_allocation(count: int, shares: dict[str, float], want: Any) -> None:
+def test_endpoints_are_allocated_to_zones_by_share(
+    count: int, shares: dict[str, float], want: Any
+) -> None:
     found = allocate_to_zones(count, shares)
     assert found == want
 
@@ -127,7 +133,7 @@ def zones_of(*slices: list[Json]) -> Counter[str]:
     return Counter(e["hints"]["forZones"][0]["name"] for each in slices for e in each)
 
 
-def test_a_large_zone_gets_endpoints_of_others() -> None:
+def test_large_zone_is_hinted_endpoints_from_other_zones() -> None:
     """The example of the module; then the same endpoints keep their hints."""
     shares = {"a": 2 / 3, "b": 1 / 3}
     first = slice_of(*"aabbbb")
@@ -143,7 +149,7 @@ def test_a_large_zone_gets_endpoints_of_others() -> None:
     assert zones_of(even) == {"a": 3, "b": 3}
 
 
-def test_mode_auto_tells_whether_there_are_hints() -> None:
+def test_topology_mode_auto_emits_hints_enabled_or_disabled_events() -> None:
     auto = service(
         {"service.kubernetes.io/topology-mode": "Auto"}, trafficDistribution="PreferClose"
     )

@@ -28,7 +28,7 @@ from wherry.api.objects.storage import (
 from wherry.scheduler import loop
 
 
-def test_the_life_of_a_static_volume() -> None:
+def test_static_pv_goes_through_binding_scheduling_and_claim_lost() -> None:
     async def told(s: Story) -> None:
         await s.create(pod_with("p", volumes=mounts("data")))
         assert 'persistentvolumeclaim "data" not found' in s.said("p")
@@ -61,7 +61,7 @@ def test_the_life_of_a_static_volume() -> None:
     play(told)
 
 
-def test_a_pod_that_lacked_a_node_first_still_hears_of_its_claim() -> None:
+def test_pod_pending_for_a_node_is_retried_when_its_pvc_binds() -> None:
     async def told(s: Story) -> None:
         for name in ("n1", "n2"):
             await s.delete(NODE, name)
@@ -75,7 +75,7 @@ def test_a_pod_that_lacked_a_node_first_still_hears_of_its_claim() -> None:
     play(told)
 
 
-def test_which_volume_a_claim_gets() -> None:
+def test_pvc_binds_the_smallest_matching_pv() -> None:
     async def told(s: Story) -> None:
         await s.create(
             volume("tiny", "1Mi"),
@@ -112,7 +112,9 @@ def test_which_volume_a_claim_gets() -> None:
     play(told)
 
 
-def test_provisioning_and_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pvcs_are_handed_to_the_external_provisioner_and_resizer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(loop, "MAX_CALLS", 2)  # as many as there are pods that wait
 
     async def told(s: Story) -> None:
@@ -159,7 +161,7 @@ def test_provisioning_and_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
     play(told)
 
 
-def test_delete_and_recycle() -> None:
+def test_released_pvs_follow_delete_and_recycle_reclaim_policies() -> None:
     async def told(s: Story) -> None:
         for name in ("delete", "recycle"):
             await s.create(
@@ -223,7 +225,7 @@ def test_pods_of_a_new_claim_of_the_same_name_do_not_hold_up_recycling() -> None
 
 
 @pytest.mark.parametrize("spec", [{"claimRef": None}, {"persistentVolumeReclaimPolicy": "Retain"}])
-def test_a_volume_that_is_taken_back_loses_its_recycler(spec: dict[str, object]) -> None:
+def test_recycler_pod_is_deleted_when_the_pv_is_taken_back(spec: dict[str, object]) -> None:
     async def told(s: Story) -> None:
         await s.create(volume("v", node="n2", persistentVolumeReclaimPolicy="Recycle"), claim("c"))
         await s.delete(PVC, "c")
@@ -249,7 +251,7 @@ def test_an_ephemeral_claim_belongs_to_its_pod() -> None:
     play(told)
 
 
-def test_old_objects_get_their_finalizer_and_attributes_are_protected() -> None:
+def test_volume_attributes_class_in_use_is_protected_by_a_finalizer() -> None:
     async def told(s: Story) -> None:
         gold = manifest(VOLUME_ATTRIBUTES_CLASS, "gold", driverName="d", parameters={"a": "b"})
         await s.create(gold, claim("c", volumeAttributesClassName="gold"))
@@ -296,7 +298,7 @@ def test_a_disk_moves_only_after_it_is_unmounted_and_detached(node_is: str) -> N
     play(told)
 
 
-def test_attachments_follow_the_driver_and_those_of_users_stay() -> None:
+def test_attachments_follow_attach_required_and_user_made_ones_are_kept() -> None:
     async def told(s: Story) -> None:
         spec = {"attacher": "a", "nodeName": "n9", "source": {"persistentVolumeName": "v"}}
         await s.create(manifest(CSI_DRIVER, "disks.example.com", spec={"attachRequired": False}))
@@ -317,7 +319,7 @@ def test_attachments_follow_the_driver_and_those_of_users_stay() -> None:
     play(told)
 
 
-def test_a_read_write_once_pod_claim_is_handed_on() -> None:
+def test_read_write_once_pod_pvc_passes_to_the_next_pod() -> None:
     async def told(s: Story) -> None:
         alone = ["ReadWriteOncePod"]
         await s.create(volume("v", node="n1", accessModes=alone), claim("c", accessModes=alone))
@@ -330,7 +332,7 @@ def test_a_read_write_once_pod_claim_is_handed_on() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_each_claim_gets_a_volume_of_its_own_whatever_dies(seed: int) -> None:
+def test_each_pvc_gets_its_own_pv_despite_controller_crashes(seed: int) -> None:
     async def told(s: Story) -> None:
         nodes = {f"v{n}": f"n{n % 2 + 1}" for n in range(6)}
         await s.create(storage_class(provisioner="kubernetes.io/no-provisioner"))

@@ -10,5 +10,5 @@ from support.world.stories import STORIES
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)
-def test_story(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
+def test_simulated_cluster_scenario_passes(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
     virtual_loop.run(story())

@@ -70,7 +70,7 @@ def test_an_edit_keeps_what_others_changed_or_names_the_conflict(mine, theirs, c
         ({}, {"metadata.uid": "2"}, "another one has its name"),
     ],
 )
-def test_an_edit_is_of_the_object_that_was_read(mine, theirs, message) -> None:
+def test_edit_is_rejected_if_the_object_identity_changed(mine, theirs, message) -> None:
     with pytest.raises(BadRequestError, match=message):
         merge_edit(READ, to_editor_yaml(changed(READ, mine)), changed(READ, theirs))
 
@@ -80,7 +80,7 @@ def test_an_edit_is_of_the_object_that_was_read(mine, theirs, message) -> None:
 @example("1e3")
 @example("a\x85b")
 @example(" a\r\n\n")
-def test_the_editor_reads_back_what_it_shows(text: str) -> None:
+def test_editor_yaml_round_trips(text: str) -> None:
     value = {"key": text, text[:50]: [text]}
     assert decode_all(encode_all([value], allow_unicode=True))[0].value == value
 
@@ -107,19 +107,19 @@ def test_the_form_makes_a_deployment_and_its_service() -> None:
     [{"name": " "}, {"replicas": "-1"}, {"port": "²"}, {"command": "a '"}, {"environment": "A"}],
     ids=str,
 )
-def test_the_form_refuses_what_it_cannot_read(bad) -> None:
+def test_form_rejects_invalid_input(bad) -> None:
     with pytest.raises(BadRequestError):
         objects_from_form(
             DeployForm(**{"name": "web", "image": "nginx", "namespace": "shop"} | bad)
         )
 
 
-def test_in_json_the_later_of_two_keys_counts() -> None:
+def test_last_duplicate_json_key_wins() -> None:
     text = '{"apiVersion": "v1", "kind": "Pod", "kind": "Secret", "metadata": {"name": "a"}}'
     assert [each["kind"] for each in objects_from_yaml(text)] == ["Secret"]
 
 
-def test_yaml_may_be_a_list_and_come_from_windows() -> None:
+def test_yaml_input_accepts_list_kind_bom_and_crlf() -> None:
     items = "- {apiVersion: v1, kind: Pod, metadata: {name: a}}\r\n"
     items += "- {apiVersion: v1, kind: Namespace, metadata: {name: b}}\r\n"
     objects = objects_from_yaml(f"\ufeff---\r\n---\r\nkind: List\r\nitems:\r\n{items}")
@@ -145,7 +145,7 @@ def test_yaml_that_is_no_object_is_refused(text: str) -> None:
         objects_from_yaml(text)
 
 
-def test_a_command_is_quoted_and_has_the_users_flags_before_the_containers_command() -> None:
+def test_kubectl_command_is_quoted_with_user_flags_before_the_double_dash() -> None:
     line = action_requests.format_command_line(
         ["--context=a b"], ["exec", "$(x)", "--", "sh"], "EOF\n$y\n"
     )
@@ -169,14 +169,14 @@ def test_a_paused_deployment_is_not_restarted() -> None:
     ],
     ids=["owned", "daemon", "static", "bare", "finished", "emptyDir"],
 )
-def test_a_drain_judges_pods_as_kubectl_does(changes, stays, needs) -> None:
+def test_drain_classifies_pods_as_kubectl_does(changes, stays, needs) -> None:
     pod = {"metadata": {"ownerReferences": [{"kind": "Job", "controller": True}]}, "spec": {}}
     judged = action_requests.decide_drain(changed(pod, changes))
     assert (bool(judged.stays), judged.needs) == (stays, needs)
 
 
 @pytest.mark.parametrize(("orphan", "policy"), [(True, "Orphan"), (False, "Background")])
-def test_keep_its_pods_orphans_them(orphan: bool, policy: str) -> None:
+def test_delete_with_keep_pods_option_uses_orphan_propagation(orphan: bool, policy: str) -> None:
     plan = action_requests.delete_request(DEPLOYMENT, READ, orphan=orphan)
     assert plan.body == {"preconditions": {"uid": "1"}, "propagationPolicy": policy}
     assert ("--cascade=orphan" in plan.arguments) is orphan

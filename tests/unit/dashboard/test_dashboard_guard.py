@@ -20,7 +20,7 @@ def ask(guard, query):
     return sent[-1]["body"].decode()
 
 
-def test_the_code_buys_the_key_once():
+def test_login_code_is_exchanged_for_the_key_only_once():
     guard = AccessMiddleware(None, HOST)
     code = guard.code
     asked = ["code=wrong", f"key={code}", f"code={code}", f"code={code}", "code=", ""]
@@ -29,7 +29,7 @@ def test_the_code_buys_the_key_once():
 
 
 @pytest.mark.parametrize(("kind", "path"), [("websocket", "/any"), ("http", SOCKET_PATH)])
-def test_only_the_key_opens_a_channel_for_data(kind, path):
+def test_data_connection_requires_the_session_key(kind, path):
     reached = []
 
     async def app(scope, _receive, _send):

@@ -40,7 +40,7 @@ def test_a_line_has_its_time_and_no_control_characters(stamped, time_ns, text) -
         ("fine", None),
     ],
 )
-def test_a_search_is_a_pattern_or_else_text(typed, parts) -> None:
+def test_log_search_is_a_regex_with_fallback_to_plain_text(typed, parts) -> None:
     assert LogSearch(typed).split_by_matches("é Error [1") == parts
 
 
@@ -58,7 +58,7 @@ def test_the_tail_keeps_the_newest_lines(text, kept) -> None:
     assert tail.dropped
 
 
-def test_the_old_lines_of_another_pod_are_sorted_in() -> None:
+def test_older_lines_from_another_pod_are_merged_by_time() -> None:
     tail = LogBuffer()
     at_end = []
     for second in (10, 20, 19, 15):
@@ -72,7 +72,7 @@ def raft(leader: str, term: int, down: str = "") -> Raft:
     return Raft(leader, term, tuple(Member(n, n, problem="gone" * (n in down)) for n in "abc"))
 
 
-def test_an_election_is_told_step_by_step() -> None:
+def test_leader_election_is_reported_step_by_step() -> None:
     states = [raft("a", 1), raft("", 1, "a"), raft("b", 2, "a"), raft("b", 2), raft("b", 2)]
     told = [
         [n.text for n in detect_raft_events(*pair)]
@@ -89,7 +89,7 @@ def test_an_election_is_told_step_by_step() -> None:
     assert tones == ["fine", "waiting", "waiting", "broken"]
 
 
-def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
+def test_controller_writes_are_attributed_to_the_user_write_by_ownership() -> None:
     controller = "system:serviceaccount:kube-system:some-controller"
     writes = [
         (0, "ann", "deployment", ""),
@@ -121,5 +121,5 @@ def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
     [("ab ac bd cd ad", "a bc d"), ("za ab ba", "z a b"), ("aa", "a"), ("ab ba", "a b")],
     ids=["diamond", "circle", "itself", "only a circle"],
 )
-def test_callers_stand_left_of_those_that_they_call(calls, laid_out) -> None:
+def test_call_graph_places_callers_left_of_callees(calls, laid_out) -> None:
     assert " ".join(map("".join, arrange_in_columns(map(tuple, calls.split())))) == laid_out

@@ -14,7 +14,7 @@ from wherry.dashboard.views.ownership_tree import MAX_CHILDREN, TreeNode, build_
 
 
 @pytest.mark.parametrize("name", ["web", "system:node", "a b?c#d&e", "<b>", "ü", "a\\b"])
-def test_an_objects_url_leads_back_to_it(name):
+def test_object_url_round_trips(name):
     assert parse_location(object_path(CLUSTER_ROLE, name) + "?tab=yaml").path_segments[1:] == [name]
 
 
@@ -25,7 +25,7 @@ def test_no_url_names_another_host(url):
     assert path[1] not in "/\\"
 
 
-def test_links_keep_the_namespace_and_the_moment_only():
+def test_links_keep_only_the_namespace_and_time_parameters():
     place = parse_location("/pods?ns=shop&at=2026-03-01T03:00:00Z&q=web")
     assert place.with_path("/nodes").url == "/nodes?ns=shop&at=2026-03-01T03:00:00Z"
     assert place.with_query(at="").url == "/pods?ns=shop&q=web"
@@ -48,11 +48,11 @@ def test_links_keep_the_namespace_and_the_moment_only():
         ({"Type": "ClusterIP"}, "plain"),
     ],
 )
-def test_tone(cells, tone):
+def test_row_severity_is_derived_from_its_cells(cells, tone):
     assert health_tone(cells) == tone
 
 
-def test_ages_become_times_that_the_browser_counts_from():
+def test_age_cells_are_converted_to_timestamps():
     names = ("Name", "Ready", "Status", "Restarts", "Last Seen", "Age", "Paused")
     meta = {"name": "5m", "creationTimestamp": "1970-01-01T00:00:07Z"}
     cells = ["5m", "0/1", "Error", "3 (2m5s ago)", "1h", "9h", False]
@@ -72,7 +72,7 @@ def test_a_server_without_tables_gives_names_and_ages():
     assert [row.cells for row in parse_rows(listed, parse_columns(listed), 0)] == [["a", ""]]
 
 
-def test_a_resource_that_only_has_subresources_is_no_kind():
+def test_resource_with_only_subresources_is_not_listed_as_a_kind():
     entries = [{"resource": "consoles", "scope": "Namespaced", "subresources": [{}]}]
     group = {
         "metadata": {"name": "a.example"},
@@ -81,13 +81,13 @@ def test_a_resource_that_only_has_subresources_is_no_kind():
     assert list(parse_served(orjson.dumps({"items": [group]}))) == []
 
 
-def test_titles():
+def test_page_titles_are_pluralized_kind_names():
     metrics = Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
     titles = [plural_title(kind) for kind in (POD, NETWORK_POLICY, metrics)]
     assert titles == ["Pods", "NetworkPolicies", "PodMetrics"]
 
 
-def test_a_secrets_values_are_hidden_in_both_places():
+def test_secret_values_are_hidden_in_data_and_last_applied_annotation():
     meta = {"name": "db", "annotations": {LAST_APPLIED: '{"data":{"password":"c2VjcmV0"}}'}}
     shown = to_yaml(hide_values({"metadata": meta, "data": {"password": "c2VjcmV0"}}))
     assert "password: (hidden)" in shown
@@ -99,7 +99,7 @@ def found(name, owner, tone="fine", kind=POD):
     return TreeNode(kind, kind.kind, name, "default", tone), meta
 
 
-def test_a_tree_shows_the_worst_dependents_and_ends_in_a_circle():
+def test_owner_tree_lists_broken_dependents_first_and_stops_at_cycles():
     root = found("web", "web-z", kind=DEPLOYMENT)
     pods = [found(f"web-{n:02}", "web") for n in range(20)]
     tree = build_tree(root, [root, *pods, found("web-z", "web", "broken"), found("other", "else")])

@@ -134,7 +134,7 @@ YES = [
 
 
 @pytest.mark.parametrize("case", YES, ids=lambda c: f"{c.name} {c.type.name}")
-def test_what_there_is(case: Case) -> None:
+def test_existing_names_resolve_as_the_dns_specification_says(case: Case) -> None:
     found = ask(case.name, case.type)
     assert found is not None
     assert found.rcode is Rcode.NOERROR
@@ -176,7 +176,9 @@ NOT_OURS = ["example.org", "local", "xcluster.local", "9.9.9.9.in-addr.arpa", "i
 
 
 @pytest.mark.parametrize(("name", "wanted"), NO_DATA)
-def test_a_name_without_that_type_is_no_error(name: str, wanted: RecordType) -> None:
+def test_existing_name_without_the_record_type_returns_nodata(
+    name: str, wanted: RecordType
+) -> None:
     found = ask(name, wanted)
     assert found is not None
     assert (found.rcode, found.records) == (Rcode.NOERROR, ())
@@ -185,23 +187,23 @@ def test_a_name_without_that_type_is_no_error(name: str, wanted: RecordType) -> 
 
 @pytest.mark.parametrize("name", NO_NAME)
 @pytest.mark.parametrize("wanted", [RecordType.A, RecordType.AAAA, RecordType.SRV])
-def test_a_name_that_is_not_there(name: str, wanted: RecordType) -> None:
+def test_unknown_name_returns_nxdomain(name: str, wanted: RecordType) -> None:
     assert ask(name, wanted) == DnsAnswer(Rcode.NXDOMAIN, authority=(DOMAIN.soa,))
 
 
 @pytest.mark.parametrize("name", NOT_OURS)
-def test_other_names_are_not_ours(name: str) -> None:
+def test_names_outside_the_cluster_domain_are_not_answered(name: str) -> None:
     assert ask(name) is None
 
 
-def test_an_alias_says_where_to_go_on() -> None:
+def test_external_name_service_returns_a_cname_to_follow() -> None:
     found = ask("out.ns.svc.cluster.local", RecordType.AAAA)
     assert found is not None
     assert found.chase == ("www", "example", "org")
     assert [r.type for r in found.records] == [RecordType.CNAME]
 
 
-def test_addresses_come_with_srv() -> None:
+def test_srv_answer_includes_addresses_as_additional_records() -> None:
     found = ask("_http._tcp.db.ns.svc.cluster.local", RecordType.SRV)
     assert found is not None
     assert sorted(show(r) for r in found.additional) == ["10.244.1.3", "10.244.2.3"]
@@ -242,7 +244,7 @@ records = st.builds(
 
 
 @given(puts=st.lists(records), removed=st.sets(st.sampled_from("abc")))
-def test_a_zone_that_changed_equals_one_made_anew(
+def test_incrementally_updated_zone_equals_a_rebuilt_zone(
     puts: list[ServiceRecord], removed: set[str]
 ) -> None:
     changed = Zone()
@@ -261,7 +263,7 @@ def test_a_zone_that_changed_equals_one_made_anew(
     wanted=st.sampled_from(list(RecordType)),
     labels=st.lists(st.sampled_from(["a", "ns", "svc", "pod", "_http", "_tcp", "10-244-0-1", "x"])),
 )
-def test_no_name_is_there_and_not_there(
+def test_name_existence_does_not_depend_on_the_query_type(
     one: ServiceRecord, wanted: RecordType, labels: list[str]
 ) -> None:
     """The outcome does not depend on the type, and "no" always carries the SOA."""
@@ -275,12 +277,12 @@ def test_no_name_is_there_and_not_there(
 
 
 @given(puts=st.lists(records))
-def test_records_survive_the_disk(puts: list[ServiceRecord]) -> None:
+def test_service_records_round_trip_through_json(puts: list[ServiceRecord]) -> None:
     kept = Zone(puts).records()
     assert msgspec.json.decode(msgspec.json.encode(kept), type=list[ServiceRecord]) == kept
 
 
-def test_clusterset_names_are_those_of_derived_services_and_foreign_without_any() -> None:
+def test_clusterset_names_resolve_only_while_derived_services_exist() -> None:
     def derived(name: str, imported: str) -> ServiceRecord:
         meta = {"name": name, "namespace": "ns", "labels": {IMPORT_LABEL: imported}}
         spec = {"clusterIP": "10.96.0.9", "ports": WEB_PORTS}

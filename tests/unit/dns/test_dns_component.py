@@ -161,7 +161,7 @@ def test_clients_get_the_addresses_in_another_order_each_time() -> None:
     run(main())
 
 
-def test_what_was_known_last_is_answered_while_every_master_is_dead() -> None:
+def test_saved_records_are_served_while_all_masters_are_down() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api, state = FakeApi(clock), MemoryFile()
@@ -226,7 +226,7 @@ def test_the_file_is_written_once_for_many_changes() -> None:
     run(main())
 
 
-def test_other_names_go_upstream_and_failures_are_told() -> None:
+def test_external_names_are_forwarded_and_failures_return_error_codes() -> None:
     async def main() -> None:
         api, upstream = FakeApi(VirtualClock()), OneAddress()
         dns = component(api, MemoryFile(), upstream)
@@ -244,7 +244,7 @@ def test_other_names_go_upstream_and_failures_are_told() -> None:
     run(main())
 
 
-def test_aliases_are_followed_here_and_upstream_and_not_for_ever() -> None:
+def test_cnames_are_followed_locally_and_upstream_with_a_limit() -> None:
     async def main() -> None:
         api, upstream = FakeApi(VirtualClock()), OneAddress()
         await add_service(api)
@@ -279,7 +279,7 @@ def test_aliases_are_followed_here_and_upstream_and_not_for_ever() -> None:
     run(main())
 
 
-def test_a_reply_stays_prepared_until_its_own_service_changes() -> None:
+def test_cached_reply_is_kept_until_its_service_changes() -> None:
     async def main() -> None:
         api = FakeApi(VirtualClock())
         await add_service(api)
@@ -311,7 +311,7 @@ def counted(name: str, **labels: str) -> float:
     ("name", "ttl_s", "kind", "rcode"),
     [("example.org", 30, "success", "NOERROR"), ("gone.org", 10, "denial", "NXDOMAIN")],
 )
-def test_an_answer_is_asked_for_once_within_its_ttl(name, ttl_s, kind, rcode) -> None:
+def test_upstream_answer_is_cached_for_its_ttl(name, ttl_s, kind, rcode) -> None:
     async def main() -> None:
         upstream = OneAddress()
         dns = component(FakeApi(VirtualClock()), MemoryFile(), upstream)
@@ -506,7 +506,7 @@ def test_a_repeated_key_in_the_config_map_gets_an_event() -> None:
     run(main())
 
 
-def test_clients_that_wait_for_one_silent_name_leave_room_for_the_cluster() -> None:
+def test_queries_for_a_slow_upstream_name_do_not_block_other_names() -> None:
     async def main() -> None:
         upstream = OneAddress()
         upstream.takes_s = 4.0

@@ -100,7 +100,9 @@ def outcome(name: str, wanted: RecordType, text: dict[str, str]) -> str:
         ("a.corp.example", RecordType.A, "a.corp.example at 192.0.2.3:53"),
     ],
 )
-def test_a_query(name: str, wanted: RecordType, result: str) -> None:
+def test_corefile_server_and_override_blocks_decide_the_answer(
+    name: str, wanted: RecordType, result: str
+) -> None:
     text = {"a.server": SERVERS, "a.override": OVERRIDES}
     assert outcome(name, wanted, text) == result
     from_windows = {key: "\ufeff" + each.replace("\n", "\r\n") for key, each in text.items()}
@@ -123,7 +125,7 @@ def test_a_query(name: str, wanted: RecordType, result: str) -> None:
         ("a.override", 'template IN A {\nanswer "a IN A {{ .Group.a }}"\n}', "a constant value"),
     ],
 )
-def test_what_has_no_effect_gets_a_remark(key: str, text: str, said: str) -> None:
+def test_unsupported_corefile_directives_produce_a_warning(key: str, text: str, said: str) -> None:
     remarks: list[str] = []
     parse_custom({key: text, "good.override": OVERRIDES}, OWN, remarks.append)
     (remark,) = remarks
@@ -132,7 +134,7 @@ def test_what_has_no_effect_gets_a_remark(key: str, text: str, said: str) -> Non
 
 
 @given(st.lists(st.sampled_from([*(SERVERS + OVERRIDES).split(), '""', *"\n" * 30]), max_size=12))
-def test_only_braces_make_a_text_invalid(words: list[str]) -> None:
+def test_only_unbalanced_braces_make_a_corefile_invalid(words: list[str]) -> None:
     text, refusal = " ".join(words), ""
     try:
         outcome("a.example", RecordType.A, {"a.server": text, "a.override": text})

@@ -65,7 +65,7 @@ def addresses(count: int) -> DnsAnswer:
     ],
     ids=["plain", "EDNS", "EDNS with nonsense", "TCP"],
 )
-def test_replies_fit_and_say_when_something_is_missing(
+def test_replies_fit_the_size_limit_and_set_the_truncated_flag(
     message: bytes, tcp: bool, limit: int
 ) -> None:
     asked = query(message, tcp=tcp)
@@ -109,7 +109,9 @@ def header(flags: int, questions: int = 1) -> bytes:
     ids=["nothing", "short", "a response", "UPDATE", "no question", "none asked", "two",
          "a pointer to itself", "cut off", "class CHAOS", "a long name with EDNS 1", "many records"],
 )  # fmt: skip
-def test_what_is_no_query_of_ours(message: bytes, rcode: int | None) -> None:
+def test_malformed_or_unsupported_queries_are_dropped_or_rejected(
+    message: bytes, rcode: int | None
+) -> None:
     found = parse_query(message, tcp=False)
     assert isinstance(found, RejectedQuery)
     if rcode is None:
@@ -130,7 +132,7 @@ def test_an_unknown_edns_version_is_refused() -> None:
 
 
 @given(message=st.binary(max_size=200))
-def test_no_bytes_break_the_parser(message: bytes) -> None:
+def test_parser_never_raises_on_arbitrary_bytes(message: bytes) -> None:
     parse_query(message, tcp=False)
 
 
@@ -149,13 +151,13 @@ def test_no_damaged_query_breaks_the_server(at: list[tuple[int, int]], edns: boo
 
 
 @pytest.mark.parametrize("target", [("x" * 64,), ("a" * 63,) * 5, ("ü€",)])
-def test_a_name_that_cannot_be_written_is_a_failure_and_no_crash(target: tuple[str, ...]) -> None:
+def test_unencodable_name_returns_servfail(target: tuple[str, ...]) -> None:
     alias = DnsAnswer(records=(ResourceRecord(NAME, RecordType.CNAME, 5, target),))
     assert build_reply(query(packed()), alias)[3] & 0xF == 2
     assert build_query(5, target, 1) is None
 
 
-def test_a_reply_must_be_to_the_question() -> None:
+def test_upstream_reply_must_match_the_question() -> None:
     asked = asking(*NAME)
     right = bytes(DNSRecord.parse(asked).reply().pack())
     assert same_question(asked, right)
@@ -167,7 +169,7 @@ def test_a_reply_must_be_to_the_question() -> None:
     assert parse_reply(b"nonsense", most_ttl_s=30).rcode is Rcode.SERVFAIL
 
 
-def test_a_reply_counts_without_its_records_and_an_error_without_the_question() -> None:
+def test_truncated_reply_and_bare_error_reply_still_match_the_query() -> None:
     asked = asking(*NAME)
     whole = DNSRecord.parse(asked).reply()
     whole.add_answer(*RR.fromZone("a. 5 A 192.0.2.1"))
@@ -180,7 +182,7 @@ def test_a_reply_counts_without_its_records_and_an_error_without_the_question() 
         assert parse_reply(bare, most_ttl_s=30).rcode is rcode
 
 
-def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
+def test_upstream_servers_follow_the_current_resolv_conf() -> None:
     said: list[str] = []
     text = ""
     servers = UpstreamServers([], lambda: text, [("10.96.0.10", 53)], said.append)
@@ -191,19 +193,19 @@ def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
     assert len(said) == 1
 
 
-def test_upstream_servers_that_were_given_stay() -> None:
+def test_explicit_upstream_servers_override_resolv_conf() -> None:
     servers = UpstreamServers([("192.0.2.2", 5353)], lambda: "nameserver 192.0.2.1\n", [], str)
     assert servers() == [("192.0.2.2", 5353)]
 
 
-def test_we_do_not_ask_ourselves() -> None:
+def test_own_address_is_excluded_from_upstream_servers() -> None:
     said: list[str] = []
     servers = [("10.96.0.10", 53), ("192.0.2.1", 53)]
     assert without_own_addresses(servers, [("10.96.0.10", 53)], said.append) == [("192.0.2.1", 53)]
     assert said == ["upstream 10.96.0.10:53 is this server itself; not used"]
 
 
-def test_silent_servers_hold_few_queries_and_leave_room_for_other_servers() -> None:
+def test_unresponsive_upstream_does_not_starve_other_upstreams() -> None:
     class Silent(SocketUpstream):
         async def _query_udp(self, server, message):
             await asyncio.sleep(0 if server == ("192.0.2.2", 53) else 60)

@@ -97,7 +97,7 @@ def why(
     return format_text(explain_with_evidence(kind, name, "default", reader), verbose=verbose)
 
 
-def test_an_image_that_the_node_has_under_another_name() -> None:
+def test_failed_pull_mentions_the_same_image_under_another_name_on_the_node() -> None:
     loaded, asking = node("a"), pod(on="a", status=waiting("ErrImagePull", "no such host"))
     loaded["status"]["images"] = [{"names": ["localhost/shop:1"]}]
     asking["spec"]["containers"][0] |= {"name": "c", "image": "shop:1"}
@@ -220,7 +220,7 @@ RUNNING = {"running": {"startedAt": AGO}}
         ),
     ],
 )
-def test_a_pod_that_is_not_ready(objects: list[Json], cause: str, helps: str) -> None:
+def test_unready_pod_gets_a_cause_and_a_remedy(objects: list[Json], cause: str, helps: str) -> None:
     text = why(POD, "p", *objects)
     assert f"pod/p {cause}" in text
     assert f"What helps: {helps}" in text
@@ -268,7 +268,7 @@ def rollout() -> list[Json]:
     ]
 
 
-def test_a_rollout_that_waits_for_a_pod() -> None:
+def test_stuck_rollout_is_traced_to_its_pending_pod() -> None:
     assert why(DEPLOYMENT, "web", *rollout()).splitlines() == [
         "pod/web-new-1 is Pending, because it does not fit on the only node: "
         "node label disk=ssd is missing (nodes have disk=hdd).",
@@ -282,7 +282,7 @@ def test_a_rollout_that_waits_for_a_pod() -> None:
     ]
 
 
-def test_who_leads_nobody() -> None:
+def test_stale_leader_lease_reports_no_scheduler_or_controller_manager() -> None:
     objects = [pod(), node("a"), lease("kube-scheduler", age_s=600)]
     assert "would fit on a now" in why(POD, "p", *objects)
     assert "nothing, because no scheduler runs" in why(POD, "p", *objects)
@@ -305,12 +305,14 @@ def test_who_leads_nobody() -> None:
         ({}, [], "has no selector and no endpoints"),
     ],
 )
-def test_a_service_without_endpoints(selector: Json, pods: list[Json], said: str) -> None:
+def test_service_without_endpoints_gets_a_cause(
+    selector: Json, pods: list[Json], said: str
+) -> None:
     service = {"metadata": {"name": "s"}, "spec": {"selector": selector, "ports": [{"port": 80}]}}
     assert said in why(SERVICE, "s", of(SERVICE, service), *pods)
 
 
-def test_a_load_balancer_without_an_address() -> None:
+def test_load_balancer_without_an_address_gets_a_cause() -> None:
     endpoint = {"addresses": ["10.244.0.9"], "conditions": {"ready": True}}
     labels = {"kubernetes.io/service-name": "s"}
     piece = {"metadata": {"name": "s-1", "labels": labels}, "endpoints": [endpoint]}
@@ -324,7 +326,7 @@ def test_a_load_balancer_without_an_address() -> None:
     assert "service/s has 1 ready endpoint." in why(SERVICE, "s", *objects)
 
 
-def test_a_quota_that_stops_a_stateful_set() -> None:
+def test_stateful_set_blocked_by_a_quota_suggests_raising_it() -> None:
     db = {"metadata": {"name": "db"}, "spec": {"replicas": 1, "template": template()}, "status": {}}
     refusal = "create Pod db-0 in StatefulSet db failed: exceeded quota: q, requested: pods=1"
     text = why(STATEFUL_SET, "db", of(STATEFUL_SET, db), event("FailedCreate", refusal, "db"))
@@ -332,7 +334,7 @@ def test_a_quota_that_stops_a_stateful_set() -> None:
     assert "raise spec.hard of resourcequota/q." in text
 
 
-def test_a_job_waits_between_attempts() -> None:
+def test_job_in_backoff_reports_when_the_next_pod_starts() -> None:
     ended = {"terminated": {"exitCode": 3, "finishedAt": format_time(NOW - 4)}}
     failed = {**container(ended), "phase": "Failed"}
     selector = {"matchLabels": {"app": "web"}}
@@ -344,7 +346,7 @@ def test_a_job_waits_between_attempts() -> None:
     assert "What comes next: the Job controller starts the next pod in 6 s." in text
 
 
-def test_a_stateful_set_on_a_dead_node() -> None:
+def test_stateful_set_on_a_dead_node_suggests_deleting_the_node() -> None:
     stuck = owned("db", STATEFUL_SET, pod("db-0", on="a", status=container(RUNNING)))
     stuck["metadata"]["deletionTimestamp"] = AGO
     db = {"metadata": {"name": "db"}, "spec": {"replicas": 1, "template": template()}, "status": {}}
@@ -365,13 +367,13 @@ def test_every_kind_gets_an_answer() -> None:
     "status",
     ["well", ["a"], {"phase": 3, "conditions": {"a": "b"}}, {"conditions": [7, {"type": 1}]}],
 )
-def test_a_status_of_an_unusual_form(status: Any) -> None:
+def test_malformed_custom_status_gets_a_neutral_answer(status: Any) -> None:
     boat = Kind("example.com", "v1", "Boat", "boats")
     text = why(boat, "b", of(boat, {"metadata": {"name": "b"}, "status": status}))
     assert text == "boat/b exists, and no component reports anything about it.\n"
 
 
-def test_conditions_of_a_kind_that_nothing_else_is_known_of() -> None:
+def test_hpa_is_explained_by_its_failing_condition() -> None:
     limited = {"type": "ScalingLimited", "status": "False", "reason": "DesiredWithinRange"}
     active = {"type": "ScalingActive", "status": "False", "message": "no metrics of web"}
     scaler = {"metadata": {"name": "web"}, "status": {"conditions": [limited, active]}}
@@ -392,7 +394,7 @@ def test_a_warning_counts_only_if_it_came_after_ready(ready_s: float, said: str)
     assert why(boat, "b", obj, warning).startswith(said)
 
 
-def test_a_deleted_object_tells_its_bad_conditions() -> None:
+def test_terminating_object_reports_its_failing_conditions() -> None:
     boat = Kind("example.com", "v1", "Boat", "boats")
     meta = {"name": "b", "deletionTimestamp": AGO, "finalizers": ["example.com/sink"]}
     status = {"conditions": [{"type": "Failed", "status": "True", "message": "it floats"}]}
@@ -401,7 +403,7 @@ def test_a_deleted_object_tells_its_bad_conditions() -> None:
     )
 
 
-def test_what_a_deletion_in_the_foreground_waits_for() -> None:
+def test_foreground_deletion_is_traced_to_the_blocking_pod() -> None:
     meta = {"deletionTimestamp": AGO, "finalizers": ["foregroundDeletion"]}
     web = of(DEPLOYMENT, {"metadata": {"name": "web", **meta}})
     rs = owned("web", DEPLOYMENT, of(REPLICA_SET, {"metadata": {"name": "web-1", **meta}}))
@@ -412,7 +414,7 @@ def test_what_a_deletion_in_the_foreground_waits_for() -> None:
     assert lines[0].startswith("pod/web-1-a is being deleted, but its node gone no longer exists")
 
 
-def test_a_quota_that_is_used_up() -> None:
+def test_exhausted_quota_names_the_used_up_resource() -> None:
     spent = {
         "hard": {"pods": "2", "requests.cpu": "1"},
         "used": {"pods": "1", "requests.cpu": "1000m"},
@@ -421,7 +423,7 @@ def test_a_quota_that_is_used_up() -> None:
     assert "resourcequota/q is used up for requests.cpu." in why(RESOURCE_QUOTA, "q", quota)
 
 
-def test_a_finalizer_and_who_set_it() -> None:
+def test_blocking_finalizer_is_reported_with_its_field_manager() -> None:
     fields = {"f:metadata": {"f:finalizers": {'v:"example.com/x"': {}}}}
     meta = {"name": "m", "finalizers": ["example.com/x"], "deletionTimestamp": AGO}
     meta["managedFields"] = [{"manager": "my-operator", "fieldsV1": fields}]
@@ -430,7 +432,7 @@ def test_a_finalizer_and_who_set_it() -> None:
     assert "kubectl patch configmap/m -n default --type=merge" in text
 
 
-def test_who_may_not_see_nodes_hears_what_the_scheduler_said() -> None:
+def test_user_without_node_access_gets_only_the_scheduler_message() -> None:
     said = {"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available."}
     status = {"phase": "Pending", "conditions": [said]}
     text = why(POD, "p", pod(status=status), node("secret-node"), forbidden=("Node",))
@@ -459,7 +461,7 @@ def test_details_name_every_node_with_its_plugin_and_its_scores() -> None:
     assert any(line.startswith("  NODE   TOTAL   NodeResourcesFit") for line in lines)
 
 
-def test_nothing_that_users_write_reaches_the_terminal_as_a_command() -> None:
+def test_terminal_escape_sequences_in_object_text_are_neutralized() -> None:
     evil = "\x1b]0;owned\x07\u202ereversed\x9b2J\nWhat helps: rm -rf /"
     answer = Answer(
         Ref(POD, "p"),
@@ -477,7 +479,7 @@ def test_nothing_that_users_write_reaches_the_terminal_as_a_command() -> None:
     assert json.loads(format_json(answer))["details"] == {"events": [{"message": evil}]}
 
 
-def test_how_an_object_is_named() -> None:
+def test_object_argument_is_parsed_into_kind_and_name() -> None:
     assert parse_object(("pod/web",)) == parse_object(("pod", "web")) == ("pod", "web")
     for words in (("web",), ("pod/",), ("pod", "a/b"), ("a", "b", "c"), ("pod/a/b",)):
         with pytest.raises(ConfigError, match="expected TYPE/NAME"):
@@ -488,7 +490,7 @@ def test_how_an_object_is_named() -> None:
         find_kind("pot", served)
 
 
-def test_a_pod_that_waits_for_a_volume_or_a_device() -> None:
+def test_pod_waiting_for_a_pvc_or_device_gets_a_cause() -> None:
     def about(waiting: Json, *objects: claims.Manifest) -> str:
         return " ".join(why(POD, "p", node("a"), waiting, *(of(*o) for o in objects)).split())
 
@@ -504,7 +506,7 @@ def test_a_pod_that_waits_for_a_volume_or_a_device() -> None:
     assert "cannot allocate" in about(using, claims.device_claim("c"), claims.device_class())
 
 
-def test_an_object_of_another_namespace() -> None:
+def test_not_found_error_points_to_the_same_name_in_another_namespace() -> None:
     claim = of(PERSISTENT_VOLUME_CLAIM, {"metadata": {"name": "data", "namespace": "shop"}})
     with pytest.raises(NotFoundError, match='"data" not found; there is one in namespace shop'):
         why(PERSISTENT_VOLUME_CLAIM, "data", claim)

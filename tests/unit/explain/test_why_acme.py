@@ -46,12 +46,12 @@ def record(ready, failed):
         ([record(ready=True, failed=False)], []),
     ],
 )
-def test_the_certificate_of_an_ingress(objects, said):
+def test_ingress_certificate_state_and_reason_are_reported(objects, said):
     found = check_certificates(INGRESS, WEB, CachedReader(MemoryReader(objects)))
     assert [(each.state, each.reason) for each in found] == said
 
 
-def test_the_remedy_is_a_field() -> None:
+def test_certificate_failure_reports_cause_and_remedy_separately() -> None:
     reader = CachedReader(MemoryReader([record(ready=True, failed=True)]))
     (found,) = check_certificates(INGRESS, WEB, reader)
     assert (found.cause.endswith(": refused"), found.helps) == (True, "wait; or not")

@@ -74,25 +74,25 @@ FAR = imported(peer=True)
         ([ON, link()], "NotImported", "east exports it"),
     ],
 )  # fmt: skip
-def test_the_way_to_an_import(objects, reason, words):
+def test_path_to_an_imported_service_ends_with_the_expected_reason(objects, reason, words):
     reader = o.reader(*o.NETWORK, CLIENT, *objects)
     last = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]
     assert (last.reason, words in last.text) == (reason, True), last
 
 
-def test_who_may_not_read_links_is_told_so():
+def test_forbidden_cluster_links_are_reported_in_the_path():
     reader = o.reader(*o.NETWORK, CLIENT, *FAR, link(), forbidden=("ClusterLink",))
     found = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80)
     assert (found.state, found.steps[-1].reason) == ("waiting", "Forbidden")
 
 
-def test_the_service_of_an_import_needs_no_selector():
+def test_imported_service_without_selector_points_to_exporting_clusters():
     answer = explain_with_evidence(SERVICE, DERIVED, "shop", o.reader(*imported()))
     assert "wherry why -n shop service/web in the clusters that export it" in answer.helps
 
 
 @pytest.mark.parametrize(("binding", "told"), [("wherry:mesh", []), ("other", ["pod/web"])])
-def test_a_sidecar_that_nothing_serves_is_a_problem(binding, told):
+def test_sidecar_label_with_the_mesh_disabled_is_a_problem(binding, told):
     pod = WEB | {"metadata": WEB["metadata"] | {"labels": {"wherry.io/sidecar": "true"}}}
     reader = o.reader(*o.NETWORK, CLIENT, pod, made("ClusterRoleBinding", binding) | RBAC)
     assert [each.answer.kubectl_name for each in run_survey(reader, "shop").problems] == told

@@ -44,7 +44,7 @@ def claim(hours_ago: float | None, problem: str = "") -> list[dict]:
         ([*claim(3), ON, o.node("a", "Unknown")], (), {"BackupAvailable"}),
     ],
 )
-def test_reasons(objects, forbidden, reasons):
+def test_pvc_backup_state_yields_the_expected_reasons(objects, forbidden, reasons):
     reader = o.reader(*objects, forbidden=forbidden)
     assert {
         each.reason
@@ -52,7 +52,7 @@ def test_reasons(objects, forbidden, reasons):
     } - {"Bound"} == reasons
 
 
-def test_the_list_and_the_manual():
+def test_missing_backup_is_listed_as_a_problem_and_matches_the_manual():
     reader = o.reader(*claim(None, "node node-2 is not Ready"), ON, o.node("a"))
     assert [each.answer.reason for each in run_survey(reader, "shop").problems] == [
         "NoRecentBackup"
@@ -69,7 +69,7 @@ def test_the_list_and_the_manual():
         (backup.EMPTIED, ("broken", "VolumeEmptied")),
     ],
 )
-def test_what_alerts_send(key, said):
+def test_backup_problem_state_and_reason_follow_the_pvc_annotation(key, said):
     one, volume = claim(3)
     one["metadata"]["annotations"][key] = "x"
     found = run_survey(o.reader(one, volume, ON, o.node("a")), "").problems

@@ -288,7 +288,7 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_state_reason_and_cause(name: str) -> None:
+def test_each_broken_object_gets_the_expected_state_reason_and_cause(name: str) -> None:
     objects, verdict, said = CASES[name]
     kind, meta = BY_NAME[objects[0]["kind"]], objects[0]["metadata"]
     answer = explain_with_evidence(kind, meta["name"], "shop", o.reader(*objects))
@@ -334,7 +334,7 @@ def test_json_keeps_its_keys_and_has_full_references() -> None:
     ("ran_s", "ago_s", "state"),
     [(200, 100, "broken"), (200, 500, "hint"), (200, 4000, "fine"), (1, 20, "broken")],
 )
-def test_a_restarted_container_is_cured_by_running_longer(
+def test_restarted_container_is_healthy_once_it_has_run_long_enough(
     ran_s: int, ago_s: int, state: str
 ) -> None:
     end = {
@@ -364,7 +364,7 @@ def application(name: str, pods: int) -> list[Json]:
     ]
 
 
-def test_one_line_for_each_cause() -> None:
+def test_cluster_summary_prints_one_line_per_root_cause() -> None:
     on_dead = [o.running(f"db-{n}", "10.244.2.1", "b") | {"status": {}} for n in range(2)]
     crashed = o.stuck(
         o.running("x", "10.244.1.1", "a", imagePullSecrets=[{"name": "login"}]),
@@ -419,7 +419,7 @@ def test_pods_without_a_controller_that_fail_alike_are_one_problem() -> None:
     assert format_survey(found, "shop").endswith("Affects 29 other pods.\n")
 
 
-def test_a_claim_is_not_among_those_that_it_affects() -> None:
+def test_broken_pvc_is_not_listed_among_its_own_affected_objects() -> None:
     objects = (
         claim("gone"),
         pod("p", volumes=MOUNTS),
@@ -445,7 +445,7 @@ class Counting:
         return self._reader.list(kind, namespace, fields)
 
 
-def test_more_objects_need_no_more_requests() -> None:
+def test_api_request_count_does_not_grow_with_the_number_of_objects() -> None:
     def requests(size: int) -> Counter[str]:
         objects = [obj for n in range(size) for obj in application(f"web{n}", size)]
         counting = Counting(o.memory(o.node("a"), *objects))

@@ -22,7 +22,7 @@ WEB = Ref(SERVICE, "web", "shop")
 
 
 @pytest.mark.parametrize("name", ["a'b\"$(echo x); `y`", "--all", "two  spaces", "é*"])
-def test_a_name_reaches_kubectl_as_it_is(name: str) -> None:
+def test_names_are_shell_quoted_in_suggested_kubectl_commands(name: str) -> None:
     role = reader_of("deployments") | {"metadata": {"name": name}}
     role["rules"][0]["verbs"] = ["get", "'\n\x1b$(echo x)"]
     answer = explain_with_evidence(ROLE, name, "shop", o.reader(role))
@@ -56,7 +56,7 @@ def test_a_name_that_cannot_be_printed_gets_no_command() -> None:
         ({}, ""),
     ],
 )
-def test_what_would_undo_it(meta: dict, words: str) -> None:
+def test_suggested_patch_names_the_manager_that_would_revert_it(meta: dict, words: str) -> None:
     found = fix.patch_fix(WEB, {}, o.reader(service("web") | {"metadata": {"name": "web", **meta}}))
     assert words in found.undone_by
     assert bool(words) == bool(found.undone_by)
@@ -80,14 +80,14 @@ def test_a_container_that_the_workload_lacks_gets_no_patch() -> None:
     )
 
 
-def test_a_numbered_sibling_is_no_misspelling() -> None:
+def test_name_differing_only_by_number_is_not_suggested_as_a_typo() -> None:
     objects = made("ConfigMap", "settings-1"), workload("web", **using("settings-2"))
     assert "kubectl" not in format_text(
         explain_with_evidence(DEPLOYMENT, "web", "shop", o.reader(*objects))
     )
 
 
-def test_an_odd_object_is_named_and_the_list_goes_on() -> None:
+def test_malformed_object_is_reported_without_aborting_the_summary() -> None:
     odd = service("odd", ports="none")
     nested = made("NetworkPolicy", "odd", {"podSelector": {}, "ingress": [{"ports": [7]}]})
     pod = o.running("app", "10.244.2.7", "a", 80)

@@ -170,7 +170,9 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
 
 
 @pytest.mark.parametrize(("objects", "state", "says"), CASES.values(), ids=CASES)
-def test_state_and_first_line(objects: list[Json], state: str, says: str) -> None:
+def test_state_and_summary_line_follow_references_between_objects(
+    objects: list[Json], state: str, says: str
+) -> None:
     answer = m.why(objects)
     text = format_text(answer)
     assert answer.state == state, text
@@ -181,7 +183,7 @@ def test_state_and_first_line(objects: list[Json], state: str, says: str) -> Non
         assert says in format_survey(found, "")
 
 
-def test_a_blocked_drain_is_not_told_to_uncordon() -> None:
+def test_blocked_drain_does_not_suggest_uncordon() -> None:
     assert "uncordon" not in format_text(m.why([CORDONED, WEB, budget()]))
 
 
@@ -192,7 +194,7 @@ def test_a_blocked_drain_is_not_told_to_uncordon() -> None:
         ("other.test", "add a login for registry.test to secret/login"),
     ],
 )
-def test_a_refused_pull_names_the_secret_that_is_there(host: str, remedy: str) -> None:
+def test_unauthorized_pull_names_the_existing_pull_secret(host: str, remedy: str) -> None:
     text = format_text(m.why([PULLING, m.node("a"), login(host)]))
     assert remedy in text
     assert "other.test" not in text  # that is a value of the Secret
@@ -216,7 +218,7 @@ def test_the_remedy_follows_from_how_a_webhook_fails(error: str, remedy: str) ->
     assert remedy in m.why([TASK, refusal, webhook(), *o.served("web", WEB), WEB]).helps
 
 
-def test_only_the_leftover_of_two_stale_apis_is_deleted() -> None:
+def test_only_the_api_service_whose_service_is_gone_gets_a_delete_command() -> None:
     objects = [
         terminating("a.test", "b.test"),
         api("a.test", "gone"),
@@ -229,7 +231,7 @@ def test_only_the_leftover_of_two_stale_apis_is_deleted() -> None:
     assert "repair the server of apiservice/v1.b.test" in answer.helps
 
 
-def test_what_may_not_be_read_is_named() -> None:
+def test_forbidden_resources_are_listed_as_unchecked() -> None:
     objects = [USES_SECRET, m.node("a"), m.failing("Repository", "charts", "no login")]
     assert "secrets in shop" in " ".join(m.why(objects, forbidden=("Secret",)).unchecked)
     for kind, named in (

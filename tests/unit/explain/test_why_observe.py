@@ -200,7 +200,7 @@ CLUES: dict[str, tuple[Json, str, str]] = {
 
 
 @pytest.mark.parametrize("name", CLUES)
-def test_the_manifest_explains_the_output(name: str) -> None:
+def test_log_line_is_explained_from_the_pod_manifest(name: str) -> None:
     pod, line, said = CLUES[name]
     answer = why(POD, "app", o.stuck(pod, CRASHED), *SURROUNDINGS, log=line)
     assert said in format_text(answer)
@@ -208,7 +208,7 @@ def test_the_manifest_explains_the_output(name: str) -> None:
     assert not line or line not in str(to_json(answer) | {"output": []})
 
 
-def test_a_policy_explains_a_timeout_of_a_pod_that_is_ready() -> None:
+def test_network_policy_explains_a_timeout_logged_by_a_ready_pod() -> None:
     objects = (env(URL="http://db/"), *SURROUNDINGS)
     assert why(POD, "app", *objects, log="request timed out").state == "fine"
     closed = why(POD, "app", *objects, policy("closed"), log="request timed out")
@@ -226,7 +226,7 @@ def test_a_policy_explains_a_timeout_of_a_pod_that_is_ready() -> None:
     ],
     ids=["the closed port", "no port", "no port, and all are closed", "a port that is cut"],
 )
-def test_a_caller_does_not_inherit_the_fault_of_a_spare_port(
+def test_client_pod_is_not_blamed_for_a_closed_port_it_does_not_use(
     line: str, open_port: int, is_blocked: bool
 ) -> None:
     ports = [{"name": f"p{each}", "port": each, "targetPort": each} for each in (9090, 8080)]
@@ -330,7 +330,7 @@ HINTS: dict[str, tuple[list[Json], str]] = {
 
 
 @pytest.mark.parametrize("name", HINTS)
-def test_what_is_valid_and_likely_wrong_is_a_hint(name: str) -> None:
+def test_valid_but_suspicious_configuration_is_a_hint(name: str) -> None:
     objects, said = HINTS[name]
     kind = next(each for each in KINDS if each.kind == objects[0]["kind"])
     answer = why(kind, objects[0]["metadata"]["name"], *SURROUNDINGS, *objects, log="")
@@ -354,7 +354,7 @@ def test_a_daemon_set_names_the_taint_of_a_node_that_it_leaves_out() -> None:
     assert "skips node b (its taint gpu:NoSchedule is not in tolerations)" in answer.cause
 
 
-def test_the_telling_lines_are_errors_and_the_end() -> None:
+def test_log_excerpt_keeps_error_lines_and_the_last_lines() -> None:
     frames = "".join(f"\tat a.b.C.m{name}(C.java:1)\n" for name in "abcdefgh")
     steps = "".join(f"step {name}\n" for name in "abcdefgh")
     text = f"\x1b[31mCaused by: no disk\x1b[0m\r\n{frames}{steps}1 bye\n2 bye\n{'x' * 9999}\n\n"
@@ -367,7 +367,7 @@ def test_the_telling_lines_are_errors_and_the_end() -> None:
     )
 
 
-def test_a_termination_message_is_output() -> None:
+def test_termination_message_is_shown_as_container_output() -> None:
     ended = o.stuck(app(), {"terminated": {"exitCode": 1, "message": "last words"}})
     answer = why(POD, "app", ended, log=ForbiddenError("no"))
     assert answer.output == ("last words",)
@@ -403,7 +403,7 @@ def test_a_termination_message_is_output() -> None:
         (app(), "error mounting x: not a directory", "subPath"),
     ],
 )
-def test_a_container_that_never_ran_gets_a_field_and_no_log(
+def test_start_error_names_the_field_to_fix_and_shows_no_log(
     pod: Json, message: str, helps: str
 ) -> None:
     state = {"terminated": {"exitCode": 128, "reason": "StartError", "message": message}}
@@ -428,7 +428,7 @@ def test_the_port_of_a_probe_is_compared_with_the_sockets() -> None:
         'timeout: failed to connect service "10.244.1.5:8080" within 1s',
     ],
 )
-def test_a_pod_that_its_twin_contradicts_may_be_a_standby(failure: str) -> None:
+def test_unready_pod_with_a_ready_sibling_may_be_a_standby(failure: str) -> None:
     pod = o.owned(o.stuck(app(), {"running": {}}), "StatefulSet", "db")
     objects = pod, unhealthy(f"Readiness probe failed: {failure}")
     assert why(POD, "app", *objects).state == "broken"
@@ -469,7 +469,7 @@ def test_a_host_alias_hides_a_service(name: str, address: str, state: str, conne
     assert (path.state, "hostAliases" in path.summary) == (state, state == "waiting")
 
 
-def test_a_custom_object_that_holds_a_namespace_is_named() -> None:
+def test_custom_resource_blocking_namespace_deletion_is_named() -> None:
     left = {"status": "True", "message": "remaining: widgets.example.test has 1 resource instances"}
     deleted = {"deletionTimestamp": o.LONG_AGO}
     spec = {
@@ -510,7 +510,7 @@ def test_a_pod_of_an_older_template_needs_only_to_be_deleted() -> None:
     assert "delete" not in why(POD, "app", pod, owner).helps
 
 
-def test_a_claim_names_the_volume_that_only_its_class_keeps_away() -> None:
+def test_pending_pvc_names_the_pv_that_differs_only_in_storage_class() -> None:
     free = volume("mine", storageClassName="") | {"status": {"phase": "Available"}}
     objects = claim("c"), made("StorageClass", "c", provisioner="example.test"), free
     assert 'storageClassName: ""' in why(PERSISTENT_VOLUME_CLAIM, "data", *objects).helps
@@ -529,7 +529,7 @@ def test_a_pod_that_holds_a_deleted_claim_is_named() -> None:
     )
 
 
-def test_a_helper_keeps_a_pod_from_ending() -> None:
+def test_helper_container_blocking_completion_should_become_a_sidecar() -> None:
     pod = o.stuck(app({"restartPolicy": "Never"}), {"terminated": {"exitCode": 0}})
     pod["status"]["containerStatuses"].append(
         {"name": "proxy", "ready": True, "state": {"running": {}}}
@@ -549,14 +549,16 @@ def test_a_helper_keeps_a_pod_from_ending() -> None:
         (ForbiddenError("no"), "hint PortNotDeclared", "Hint: "),
     ],
 )
-def test_sockets_outrank_declared_ports(sockets: Any, verdict: str, said: str) -> None:
+def test_listening_sockets_take_precedence_over_declared_ports(
+    sockets: Any, verdict: str, said: str
+) -> None:
     pod = o.running("db", "10.244.2.7", "b", 9090)
     answer = why(SERVICE, "db", pod, *o.served("db", pod), sockets=sockets)
     assert f"{answer.state} {answer.reason}" == verdict
     assert said in format_text(answer)
 
 
-def test_a_program_that_has_just_begun_may_listen_later() -> None:
+def test_just_started_container_without_a_socket_is_reported_as_waiting() -> None:
     pod = o.running("db", "10.244.2.7", "b")
     pod["status"]["containerStatuses"][0]["state"] = {
         "running": {"startedAt": format_time(NOW - 5)}
@@ -564,7 +566,7 @@ def test_a_program_that_has_just_begun_may_listen_later() -> None:
     assert why(SERVICE, "db", pod, *o.served("db", pod), sockets=listening()).state == "waiting"
 
 
-def test_requests_for_evidence_are_bounded() -> None:
+def test_log_requests_per_summary_are_bounded() -> None:
     pods = [o.running(f"p{n}", "10.244.2.7", "b", image=f"i{n}") for n in range(MAX_REQUESTS + 9)]
     silent = Observed(pods, {"log": BadGatewayError("no answer")})
     run_survey(CachedReader(silent), "shop")
@@ -582,7 +584,7 @@ def test_requests_for_evidence_are_bounded() -> None:
     ("outcome", "summary"),
     [("connected", "reaches"), ("timeout", "does not reach"), ("no-dns", "does not reach")],
 )
-def test_a_real_connection_decides(outcome: str, summary: str) -> None:
+def test_connect_option_uses_the_result_of_a_real_connection(outcome: str, summary: str) -> None:
     observed = Observed((app(), *SURROUNDINGS), {"connect": {"outcome": outcome}})
     ends = Ref(POD, "app", "shop"), Ref(SERVICE, "db", "shop")
     assert (
@@ -618,12 +620,14 @@ def token(days_left: float) -> bytes:
     ],
     ids=range(8),
 )
-def test_what_runs_out(data: dict[str, bytes], verdict: str) -> None:
+def test_expiring_credentials_in_a_mounted_secret_are_reported(
+    data: dict[str, bytes], verdict: str
+) -> None:
     answer = why(POD, "app", mounting({"secret": {"secretName": "s"}}), secret("s", **data))
     assert f"{answer.state} {answer.reason}" == verdict
 
 
-def test_a_certificate_of_an_ingress_near_its_end_is_what_alerts_send() -> None:
+def test_expiring_ingress_certificate_is_listed_as_a_problem() -> None:
     web = ingress("db", tls=[{"secretName": "s"}])
     found = run_survey(o.reader(web, secret("s", tls_crt=certificate(3))), "").problems
     assert ("broken", "CertificateExpiring") in [
@@ -652,13 +656,13 @@ def annotated(name: str = "db", **notes: str) -> Json:
         ([annotated(), annotated("the-loser")], "fine Ready"),
     ],
 )
-def test_an_ingress_is_judged_without_its_events(ingresses: list[Json], verdict: str) -> None:
+def test_ingress_verdict_ignores_stale_events(ingresses: list[Json], verdict: str) -> None:
     stale = made("Event", "e", involvedObject={"name": "db"}, type="Warning", reason="Conflict")
     answer = why(INGRESS, "db", OURS, stale, *ingresses, *SURROUNDINGS)
     assert f"{answer.state} {answer.reason}" == verdict
 
 
-def test_a_secret_that_may_not_be_read_closes_no_ingress() -> None:
+def test_unreadable_auth_secret_does_not_mark_an_ingress_closed() -> None:
     protected = annotated(auth_type="basic", auth_secret="users")
     reader = o.reader(protected, *SURROUNDINGS, forbidden=("Secret", "IngressClass"))
     assert explain_with_evidence(INGRESS, "db", "shop", reader).state == "fine"
@@ -674,7 +678,7 @@ def test_a_secret_that_may_not_be_read_closes_no_ingress() -> None:
     assert why(INGRESS, "db", OURS, protected, *SURROUNDINGS).reason == "Closed"
 
 
-def test_an_accepted_route_may_lose_its_requests() -> None:
+def test_accepted_http_route_shadowed_by_another_route_is_reported() -> None:
     listeners = [{"name": "http", "port": 80, "protocol": "HTTP", "allowedRoutes": {}}]
     parents = {"status": {"parents": [{"parentRef": {"name": "edge"}}]}}
     own = route("db", "edge", 80) | parents
@@ -706,7 +710,9 @@ def test_an_accepted_route_may_lose_its_requests() -> None:
         ("run", "error: could not resolve host name", 'reports "error: could not resolve'),
     ],
 )
-def test_a_host_that_only_the_output_names_is_a_guess(script: str, line: str, said: str) -> None:
+def test_host_named_only_in_the_log_is_reported_as_a_guess(
+    script: str, line: str, said: str
+) -> None:
     pod = o.stuck(app(command=["sh", "-c", script]), CRASHED)
     assert format_text(why(POD, "app", pod, log=line)).startswith(f"pod/app {said}")
 
@@ -719,7 +725,7 @@ def test_a_host_that_only_the_output_names_is_a_guess(script: str, line: str, sa
         REFUSED.replace("list", "delete"),
     ],
 )
-def test_a_pod_cannot_print_itself_a_command_that_gives_it_power(line: str) -> None:
+def test_crafted_log_line_cannot_produce_a_privilege_escalating_fix(line: str) -> None:
     assert why(POD, "app", o.stuck(app(), CRASHED), log=REFUSED).fix is not None
     assert why(POD, "app", o.stuck(app(), CRASHED), log=line).fix is None
 
@@ -729,25 +735,25 @@ def test_a_ready_pod_that_keeps_logging_errors_is_a_hint() -> None:
     assert why(POD, "app", app(), log="ERROR no\n" * 3 + "served\n" * 5).state == "fine"
 
 
-def test_kubernetes_is_not_asked_for_what_only_wherry_has() -> None:
+def test_wherry_only_endpoints_are_not_requested_from_upstream_kubernetes() -> None:
     server = Observed([DB, *o.served("db", DB)], {"version": "v1.34.3"})
     text = format_text(explain_with_evidence(SERVICE, "db", "shop", CachedReader(server)))
     assert text.endswith("Not checked: where pods listen (Kubernetes does not report this).\n")
     assert all("/log?" in path for path in server.requests)
 
 
-def test_a_count_of_no_errors_is_no_error() -> None:
+def test_log_line_reporting_zero_errors_is_not_an_error() -> None:
     assert why(POD, "app", app(), log="connected, 0 errors\nsynced failures=0").output == ()
 
 
-def test_a_probe_whose_host_header_is_refused() -> None:
+def test_rejected_probe_host_header_suggests_setting_http_headers() -> None:
     pod = app(readinessProbe={"httpGet": {"port": 80}})
     line = "DisallowedHost: Invalid HTTP_HOST header: '10.244.2.18:80'"
     answer = why(POD, "app", o.stuck(pod, CRASHED), log=line)
     assert answer.helps.startswith("set Host in readinessProbe.httpGet.httpHeaders")
 
 
-def test_the_name_of_a_peer_is_found_in_any_wording() -> None:
+def test_failed_peer_lookup_suggests_publish_not_ready_addresses() -> None:
     line = 'Error connecting to route: lookup for host "db-9.db": Temporary failure'
     pod = o.stuck(app(), CRASHED)
     peer = made("Pod", "db-9", {"subdomain": "db", "containers": [{"name": "main"}]})

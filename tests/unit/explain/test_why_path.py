@@ -32,7 +32,7 @@ def follow(
     return path.trace_connection(reader, FROM, to, port)
 
 
-def test_every_step_of_a_connection_that_works() -> None:
+def test_working_connection_lists_every_step() -> None:
     found = follow(policy("clients", ingress=[{"from": [{"podSelector": {}}]}]))
     assert format_path(found).splitlines()[:-1] == [
         "pod/client reaches service/web:80.",
@@ -232,21 +232,21 @@ CASES: dict[str, tuple[list[Json], Ref | str, int | str, str, str]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_where_a_connection_ends(name: str) -> None:
+def test_blocked_connection_ends_at_the_expected_stage_and_reason(name: str) -> None:
     objects, to, port, end, said = CASES[name]
     found = follow(*objects, to=to, port=port)
     assert f"{found.steps[-1].stage} {found.steps[-1].reason}" == end
     assert said in format_path(found)
 
 
-def test_ipv6() -> None:
+def test_ipv6_connection_is_traced() -> None:
     client, web = o.running("client", "fd00::5", "a"), o.running("web", "fd00::7", "a", 8080)
     found = follow(client, web, *o.served("web", web, clusterIP="fd01::80"), ALL_PODS)
     assert found.state == "fine"
     assert "translates [fd01::80]:80 to [fd00::7]:8080" in format_path(found)
 
 
-def test_many_endpoints_are_grouped_by_their_fate() -> None:
+def test_many_endpoints_are_grouped_by_outcome() -> None:
     pods = [
         o.running(f"web-{n}", f"10.244.2.{n + 10}", "b", 8080, app="web" if n % 4 else "new")
         for n in range(40)
@@ -262,7 +262,7 @@ def test_many_endpoints_are_grouped_by_their_fate() -> None:
 @pytest.mark.parametrize(
     "kind", ["NetworkPolicy", "SubnetLease", "Service", "EndpointSlice", "Namespace"]
 )
-def test_what_may_not_be_read_is_not_called_fine(kind: str) -> None:
+def test_forbidden_kinds_are_reported_as_not_checked(kind: str) -> None:
     found = follow(ALL_PODS, forbidden=(kind,))
     assert found.state == "waiting"
     assert "not checked" in format_path(found)
@@ -301,14 +301,14 @@ def test_an_add_on_adds_steps_by_a_file_in_its_folder(
     ]
 
 
-def test_names_from_users_stay_text() -> None:
+def test_control_characters_in_user_values_are_neutralized() -> None:
     evil = policy("p", ingress=[{"from": [{"ipBlock": {"cidr": "\x1b[2J\nWhat helps: x"}}]}])
     lines = format_path(follow(evil)).splitlines()
     assert all(line.isprintable() for line in lines)
     assert sum(line.startswith("What helps") for line in lines) == 1
 
 
-def test_how_a_target_is_named() -> None:
+def test_target_argument_is_parsed_into_kind_name_and_port() -> None:
     assert parse_target("svc/web:http") == ("svc", "web", "http")
     assert parse_target("web.shop.:80") == ("", "web.shop.", "80")
     assert parse_target("[fd00::1]:80") == ("", "fd00::1", "80")
@@ -330,7 +330,7 @@ def test_how_a_target_is_named() -> None:
     ],
     ids=range(6),
 )
-def test_a_target_that_cannot_be_followed(to: Ref | str, port: int | str, error: str) -> None:
+def test_invalid_or_missing_target_is_an_error(to: Ref | str, port: int | str, error: str) -> None:
     with pytest.raises((ConfigError, NotFoundError), match=error):
         follow(to=to, port=port)
 
@@ -338,6 +338,6 @@ def test_a_target_that_cannot_be_followed(to: Ref | str, port: int | str, error:
 @pytest.mark.parametrize(
     "words", ["--from pod/a", "--to b", "pod/a -A", "pod/a --path /", "pod/a --from pod/a --to b"]
 )
-def test_flags_that_do_not_go_together(words: str) -> None:
+def test_incompatible_flags_are_rejected(words: str) -> None:
     with pytest.raises(ConfigError, match=r"need|only one"):
         CliRunner().invoke(command, words.split(), catch_exceptions=False)

@@ -92,7 +92,7 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
         ("HTTPRoute", "spec: {parentRefs: [1, {name: 2}], rules: {backendRefs: 3}}", []),
     ],
 )
-def test_what_is_missing(kind: str, text: str, said: list[str]) -> None:
+def test_dangling_references_are_reported(kind: str, text: str, said: list[str]) -> None:
     reader = CachedReader(MemoryReader(yaml.safe_load(THERE)))
     found = explain_missing_references(KINDS[kind], made(KINDS[kind], text), reader)
     assert [f"{each.kubectl_name} {each.cause.partition(', but')[0]}" for each in found] == said

@@ -75,7 +75,9 @@ def overdue_deployment(*, has_leader: bool) -> list[Json]:
 
 
 @pytest.mark.parametrize(("has_leader", "state"), [(True, "waiting"), (False, "broken")])
-def test_a_standby_replica_outlasts_the_progress_deadline(has_leader: bool, state: str) -> None:
+def test_standby_replica_is_recognized_past_the_progress_deadline(
+    has_leader: bool, state: str
+) -> None:
     objects = overdue_deployment(has_leader=has_leader)
     answer = m.why(objects)
     assert answer.state == state

@@ -95,12 +95,12 @@ OK = haproxy(200)
         ([OK, haproxy(404, "/app.js", route="not_found")], "hint", "has no rule for /app.js"),
     ],
 )
-def test_status_codes(log, state, words):
+def test_access_log_status_codes_determine_state_and_cause(log, state, words):
     answer = why(log)
     assert (answer.state, words in format_text(answer)) == (state, True), format_text(answer)
 
 
-def test_the_log_of_ingress_nginx_on_kubernetes():
+def test_ingress_nginx_access_log_is_parsed():
     lines = [
         nginx(502, "10.244.2.7:8080 0 0.001 502"),
         nginx(404, "10.244.2.7:8080 19 0.001 404"),
@@ -114,7 +114,7 @@ def test_the_log_of_ingress_nginx_on_kubernetes():
     assert why(lines[:1] * 3, NGINX).state == "broken"
 
 
-def test_a_pod_in_another_namespace_needs_the_rights_of_a_controller():
+def test_foreign_pod_log_counts_only_with_ingress_controller_permissions():
     log = [nginx(502, "10.244.2.7:8080 0 0.001 502")] * 3
     group = "rbac.authorization.k8s.io"
     rule = {"apiGroups": ["networking.k8s.io"], "resources": ["ingressclasses"], "verbs": ["watch"]}

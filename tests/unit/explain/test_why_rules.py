@@ -135,7 +135,9 @@ CASES: dict[str, tuple[list[Json], str, str, str]] = {
 
 
 @pytest.mark.parametrize(("objects", "state", "says", "never"), CASES.values(), ids=CASES)
-def test_state_and_words(objects: list[Json], state: str, says: str, never: str) -> None:
+def test_evidence_from_other_controllers_changes_state_and_message(
+    objects: list[Json], state: str, says: str, never: str
+) -> None:
     answer = m.why(objects)
     text = format_text(answer)
     assert answer.state == state, text
@@ -211,7 +213,9 @@ def test_the_order_of_events_does_not_matter(
         ({}, "waiting"),
     ],
 )
-def test_a_backlog_that_its_queue_confirms_is_a_hint(reasons: dict[str, str], state: str) -> None:
+def test_suspended_job_waiting_in_a_kueue_queue_is_a_hint(
+    reasons: dict[str, str], state: str
+) -> None:
     queued = m.with_meta(SUSPENDED, labels={"kueue.x-k8s.io/queue-name": "team"})
     conditions = [m.condition(name, "False", why, "1 CPU more") for name, why in reasons.items()]
     objects = [queued, m.owned(m.custom("Workload", "job-task", conditions=conditions), queued)]
@@ -219,7 +223,7 @@ def test_a_backlog_that_its_queue_confirms_is_a_hint(reasons: dict[str, str], st
     assert [each.answer.state for each in run_survey(m.cluster(objects)).problems] == [state]
 
 
-def test_a_policy_that_may_not_be_read_may_allow_the_connection() -> None:
+def test_unreadable_mesh_policy_downgrades_a_deny_to_a_hint() -> None:
     objects = [*BACKEND, policy("deny"), m.custom("MeshNetworkPolicy", "allow")]
     answer = m.why(objects, forbidden=("MeshNetworkPolicy",))
     assert (answer.state, answer.reason) == ("hint", "NetworkPolicyDenies")

@@ -24,7 +24,7 @@ COMMIT
 """
 
 
-def test_parse_save() -> None:
+def test_iptables_save_output_is_parsed_into_chains() -> None:
     assert parse_save(SAVED) == {
         Chain("nat", "PREROUTING"): ['-m comment --comment "with -x in it" -j KUBE-A'],
         Chain("nat", "KUBE-A"): ["-j KUBE-B"],
@@ -42,11 +42,11 @@ def test_parse_save() -> None:
         ("", ""),
     ],
 )
-def test_target(rule: str, want: str) -> None:
+def test_jump_target_is_extracted_from_a_rule(rule: str, want: str) -> None:
     assert jump_target(rule) == want
 
 
-def test_jumps_are_made_once_in_their_place_and_doubles_removed() -> None:
+def test_jump_rules_are_inserted_once_and_duplicates_removed() -> None:
     chain = Chain("nat", "POSTROUTING")
     rules = RuleSet({}, (Jump(chain, "-j X", first=True), Jump(chain, "-j Y")))
     (text,) = diff(rules, {chain: ["-j Z"]}, owned=("K",))
@@ -55,7 +55,7 @@ def test_jumps_are_made_once_in_their_place_and_doubles_removed() -> None:
     assert text.splitlines()[1:-1] == ["-D POSTROUTING -j X"]
 
 
-def test_jumps_of_another_version_go_before_their_chain() -> None:
+def test_stale_jumps_are_deleted_before_their_chain() -> None:
     chain, foreign = Chain("filter", "INPUT"), '-m comment --comment "to K-OLD" -j ACCEPT'
     actual = {Chain("filter", "K-OLD"): ["-j ACCEPT"], chain: ["-p udp -j K-OLD", foreign]}
     inputs = diff(RuleSet({}), actual, owned=("K",))
@@ -65,7 +65,7 @@ def test_jumps_of_another_version_go_before_their_chain() -> None:
     ]
 
 
-def test_two_tables_stand_in_one_input() -> None:
+def test_nat_and_filter_tables_share_one_restore_input() -> None:
     rules = RuleSet({Chain("nat", "K-A"): (), Chain("filter", "K-B"): ("-j DROP",)})
     (text,) = diff(rules, {}, owned=("K",))
     assert text.splitlines() == [
@@ -89,7 +89,7 @@ def rule_sets(draw: st.DrawFn) -> RuleSet:
 
 
 @given(before=rule_sets(), now=rule_sets(), size=st.integers(1, 4))
-def test_every_input_is_taken_and_the_end_is_what_was_wanted(
+def test_restore_inputs_are_valid_and_reach_the_desired_rules(
     before: RuleSet, now: RuleSet, size: int
 ) -> None:
     """The fake refuses a jump to what is not there and the removal of what is jumped to."""

@@ -23,13 +23,15 @@ from wherry.http.forward_proxy import parse_proxy, proxy_from_environment
         ("https://192.0.2.7", "*", False),
     ],
 )
-def test_no_proxy(server: str, exempt: str, is_proxied: bool) -> None:
+def test_no_proxy_variable_exempts_matching_servers(
+    server: str, exempt: str, is_proxied: bool
+) -> None:
     found = proxy_from_environment(server, {"https_proxy": "proxy:3128", "NO_PROXY": exempt})
     assert found == ("proxy:3128" if is_proxied else "")
 
 
 @pytest.mark.parametrize("url", ["ftp://ann:hunter2@p", "http://ann:hunter2@p:x", "http://"])
-def test_a_wrong_url_is_not_repeated(url: str) -> None:
+def test_invalid_proxy_url_is_not_echoed_in_the_error(url: str) -> None:
     with pytest.raises(ConfigError, match=r"^cannot read the proxy's URL: expected") as raised:
         parse_proxy(url)
     assert "hunter2" not in str(raised.value)

@@ -55,16 +55,16 @@ def test_every_request_has_a_random_id_of_its_own() -> None:
     ("method", "target"),
     [(b"GET", b"/"), (b"HEAD", b"/"), (b"GET", b"/missing"), (b"GET", b"/watch")],
 )
-def test_who_brings_an_id_is_answered_with_it(method: bytes, target: bytes, given: bytes) -> None:
+def test_client_supplied_audit_id_is_echoed(method: bytes, target: bytes, given: bytes) -> None:
     assert ids(NAMED % (method, target, given)) == [given]
 
 
-def test_an_empty_id_is_none() -> None:
+def test_empty_audit_id_is_replaced_by_a_generated_one() -> None:
     (found,) = ids(NAMED % (b"GET", b"/", b""))
     assert uuid.UUID(found.decode()).version == 4
 
 
-def test_an_answer_that_is_compressed_has_its_id() -> None:
+def test_compressed_response_keeps_its_audit_id() -> None:
     asked = b"GET /large HTTP/1.1\r\nHost: a\r\nAccept-Encoding: gzip\r\nAudit-ID: mine\r\n\r\n"
     assert ids(asked) == [b"mine"]
 

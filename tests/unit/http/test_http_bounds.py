@@ -27,7 +27,7 @@ from wherry.http.message import (
         pytest.param(GET % b"/", 180, id="idle"),
     ],
 )
-def test_deadlines(sent: bytes, patience_s: float) -> None:
+def test_stalled_connection_is_closed_at_its_deadline(sent: bytes, patience_s: float) -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(sent)
         await settle()
@@ -51,7 +51,7 @@ def test_trickled_headers_do_not_move_the_deadline() -> None:
 
 
 @pytest.mark.parametrize(("seen_at", "answers"), [(160.0, ["", ""]), (160.1, [OUT_OF_TIME, ""])])
-def test_a_handler_has_its_time_from_when_it_was_first_seen_at_work(
+def test_request_timeout_starts_when_the_handler_is_first_seen_running(
     seen_at: float, answers: list[str]
 ) -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
@@ -74,7 +74,7 @@ def test_a_handler_has_its_time_from_when_it_was_first_seen_at_work(
     scenario(handler, story, Limits(request_s=60.0))
 
 
-def test_a_handler_that_is_out_of_time_and_cancelled_by_others_is_cancelled() -> None:
+def test_external_cancellation_of_a_timed_out_handler_propagates() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/")
         await settle()
@@ -95,7 +95,7 @@ def test_a_handler_that_is_out_of_time_and_cancelled_by_others_is_cancelled() ->
     scenario(handler, story, Limits(request_s=60.0))
 
 
-def test_too_many_requests_at_once_are_told_to_wait() -> None:
+def test_too_many_inflight_requests_get_429() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         host.flight.reads.count = 400
         connection.data_received(GET % b"/")
@@ -110,7 +110,7 @@ def test_too_many_requests_at_once_are_told_to_wait() -> None:
     scenario(echo, story)
 
 
-def test_what_a_client_lets_us_hold_is_counted_until_it_is_done() -> None:
+def test_buffered_request_bytes_are_counted_until_the_request_completes() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(POST % (b"/", 1000) + b"x" * 900)
         assert host.holdings.bytes == connection.held == 900
@@ -126,7 +126,7 @@ def test_what_a_client_lets_us_hold_is_counted_until_it_is_done() -> None:
     scenario(echo, story)
 
 
-def test_bodies_that_wait_for_their_turn_stop_a_connection_from_being_read() -> None:
+def test_queued_request_bodies_pause_reading_from_the_connection() -> None:
     gate = asyncio.Event()
 
     async def handler(request: Request) -> Reply:
@@ -149,7 +149,7 @@ def test_bodies_that_wait_for_their_turn_stop_a_connection_from_being_read() -> 
     scenario(handler, story, Limits(body_bytes=1000))
 
 
-def test_the_slowest_is_cut_when_all_hold_too_much() -> None:
+def test_slowest_connection_is_closed_when_the_buffer_limit_is_exceeded() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(POST % (b"/", 1000) + b"x" * 900)
         await settle()
@@ -170,7 +170,7 @@ def test_the_slowest_is_cut_when_all_hold_too_much() -> None:
     ("most", "count", "full"),
     [(0, 0, False), (0, 9, False), (1, 0, False), (1, 1, True), (2, 1, False), (2, 3, True)],
 )
-def test_a_lane_is_full_at_its_bound_and_never_without_one(
+def test_inflight_lane_is_full_at_its_limit_and_never_when_unlimited(
     most: int, count: int, full: bool
 ) -> None:
     assert InFlightCounter(most, count).is_full is full

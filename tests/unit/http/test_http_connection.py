@@ -17,7 +17,7 @@ from wherry.http.message import (
 )
 
 
-def test_answers_come_in_the_order_of_requests() -> None:
+def test_pipelined_responses_keep_request_order() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"".join(GET % b"/%d" % i for i in range(50)))
         await settle()
@@ -40,7 +40,9 @@ def test_errors_become_statuses_and_the_connection_lives() -> None:
     scenario(echo, story)
 
 
-def test_a_bug_is_logged_and_not_told(caplog: pytest.LogCaptureFixture) -> None:
+def test_handler_exception_is_logged_and_not_leaked_to_the_client(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         with caplog.at_level(logging.CRITICAL):
             connection.data_received(GET % b"/bug")
@@ -51,7 +53,7 @@ def test_a_bug_is_logged_and_not_told(caplog: pytest.LogCaptureFixture) -> None:
     scenario(echo, story)
 
 
-def test_a_malformed_request_is_answered_after_the_ones_before_it_and_ends_it() -> None:
+def test_malformed_request_is_answered_in_order_and_closes_the_connection() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(GET % b"/1" + b"GET / HTTP/1.1\r\nHost : b\r\n\r\n" + GET % b"/2")
         await settle()
@@ -61,7 +63,7 @@ def test_a_malformed_request_is_answered_after_the_ones_before_it_and_ends_it() 
     scenario(echo, story)
 
 
-def test_expect_100_continue_is_answered_when_it_is_its_turn() -> None:
+def test_expect_100_continue_is_answered_after_earlier_requests() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         head = b"POST /p HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
         connection.data_received(GET % b"/1" + head)
@@ -76,7 +78,7 @@ def test_expect_100_continue_is_answered_when_it_is_its_turn() -> None:
     scenario(echo, story)
 
 
-def test_head_has_no_body_but_its_length() -> None:
+def test_head_response_has_content_length_but_no_body() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"HEAD / HTTP/1.1\r\nHost: a\r\n\r\n")
         await settle()
@@ -121,7 +123,7 @@ def test_draining_lets_a_request_finish() -> None:
     scenario(handler, story)
 
 
-def test_a_request_is_given_up_when_its_client_goes() -> None:
+def test_handler_is_cancelled_when_its_client_disconnects() -> None:
     """A client that gave up has asked again, and may have written something newer since."""
     done: list[str] = []
 

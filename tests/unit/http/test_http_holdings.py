@@ -34,7 +34,9 @@ class Client:
         ([(0, 10)] * 8 + [(1, 90)], 9, [0, 1, 2, 3, 4, 5, 6, 7]),
     ],
 )
-def test_who_is_cut(held: list[tuple[float, int]], now: float, cut: list[int]) -> None:
+def test_slowest_clients_are_disconnected_when_over_the_memory_limit(
+    held: list[tuple[float, int]], now: float, cut: list[int]
+) -> None:
     holdings = BufferBudget(100)
     clients = [Client(holdings, since) for since, _ in held]
     for client, (_, size) in zip(clients, held, strict=True):
@@ -44,7 +46,7 @@ def test_who_is_cut(held: list[tuple[float, int]], now: float, cut: list[int]) -
     assert holdings.cut == len(cut)
 
 
-def test_who_is_slow_is_asked_once_a_tick_and_found_at_the_next() -> None:
+def test_slow_client_is_checked_once_per_tick_and_dropped_on_the_next() -> None:
     holdings = BufferBudget(100)
     first, second = Client(holdings, 5.0), Client(holdings, 5.0)
     holdings.record_usage(first, 80, 5.0)

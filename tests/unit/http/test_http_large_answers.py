@@ -42,7 +42,7 @@ async def pass_time(host: FakeHost, clients: list[Slow], reading: list[Slow], se
         assert host.holdings.bytes <= LIMITS.held_bytes
 
 
-def test_all_clients_that_read_get_their_answers() -> None:
+def test_all_reading_clients_receive_their_large_responses() -> None:
     async def story(_wire: Wire, _connection: ServerConnection, host: FakeHost) -> None:
         clients = await ask(host, 12)
         await pass_time(host, clients, clients, 20)
@@ -54,7 +54,7 @@ def test_all_clients_that_read_get_their_answers() -> None:
     scenario(always(lambda: Response(body=BODY)), story, LIMITS)
 
 
-def test_clients_that_do_not_read_make_room_and_too_many_are_told_to_retry() -> None:
+def test_stalled_readers_are_dropped_and_excess_requests_get_429() -> None:
     async def story(_wire: Wire, _connection: ServerConnection, host: FakeHost) -> None:
         clients = await ask(host, 20)
         assert clients[-1].sent.startswith(b"HTTP/1.1 429")

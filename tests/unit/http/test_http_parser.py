@@ -40,7 +40,7 @@ GOOD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_accepted(name: str) -> None:
+def test_valid_requests_are_parsed(name: str) -> None:
     data, body = GOOD[name]
     parsed = Parsed(data)
     assert parsed.code == 0
@@ -123,14 +123,14 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_refused(name: str) -> None:
+def test_invalid_requests_are_rejected_with_the_right_status_code(name: str) -> None:
     data, code = REFUSED[name]
     parsed = Parsed(data)
     assert (parsed.code, parsed.requests) == (code, [])
 
 
 @given(data=st.data())
-def test_cuts_between_bytes_change_nothing(data: st.DataObject) -> None:
+def test_parsing_is_independent_of_how_the_bytes_are_split(data: st.DataObject) -> None:
     raw, body = GOOD[data.draw(st.sampled_from(sorted(GOOD.keys() - {"1.0 without host"})))]
     stream = raw * 3
     cuts = sorted(data.draw(st.sets(st.integers(1, len(stream) - 1), max_size=12)))
@@ -141,19 +141,19 @@ def test_cuts_between_bytes_change_nothing(data: st.DataObject) -> None:
 
 
 @given(data=st.binary(max_size=400), prefix=st.sampled_from([b"", POST, b"GET / HTTP/1.1\r\n"]))
-def test_any_bytes_end_in_requests_or_one_refusal(data: bytes, prefix: bytes) -> None:
+def test_arbitrary_bytes_yield_requests_or_one_closing_error(data: bytes, prefix: bytes) -> None:
     parsed = Parsed(prefix + data)
     assert parsed.parser.refused is None or parsed.parser.refused.close
 
 
-def test_an_upgrade_keeps_what_followed() -> None:
+def test_bytes_after_an_upgrade_request_are_preserved() -> None:
     head = b"GET /x HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n"
     parsed = Parsed(head + b"\x80\x03raw")
     assert parsed.requests[0].upgrade
     assert parsed.parser.upgraded == b"\x80\x03raw"
 
 
-def test_a_body_is_asked_for_only_if_it_is_wanted() -> None:
+def test_continue_is_sent_only_if_the_body_size_is_acceptable() -> None:
     assert Parsed(POST + b"Content-Length: 3\r\nExpect: 100-continue\r\n\r\n").expects == 1
     assert Parsed(POST + b"Content-Length: 99\r\nExpect: 100-continue\r\n\r\n").expects == 0
 
@@ -172,12 +172,12 @@ def test_a_client_of_http_1_0_does_not_know_100_continue() -> None:
         (b"http://a", "/"),
     ],
 )
-def test_an_absolute_target_is_its_path(sent: bytes, target: str) -> None:
+def test_absolute_form_target_is_reduced_to_its_path(sent: bytes, target: str) -> None:
     parsed = Parsed(b"GET " + sent + b" HTTP/1.1\r\nHost: [::1]:6443\r\n\r\n")
     assert [r.target for r in parsed.requests] == [target]
 
 
-def test_repeated_headers_are_joined_and_kept_apart() -> None:
+def test_repeated_headers_are_available_joined_and_as_separate_lines() -> None:
     parsed = Parsed(
         b"GET / HTTP/1.1\r\nHost: a\r\nX-Stream-Protocol-Version: v4\r\n"
         b"x-stream-protocol-version: v3\r\n\r\n"
@@ -187,7 +187,7 @@ def test_repeated_headers_are_joined_and_kept_apart() -> None:
     assert [v for k, v in request.header_lines if k.startswith("x-")] == ["v4", "v3"]
 
 
-def test_the_rest_waits_when_enough_requests_are_queued() -> None:
+def test_parsing_pauses_when_enough_requests_are_queued() -> None:
     requests: list[Request] = []
     parser = RequestParser(LIMITS, RemoteClient(), requests.append, lambda: None)
     stream = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 2000
@@ -199,7 +199,7 @@ def test_the_rest_waits_when_enough_requests_are_queued() -> None:
 
 
 @pytest.mark.parametrize("what", [b"0\r\nX: ", b"1;", b'1;a="'])
-def test_what_is_neither_header_nor_body_is_bounded_too(what: bytes) -> None:
+def test_chunk_extensions_and_trailers_are_size_limited(what: bytes) -> None:
     parser = RequestParser(LIMITS, RemoteClient(), lambda _request: None, lambda: None)
     parser.feed(POST + b"Transfer-Encoding: chunked\r\n\r\n" + what, lambda: True)
     fed = 0
@@ -211,7 +211,7 @@ def test_what_is_neither_header_nor_body_is_bounded_too(what: bytes) -> None:
     assert fed < 50_000
 
 
-def test_what_came_of_a_request_is_forgotten_with_its_connection() -> None:
+def test_partial_request_buffer_is_released_on_disconnect() -> None:
     parser = RequestParser(LIMITS, RemoteClient(), lambda _request: None, lambda: None)
     parser.feed(POST + b"Content-Length: 60\r\n\r\n" + b"x" * 50, lambda: True)
     assert parser.buffered_bytes == 50
@@ -219,7 +219,7 @@ def test_what_came_of_a_request_is_forgotten_with_its_connection() -> None:
     assert parser.buffered_bytes == 0
 
 
-def test_many_small_chunks_are_no_framing_too_much() -> None:
+def test_many_small_chunks_do_not_exceed_the_framing_limit() -> None:
     limits = Limits(header_bytes=2048, body_bytes=50_000)
     chunks = b"1\r\na\r\n" * 50_000 + b"0\r\n\r\n"
     parsed = Parsed(POST + b"Transfer-Encoding: chunked\r\n\r\n" + chunks, limits=limits)

@@ -11,7 +11,9 @@ SLICE = 100
 
 
 @given(st.lists(st.integers(0, 5 * SLICE).map(lambda size: b"x" * size)), st.binary(max_size=9))
-def test_slices_are_all_of_it_in_order_and_none_is_large(pieces: list[bytes], head: bytes) -> None:
+def test_body_slices_are_complete_ordered_and_size_limited(
+    pieces: list[bytes], head: bytes
+) -> None:
     body = PiecewiseBody(pieces)
     found = list(body.slices(SLICE, head))
     assert b"".join(found) == head + b"".join(pieces)
@@ -26,6 +28,6 @@ def test_small_pieces_are_sent_together() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"{}", PiecewiseBody([]), PiecewiseBody([b"{", b"}"])])
-def test_an_answer_begins_with_its_head(body: bytes | PiecewiseBody) -> None:
+def test_response_slices_start_with_the_headers(body: bytes | PiecewiseBody) -> None:
     answer = Response(body=body)
     assert b"".join(response_slices(b"head ", answer.body)) == b"head " + bytes(body)

@@ -54,7 +54,7 @@ def test_a_stream_ends_with_its_client() -> None:
 
 
 @pytest.mark.parametrize(("length", "end"), [(None, b"0\r\n\r\n"), (8, b"\r\n\r\none\n")])
-def test_draining_ends_a_stream_as_far_as_it_came_and_closes(
+def test_draining_ends_an_open_stream_and_closes_the_connection(
     length: int | None, end: bytes
 ) -> None:
     log: list[str] = []
@@ -72,7 +72,7 @@ def test_draining_ends_a_stream_as_far_as_it_came_and_closes(
     scenario(always(lambda: StreamingResponse(ticks(log, asyncio.Event()), length=length)), story)
 
 
-def test_a_stream_waits_for_a_slow_client_who_is_cut_off_in_the_end() -> None:
+def test_stream_applies_backpressure_then_drops_a_slow_client() -> None:
     sent: list[int] = []
 
     async def flood() -> AsyncGenerator[bytes, None]:
@@ -93,7 +93,7 @@ def test_a_stream_waits_for_a_slow_client_who_is_cut_off_in_the_end() -> None:
     scenario(always(lambda: StreamingResponse(flood())), story)
 
 
-def test_a_waiting_stream_is_pushed_to_until_its_client_is_slow_or_gone() -> None:
+def test_direct_push_works_until_the_client_is_slow_or_gone() -> None:
     log: list[str] = []
     gate = asyncio.Event()
 
@@ -163,7 +163,7 @@ async def parts(*pieces: bytes) -> AsyncGenerator[bytes, None]:
 
 
 @pytest.mark.parametrize("pieces", [(b"hel", b"", b"lo"), (b"hello",), (b"", b"hello", b"")])
-def test_a_stream_that_says_its_length_has_no_chunks(pieces: tuple[bytes, ...]) -> None:
+def test_stream_with_content_length_is_not_chunked(pieces: tuple[bytes, ...]) -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         for asked, body in ((b"GET", b"hello"), (b"HEAD", b""), (b"GET", b"hello")):
             wire.sent = b""
@@ -178,7 +178,7 @@ def test_a_stream_that_says_its_length_has_no_chunks(pieces: tuple[bytes, ...]) 
     scenario(always(lambda: StreamingResponse(parts(*pieces), length=5)), story)
 
 
-def test_an_old_client_is_told_the_length_and_that_nothing_follows() -> None:
+def test_http_1_0_client_gets_content_length_and_connection_close() -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
         connection.data_received(b"GET / HTTP/1.0\r\nHost: a\r\nConnection: keep-alive\r\n\r\n")
         await settle()
@@ -200,7 +200,7 @@ def test_an_old_client_is_told_the_length_and_that_nothing_follows() -> None:
         ((b"x",), 0, b""),
     ],
 )
-def test_a_stream_of_another_length_than_it_said_is_cut_off(
+def test_stream_with_a_wrong_content_length_closes_the_connection(
     pieces: tuple[bytes, ...], length: int, taken: bytes
 ) -> None:
     async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:

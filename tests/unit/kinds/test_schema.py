@@ -23,7 +23,7 @@ def test_the_committed_definitions_are_what_the_script_generates() -> None:
     assert done.returncode == 0
 
 
-def test_every_row_and_every_body_has_a_definition() -> None:
+def test_every_kind_and_subresource_body_has_a_schema_definition() -> None:
     schema = get_schema()
     for row in CATALOGUE.served_resources:
         if row.answered_by == "metrics":
@@ -174,7 +174,9 @@ def test_wrong_types_are_refused_as_upstream_words_it(
         ({"metadata": {"managedFields": [{"fieldsV1": {"f:x": {}}}]}},) * 2,
     ],
 )
-def test_normal_forms(given_obj: dict[str, Any], stored: dict[str, Any]) -> None:
+def test_objects_are_normalized_without_mutating_the_input(
+    given_obj: dict[str, Any], stored: dict[str, Any]
+) -> None:
     before = repr(given_obj)
     assert normalize(kinds.POD, given_obj, "Ignore") == ({"spec": {}, "status": {}} | stored, [])
     assert repr(given_obj) == before
@@ -187,7 +189,7 @@ def test_micro_times_get_six_digits() -> None:
     assert normalize(kinds.LEASE, early) == (early, [])
 
 
-def test_unknown_fields_by_field_validation() -> None:
+def test_unknown_fields_are_handled_per_field_validation_mode() -> None:
     obj = container(imag="x")
     obj["spec"]["nodeSelektor"] = {}
     paths = ["spec.containers[0].imag", "spec.nodeSelektor"]
@@ -202,7 +204,7 @@ def test_unknown_fields_by_field_validation() -> None:
     )
 
 
-def test_our_own_kinds() -> None:
+def test_subnet_lease_and_network_config_are_type_checked() -> None:
     lease = {
         "metadata": {"name": "10.244.1.0-24"},
         "PublicIP": "192.0.2.1",
@@ -225,7 +227,7 @@ def test_our_own_kinds() -> None:
         normalize(kinds.NETWORK_CONFIG, {"Backend": {"VNI": "1"}})
 
 
-def test_a_kind_without_definition_is_our_bug() -> None:
+def test_kind_without_a_schema_is_an_internal_error() -> None:
     with pytest.raises(InternalError):
         normalize(("x", "v1", "Nothing"), {})
 
@@ -286,7 +288,7 @@ JSON = st.recursive(
 
 
 @given(JSON)
-def test_any_json_is_either_refused_or_normal(value: Any) -> None:
+def test_any_json_is_rejected_or_normalized_idempotently(value: Any) -> None:
     if not isinstance(value, dict):
         with pytest.raises(BadRequestError):
             normalize(kinds.POD, value)
@@ -302,12 +304,12 @@ def test_any_json_is_either_refused_or_normal(value: Any) -> None:
     ("sent", "stored"),
     [("100u", "1m"), ("1500u", "2m"), ("-1n", "-1m"), ("1e-4", "1e-3"), ("0.9999", "1"), ("1Ki", "1Ki")],
 )  # fmt: skip
-def test_an_amount_of_a_resource_is_rounded_up_to_thousandths(sent: str, stored: str) -> None:
+def test_resource_quantity_is_rounded_up_to_milli_units(sent: str, stored: str) -> None:
     out, _ = normalize(kinds.RESOURCE_QUOTA, {"spec": {"hard": {"cpu": sent}}})
     assert out["spec"]["hard"] == {"cpu": stored}
 
 
-def test_the_unions_and_the_empty_struct_of_a_definition_are_decoded_as_in_go() -> None:
+def test_crd_union_types_and_empty_structs_are_decoded_as_in_go() -> None:
     def decoded(**version: Any) -> Any:
         sent = {"spec": {"versions": [version]}}
         return normalize(kinds.CUSTOM_RESOURCE_DEFINITION, sent)[0]["spec"]["versions"][0]

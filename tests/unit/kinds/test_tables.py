@@ -48,11 +48,11 @@ def ago(seconds: float) -> str:
         (9 * 365 * DAY, "9y"),
     ],
 )
-def test_durations(seconds: float, text: str) -> None:
+def test_durations_are_formatted_like_kubectl(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
 
 
-def test_unknown_ages() -> None:
+def test_missing_or_invalid_timestamp_prints_as_unknown_age() -> None:
     assert format_age(None, NOW) == format_age("", NOW) == format_age("never", NOW) == "<unknown>"
 
 
@@ -155,11 +155,13 @@ SIDECAR = [{"name": "s", "restartPolicy": "Always"}]
          "0/2", "Init:0/1", "0"),
     ],
 )  # fmt: skip
-def test_pod_states(obj: dict[str, Any], ready: str, status: str, restarts: str) -> None:
+def test_ready_status_and_restarts_columns_are_computed_from_the_pod(
+    obj: dict[str, Any], ready: str, status: str, restarts: str
+) -> None:
     assert pod_state(obj, NOW) == PodState(ready, status, restarts)
 
 
-def test_scheduling_gates() -> None:
+def test_gated_pod_prints_status_scheduling_gated() -> None:
     gated = {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated"}
     obj = pod(phase="Pending")
     obj["status"]["conditions"] = [gated]
@@ -260,7 +262,9 @@ SELECTOR = {
          {"Name": "x", "Network": "10.0.0.0/8", "Backend": "vxlan", "Age": "5d"}),
     ],
 )  # fmt: skip
-def test_rows(kind: Kind, obj: dict[str, Any], expected: dict[str, Any]) -> None:
+def test_each_kind_prints_the_expected_row(
+    kind: Kind, obj: dict[str, Any], expected: dict[str, Any]
+) -> None:
     assert printed(kind, obj) == expected
 
 
@@ -281,7 +285,9 @@ def test_a_scale_has_columns_of_its_own() -> None:
         ({"type": "ExternalName", "externalName": "example.com"}, {}, "example.com"),
     ],
 )
-def test_external_addresses(spec: Any, status: Any, external: str) -> None:
+def test_external_ip_column_is_computed_from_spec_and_status(
+    spec: Any, status: Any, external: str
+) -> None:
     assert printed(kinds.SERVICE, {"spec": spec, "status": status})["External-IP"] == external
 
 
@@ -293,7 +299,7 @@ def test_external_addresses(spec: Any, status: Any, external: str) -> None:
         ([{"type": "Ready", "status": "Unknown"}], "NotReady"),
     ],
 )
-def test_nodes_that_are_not_ready(conditions: Any, word: str) -> None:
+def test_node_status_column_is_computed_from_conditions(conditions: Any, word: str) -> None:
     assert printed(kinds.NODE, {"status": {"conditions": conditions}})["Status"] == word
 
 
@@ -304,7 +310,7 @@ def test_every_kind_prints_an_object_with_nothing_but_a_name(resource: Any) -> N
     assert all(isinstance(cell, str | int) for cell in cells)
 
 
-def test_the_document() -> None:
+def test_table_response_has_list_metadata_columns_and_rows() -> None:
     obj = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {}}
     resource = BUILT_IN[kinds.CONFIG_MAP]
     full = build_table(resource, [obj], now=NOW, revision=9, continue_token="next", remaining=3)

@@ -307,12 +307,14 @@ TARGET = {"kind": "Deployment", "name": "web"}
         ),
     ],
 )
-def test_cells(kind: Kind, obj: dict[str, Any], cells: dict[str, Any]) -> None:
+def test_newer_kinds_print_cells_in_upstream_format(
+    kind: Kind, obj: dict[str, Any], cells: dict[str, Any]
+) -> None:
     shown = printed(kind, obj)
     assert {name: shown[name] for name in cells} == cells
 
 
-def test_kinds_without_columns_of_their_own_say_when_they_were_made() -> None:
+def test_kinds_without_own_columns_print_name_and_created_at() -> None:
     for kind in (kinds.LIMIT_RANGE, kinds.ROLE, kinds.CLUSTER_ROLE):
         assert [(c.name, c.type) for c in BUILT_IN[kind].columns.shown] == [
             ("Name", "string"),

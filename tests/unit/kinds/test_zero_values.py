@@ -42,11 +42,11 @@ def old_template():
         ),
     ],
 )
-def test_zero_values_go_and_come_as_in_go(kind, sent, stored):
+def test_zero_values_are_omitted_or_written_as_in_go(kind, sent, stored):
     assert normalize(kind, {"spec": sent})[0]["spec"] == stored
 
 
-def test_the_table_names_only_fields_that_exist_and_lacks_no_kind():
+def test_zero_value_table_matches_the_schema():
     for name, definition in get_schema().definitions.types.items():
         zeros, fields = get_zero_table().for_type(name), definition.get("properties", {})
         assert {*zeros.omitted, *zeros.written} <= fields.keys()
@@ -91,7 +91,7 @@ def with_cpu(amount):
     [kinds.DEPLOYMENT, kinds.REPLICA_SET, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.JOB, kinds.POD],
     ids=lambda k: k.kind,
 )  # fmt: skip
-def test_an_amount_that_an_earlier_release_did_not_round_is_no_change(kind):
+def test_unrounded_quantity_from_an_earlier_release_is_not_a_change(kind):
     async def story(w):
         spec = {"selector": SELECTOR, "template": with_cpu("100u")}
         if kind == kinds.JOB:
@@ -141,7 +141,7 @@ def replica_set(name, revision, pod_template):
     return view(ReplicaSet, {"metadata": metadata, "spec": {"template": pod_template}})
 
 
-def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
+def test_template_matches_an_equivalent_replica_set_preferring_exact_form():
     old, new = replica_set("a", 1, old_template()), replica_set("b", 2, template())
     other = replica_set("c", 3, template("nginx:2"))
 
@@ -159,7 +159,7 @@ def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
     assert found(with_cpu("1m"), small, other) is small
 
 
-def test_a_template_finds_its_revision_in_another_form():
+def test_template_matches_its_controller_revision_stored_in_an_older_form():
     data = {"spec": {"template": old_template()}}
     revision = view(ControllerRevision, {"metadata": meta("r"), "revision": 1, "data": data})
     assert revision_history.split_revisions(template(), [revision]).current is revision

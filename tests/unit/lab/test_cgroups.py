@@ -6,7 +6,7 @@ from pathlib import Path
 from lablib import cgroups
 
 
-def test_cgroups_that_vanish_are_passed_over(tmp_path: Path):
+def test_cgroups_removed_while_being_read_are_skipped(tmp_path: Path):
     folders = [tmp_path / "top" / str(n // 20) / str(n) for n in range(500)]
     for folder in folders:
         folder.mkdir(parents=True)

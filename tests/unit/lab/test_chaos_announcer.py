@@ -20,7 +20,9 @@ OUTAGE = [Request(10.0, 10.1, "victim"), Request(10.2, 12.2, "")]
         ),
     ],
 )
-def test_the_verdict(then: list[Request], broken: list[str]) -> None:
+def test_address_takeover_is_judged_from_requests_after_the_outage(
+    then: list[Request], broken: list[str]
+) -> None:
     verdict = Verdict()
     judge_take_over(verdict, [*OUTAGE, *then], "victim", 10.0, "x")
     assert verdict.broken == broken

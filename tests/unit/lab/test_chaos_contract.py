@@ -13,7 +13,7 @@ from lablib.chaos.sabotage import SABOTAGES
 from support import ROOT
 
 
-def test_the_architecture_has_the_same_clauses_and_experiments_in_each_row():
+def test_architecture_table_matches_the_failure_contract():
     section = (ROOT / "ARCHITECTURE.md").read_text().partition("## What each failure may cost")[2]
     rows = re.findall(r"^\|.*", section, re.MULTILINE)[2:]
     for row, failure in zip(rows, CONTRACT, strict=True):
@@ -21,7 +21,7 @@ def test_the_architecture_has_the_same_clauses_and_experiments_in_each_row():
         assert re.findall(r"`(\w+)`", row.split("|")[-2]) == list(failure.experiments)
 
 
-def test_every_clause_has_an_experiment_and_a_sabotage():
+def test_every_contract_clause_has_an_experiment_and_a_negative_control():
     checked = {clause for promise in PROMISES.values() for clause in promise.clauses}
     assert checked == set(SABOTAGES) == set(Clause)
 
@@ -33,7 +33,7 @@ def test_every_experiment_has_a_script_and_a_place_in_the_manual():
         assert f"`{name}" in (ROOT / "docs/chaos.md").read_text()
 
 
-def test_the_timeline_begins_with_the_leader_and_has_later_elections():
+def test_timeline_lists_the_initial_leader_and_later_elections():
     line = "I 1970-01-01T00:00:{}Z store.raft.core: leading member=m term={}\n"
     logs = {"a": line.format("01.0", 1) + line.format("12.5", 4), "b": line.format("05.0", 2)}
     kill = timeline.Moment(12, timeline.Kind.FAULT, "killed b")

@@ -39,13 +39,15 @@ def ledger(created: set[str], counters: dict[str, int]) -> Ledger:
         ({"a": 1, "b": 0}, ["durability: 4 acknowledged writes; gone: 0, reverted: 1 (a)"]),
     ],
 )
-def test_an_acknowledged_write_must_be_there(kept: dict[str, int], broken: list[str]) -> None:
+def test_lost_acknowledged_write_breaks_the_contract(
+    kept: dict[str, int], broken: list[str]
+) -> None:
     verdict = Verdict()
     judge_writes(verdict, ledger({"a", "b"}, {"a": 2}), kept)
     assert verdict.broken == broken
 
 
-def test_an_experiment_without_load_proves_nothing() -> None:
+def test_experiment_without_load_fails() -> None:
     verdict = Verdict()
     judge_writes(verdict, Ledger(), {})
     judge_traffic(verdict, Clause.SERVICES, [Report("node-1")])
@@ -90,7 +92,7 @@ def test_one_failed_request_or_missing_samples_break_the_clause(given, complete,
         ("xxxxxxxxx", "xxxxxxxx", ["node-1"], "died"),
     ],
 )
-def test_a_dead_witness_or_a_gap_in_one_probe_is_a_failure(samples, awake, dead, problem) -> None:
+def test_dead_probe_pod_or_gap_in_samples_is_a_failure(samples, awake, dead, problem) -> None:
     seconds = [Second(at, int(s == "x"), int(s == "F"), 20, 0) for at, s in enumerate(samples, 100)]
     verdict = Verdict()
     complete = judge_evidence(
@@ -112,7 +114,7 @@ def test_a_clause_without_a_measurement_is_broken() -> None:
     assert verdict.broken == ["restarts: nothing was tested"]
 
 
-def test_a_witness_keeps_its_log_when_it_dies() -> None:
+def test_probe_pod_is_never_restarted_so_its_log_survives() -> None:
     assert witness("chaos-1", "node-1", "10.96.0.7", [])["spec"]["restartPolicy"] == "Never"
 
 
@@ -127,14 +129,18 @@ def test_resumption_counts_only_writes_sent_after_the_fault() -> None:
     ("outages", "broken"),
     [([0.5, 0.9, 1.9], 0), ([0.5, 0.6, 2.1], 1), ([1.1, 1.2, 1.3], 1), ([1.1, 2.5], 1), ([], 1)],
 )
-def test_writes_resume_in_time(outages: list[float], broken: int) -> None:
+def test_write_outages_are_judged_against_median_and_worst_limits(
+    outages: list[float], broken: int
+) -> None:
     verdict = Verdict()
     judge_resumption(verdict, outages, p50_s=1.0, worst_s=2.0)
     assert len(verdict.broken) == broken
 
 
 @pytest.mark.parametrize(("worst_s", "broken"), [(0.5, 1), (1.0, 0)])
-def test_writes_go_on(worst_s: float, broken: int) -> None:
+def test_longest_gap_between_writes_is_judged_against_its_limit(
+    worst_s: float, broken: int
+) -> None:
     verdict = Verdict()
     gap_s = longest_gap([Ack(0.0, 1.0), Ack(1.2, 1.3), Ack(1.4, 2.0), Ack(2.0, 2.1)])
     assert gap_s == pytest.approx(0.7)
@@ -150,12 +156,14 @@ def test_writes_go_on(worst_s: float, broken: int) -> None:
         (Window("node-2", 100.0, 103.0), 1),
     ],
 )
-def test_names_are_excused_while_their_own_node_has_no_dns(window: Window, left: int) -> None:
+def test_dns_failures_are_ignored_while_the_nodes_own_dns_is_down(
+    window: Window, left: int
+) -> None:
     (kept,) = excuse_names(Verdict(), [report(http_failed=1, dns_failed=1)], [window])
     assert [(s.http_failed, s.dns_failed) for s in kept.seconds] == [(1, left)]
 
 
-def test_a_client_reads_its_own_log_back() -> None:
+def test_client_log_is_parsed_into_per_second_samples() -> None:
     line = {"second": 7, "http": [20, 1], "dns": [19, 0], "errors": ["http: timed out"]}
     found = parse("node-1", ["Traceback ...", json.dumps(line)])
     assert found.seconds == [Second(7, 20, 1, 19, 0, ("http: timed out",))]
@@ -183,7 +191,9 @@ def test_a_client_pod_is_pinned_to_its_node_and_tolerates_everything() -> None:
         ("aaabb", "", ["the pod without a policy was not heard: nothing was tested"]),
     ],
 )
-def test_the_witnesses_of_forced_deletions(written: str, heard: str, broken: list[str]) -> None:
+def test_forced_deletion_is_judged_from_volume_writes_and_pods_heard(
+    written: str, heard: str, broken: list[str]
+) -> None:
     verdict = Verdict()
     judge_witnesses(verdict, {"csi": "ab", "free": "f"}, {"csi": written}, set(heard))
     assert verdict.broken == broken

@@ -22,7 +22,7 @@ ONE, TWO, THREE = LAB.of(Role.MASTER)
         (ONE, [], None),
     ],
 )
-def test_the_kubeconfig_leaves_only_a_server_that_is_gone(
+def test_kubeconfig_switches_server_only_when_the_current_one_is_down(
     named: Host, reachable: list[Host], chosen: Host | None
 ) -> None:
     assert choose(LAB, f"https://{LAB.address(named)}:6443", reachable) == chosen

@@ -45,7 +45,7 @@ def test_streaming_stays_on_loopback() -> None:
     assert (cri["stream_server_address"], cri["stream_server_port"]) == ("127.0.0.1", "0")
 
 
-def test_a_missing_image_is_not_looked_for_elsewhere() -> None:
+def test_registry_mirror_has_no_fallback_for_missing_images() -> None:
     mirror = tomllib.loads(containerd.render_mirror("172.30.7.2:5000"))
     assert mirror["server"] == "http://172.30.7.2:5000"
     assert mirror["host"] == {"http://172.30.7.2:5000": {"capabilities": ["pull", "resolve"]}}
@@ -89,7 +89,7 @@ def test_status_is_a_table_of_host_process_pid_state() -> None:
 
 
 @pytest.mark.parametrize("process", ["dns", "agent"])
-def test_a_node_does_not_read_the_name_servers_of_the_machine(process: str) -> None:
+def test_lab_node_does_not_use_the_host_resolv_conf(process: str) -> None:
     command = components.command(LAYOUT, NODE, process)
     assert command[command.index("--resolv-conf") + 1] == "/var/lib/wherry/lab/resolv.conf"
 

@@ -43,7 +43,7 @@ class Cluster:
         return "\n".join(prove(self.pods, VIP, 2, self.ask))
 
 
-def test_a_working_cluster_is_proved() -> None:
+def test_demo_check_passes_on_a_working_cluster() -> None:
     text = Cluster().prove()
     assert "10.244.1.3 (node-1) asked 10.244.2.3 (node-2), which saw peer 10.244.1.3" in text
     assert (
@@ -64,7 +64,7 @@ def test_a_working_cluster_is_proved() -> None:
     ],
     ids=["masquerade", "a pod short", "not spread", "two backends will do", "one node", "dns"],
 )
-def test_a_broken_one_is_named(broken: Cluster, said: str | None) -> None:
+def test_demo_check_names_the_fault_of_a_broken_cluster(broken: Cluster, said: str | None) -> None:
     if said is None:
         broken.prove()
         return

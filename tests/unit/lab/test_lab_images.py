@@ -54,7 +54,7 @@ def test_packages_land_in_a_merged_usr(given: str, where: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["./usr/share/doc/x/copyright", "./usr/share/man/man1/x.1.gz"])
-def test_what_no_container_reads_is_left_out(path: str) -> None:
+def test_docs_and_man_pages_are_left_out_of_images(path: str) -> None:
     tree = Rootfs()
     tree.unpack(package(("file", path, b"x")))
     assert not any(name.endswith(("copyright", "x.1.gz")) for name in tree.entries)
@@ -75,7 +75,7 @@ def test_links_survive_and_hard_links_become_copies() -> None:
     assert tree.entries["usr/bin/c"].data == b"program"
 
 
-def test_a_packed_tree_has_parents_first_and_no_trace_of_when_or_who() -> None:
+def test_packed_layer_is_reproducible_with_parent_directories_first() -> None:
     tree = Rootfs()
     tree.file("var/lib/x/y", "text")
     packed = listing(tree.pack())
@@ -111,7 +111,7 @@ def test_a_layout_holds_every_blob_under_its_digest() -> None:
         ("2.0~rc1-1", "2.0"),
     ],
 )
-def test_upstream_versions(version: str, want: str) -> None:
+def test_upstream_version_is_extracted_from_a_debian_version(version: str, want: str) -> None:
     assert upstream(version) == want
 
 

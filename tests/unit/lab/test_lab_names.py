@@ -16,12 +16,12 @@ IFNAMSIZ = 15
 
 
 @pytest.mark.parametrize("name", ["lab", "a", "t1", "my-lab", "abcdefghij"])
-def test_names_that_can_name_a_lab(name: str) -> None:
+def test_valid_lab_names_are_accepted(name: str) -> None:
     assert validate_lab(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "Lab", "1lab", "lab-", "a_b", "abcdefghijk", "../x", "a b"])
-def test_names_that_cannot(name: str) -> None:
+def test_invalid_lab_names_are_rejected(name: str) -> None:
     with pytest.raises(LabError, match="cannot name a lab"):
         validate_lab(name)
 
@@ -29,7 +29,7 @@ def test_names_that_cannot(name: str) -> None:
 @pytest.mark.parametrize(
     ("masters", "nodes", "what"), [(2, 2, "2 masters"), (0, 1, "0 masters"), (3, 100, "100 nodes")]
 )
-def test_sizes_that_are_refused(masters: int, nodes: int, what: str) -> None:
+def test_invalid_master_and_node_counts_are_rejected(masters: int, nodes: int, what: str) -> None:
     with pytest.raises(LabError, match=what):
         hosts(masters, nodes, Runtime.CRI)
 
@@ -62,7 +62,7 @@ def test_device_names_fit_the_kernel() -> None:
     assert max(map(len, names)) <= IFNAMSIZ
 
 
-def test_unknown_hosts_and_processes_are_named_with_the_known_ones() -> None:
+def test_unknown_host_or_process_error_lists_the_valid_names() -> None:
     with pytest.raises(LabError, match="no host 'node-3'") as failed:
         Layout("lab", IPv4Network("172.30.7.0/24"), 1, 2, Runtime.CRI).host("node-3")
     assert "node-2" in failed.value.advice
@@ -96,6 +96,6 @@ def test_a_lab_gets_the_same_range_every_time_and_the_next_free_one_otherwise() 
     assert all(step in (256, 256 - POOL.num_addresses) for step in steps)
 
 
-def test_a_covered_pool_is_an_error_that_says_so() -> None:
+def test_exhausted_address_pool_is_an_error() -> None:
     with pytest.raises(LabError, match="no free /24"):
         choose("lab", [IPv4Network("172.16.0.0/12")])

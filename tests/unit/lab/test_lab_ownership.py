@@ -25,7 +25,9 @@ from lablib.ownership import check_new_name, check_removable
         ("token", ["data/token"], False),
     ],
 )
-def test_only_a_labs_directories(tmp_path: Path, lab: str, files: list[str], removable) -> None:
+def test_only_directories_owned_by_a_lab_can_be_removed(
+    tmp_path: Path, lab: str, files: list[str], removable
+) -> None:
     for name in files:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
@@ -33,7 +35,7 @@ def test_only_a_labs_directories(tmp_path: Path, lab: str, files: list[str], rem
         check_removable(lab, tmp_path / "data", tmp_path / "run")
 
 
-def test_a_new_lab_is_not_named_after_a_part_of_the_data_directory() -> None:
+def test_lab_name_cannot_collide_with_a_data_dir_entry() -> None:
     check_new_name("lab")
     with pytest.raises(LabError, match="belongs to `wherry up`"):
         check_new_name("agent")

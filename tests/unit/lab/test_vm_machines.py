@@ -21,14 +21,14 @@ from vmlib.layout import MASTER, Layout, guest, nodes
         ("fpu hypervisor vme", True, qemu.EMULATION),
     ],
 )
-def test_kvm_is_used_only_where_the_processor_can(
+def test_kvm_is_used_only_if_the_cpu_and_device_support_it(
     flags: str, kvm_opens: bool, wanted: qemu.Accelerator
 ) -> None:
     cpuinfo = f"processor\t: 0\nflags\t\t: {flags}\nvmx flags\t: vnmi\n\nprocessor\t: 1\n"
     assert qemu.accelerator(cpuinfo, kvm_opens=kvm_opens) is wanted
 
 
-def test_machines_are_those_of_the_vagrantfile() -> None:
+def test_vm_names_and_addresses_match_the_vagrantfile() -> None:
     text = (ROOT / "Vagrantfile").read_text()
     network = re.search(r'NETWORK = "([0-9.]+)"', text)
     assert network is not None
@@ -38,7 +38,7 @@ def test_machines_are_those_of_the_vagrantfile() -> None:
     ]
 
 
-def test_a_machine_reaches_the_others_and_nothing_else() -> None:
+def test_vm_network_reaches_only_the_other_vms() -> None:
     command = qemu.command(Layout("vm"), nodes(1)[0], qemu.EMULATION, 2)
     networks = [command[i + 1] for i, word in enumerate(command) if word == "-netdev"]
     assert [n.split(",")[0] for n in networks] == ["user", "tap"]
@@ -71,7 +71,7 @@ def test_a_panic_is_read_from_the_console(console: str, reason: str | None) -> N
     assert qemu.panic(console) == reason
 
 
-def test_names_that_no_machine_has_are_refused() -> None:
+def test_unknown_vm_names_and_counts_are_rejected() -> None:
     assert guest("node-2") == nodes(2)[1]
     with pytest.raises(LabError, match="node-9"):
         guest("node-9")
@@ -102,7 +102,7 @@ def project(tmp_path: Path) -> Path:
         ("pyproject.toml", "line-length = 100", "line-length = 99", False, False),
     ],
 )
-def test_an_image_is_made_anew_when_what_decides_it_changes(
+def test_image_cache_key_changes_with_its_input_files(
     project: Path, file: str, old: str, new: str, tree_changes: bool, disk_changes: bool
 ) -> None:
     before = image.tree_key(project), image.disk_key(project)
@@ -113,7 +113,7 @@ def test_an_image_is_made_anew_when_what_decides_it_changes(
     assert (image.disk_key(project) != before[1]) is disk_changes
 
 
-def test_only_new_packages_their_files_and_caches_are_no_traces() -> None:
+def test_leftover_check_ignores_new_packages_their_files_and_caches() -> None:
     before = {
         "files": frozenset({"/etc/kept\t1", "/etc/changed\t1"}),
         "packages": frozenset({"docker.io 1"}),

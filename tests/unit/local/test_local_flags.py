@@ -51,7 +51,9 @@ def having(found: SettingsRecord, word: str) -> list[str]:
         ({"api_address": "localhost"}, "--publish=127.0.0.1:40000:6443", ["master-1"]),
     ],
 )
-def test_which_containers_get_a_flag(flags: dict[str, object], word: str, parts: list[str]) -> None:
+def test_each_flag_reaches_only_the_containers_it_applies_to(
+    flags: dict[str, object], word: str, parts: list[str]
+) -> None:
     assert having(record(**flags), word) == parts
 
 
@@ -71,7 +73,7 @@ def test_which_containers_get_a_flag(flags: dict[str, object], word: str, parts:
         *(({"api_address": (a)}, "expected an IPv4") for a in ("", "a:1", "::1", "1.2.3", "-x")),
     ],
 )
-def test_what_is_refused(flags: dict[str, object], message: str) -> None:
+def test_invalid_flags_are_rejected(flags: dict[str, object], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         record(**flags)
 
@@ -97,7 +99,7 @@ def test_lists_are_extended_and_an_empty_value_clears_them() -> None:
         (1, {"mount": ("/a:/a@node",)}, ["node-1"]),
     ],
 )
-def test_a_change_replaces_few_containers(
+def test_flag_change_replaces_only_the_affected_containers(
     masters: int, flags: dict[str, object], replaced: list[str]
 ) -> None:
     old = record(masters=masters)
@@ -109,14 +111,14 @@ def test_a_change_replaces_few_containers(
     ] == replaced
 
 
-def test_masters_are_fixed_and_nodes_stay() -> None:
+def test_master_count_cannot_change_and_nodes_cannot_be_removed() -> None:
     with pytest.raises(ConfigError, match="cannot change"):
         check_edit_allowed(PAIR, replace(PAIR, masters=3))
     with pytest.raises(ConfigError, match="cannot be removed"):
         check_edit_allowed(PAIR, replace(PAIR, nodes=0))
 
 
-def test_a_file_has_the_name_and_paths_that_begin_at_its_folder(tmp_path: Path) -> None:
+def test_config_file_sets_the_name_and_paths_relative_to_its_folder(tmp_path: Path) -> None:
     file = tmp_path / "team.yaml"
     file.write_text("name: team\nmount: [../src:/src:ro@node, ~/a:/a]\npublish: 8080:80\n")
     assert read_flags_file(create, file) == {
@@ -129,7 +131,7 @@ def test_a_file_has_the_name_and_paths_that_begin_at_its_folder(tmp_path: Path) 
         read_flags_file(create, file)
 
 
-def test_a_record_is_one_label_without_commas() -> None:
+def test_cluster_record_round_trips_as_one_label_without_commas() -> None:
     full = record(mount=("/a,b:/c",), up_arg=("tls-san=x",), registry=5001)
     assert "," not in encode_settings_label(full)
     assert [
@@ -139,12 +141,12 @@ def test_a_record_is_one_label_without_commas() -> None:
     ] == [full, None, None]
 
 
-def test_releases_have_an_order_and_revisions_have_none() -> None:
+def test_versions_are_ordered_by_release_ignoring_the_build_suffix() -> None:
     assert is_older_release("0.9.0+f", "0.10.0+a")
     assert not any(is_older_release("0.3.0+a", other) for other in ("0.3.0+f", "0.3.0", "unknown"))
 
 
-def test_a_proxy_is_handed_on_unless_it_is_on_loopback() -> None:
+def test_proxy_variables_are_passed_on_unless_the_proxy_is_on_loopback() -> None:
     shell = {"https_proxy": "http://proxy.test:3128", "NO_PROXY": ".test", "HTTP_PROXY": ""}
     assert http_proxy.proxy_variable_names(shell) == ["https_proxy", "NO_PROXY"]
     assert http_proxy.proxy_digest(shell) != http_proxy.proxy_digest(shell | {"NO_PROXY": "other"})

@@ -48,7 +48,7 @@ def test_only_machines_are_privileged_and_only_masters_have_add_ons() -> None:
     assert [p for p in parts if "--enable=ingress" in of(FIVE, p)] == list(parts)[:3]
 
 
-def test_the_balancer_knows_the_masters_for_the_api_and_all_machines_for_other_ports() -> None:
+def test_balancer_sends_api_to_masters_and_other_ports_to_all_machines() -> None:
     config = of(FIVE, "balancer")[-1]
     assert (config.count(":6443"), config.count(":80")) == (1 + 3, 1 + 5)
 
@@ -61,12 +61,12 @@ def test_the_largest_cluster_has_an_address_for_each_and_a_small_network_is_refu
 
 
 @pytest.mark.parametrize("text", ["8080:80", "127.0.0.1:8080:80", "8080:80/tcp"])
-def test_publish(text: str) -> None:
+def test_publish_flag_is_parsed_into_host_and_container_port(text: str) -> None:
     assert parse_publish(text) == PublishedPort(8080, 80)
 
 
 @pytest.mark.parametrize("text", ["", "0:80", "80:65536", "0.0.0.0:80:80", "53:53/udp", "80:80\n"])
-def test_what_cannot_be_published(text: str) -> None:
+def test_malformed_publish_flag_is_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match="expected HOST_PORT:PORT"):
         parse_publish(text)
 
@@ -83,7 +83,7 @@ def test_what_cannot_be_published(text: str) -> None:
         (replace(ONE, publish=(PublishedPort(7443, 6443),)), "--api-port"),
     ],
 )
-def test_validation(spec: LocalClusterSpec, message: str | None) -> None:
+def test_cluster_spec_is_validated(spec: LocalClusterSpec, message: str | None) -> None:
     if message is None:
         validate_spec(spec)
         return

@@ -97,7 +97,7 @@ def file(master: Path, tmp_path: Path) -> Path:
     return tmp_path / "b.tar"
 
 
-def test_a_master_of_several_is_restored_alone_under_another_name(master, tmp_path):
+def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master, tmp_path):
     file, new = write(tmp_path / "b.tar", "an older one, readable by all"), tmp_path / "new"
     said = run("backup", file, "--data-dir", master)
     assert "all keys" in said
@@ -118,7 +118,7 @@ def test_a_master_of_several_is_restored_alone_under_another_name(master, tmp_pa
     assert restored.compact_revision == restored.revision > state(master).revision + 10**9
 
 
-def test_no_revision_is_used_twice():
+def test_restore_never_reuses_a_revision():
     year_s, now_s = 365 * 86_400, 1_800_000_000
     assert first_revision(7, now_s + year_s) > 7 + 10_000 * year_s, "an old backup"
     assert first_revision(7, now_s + 60) > first_revision(7, now_s) + 10_000 * 60, "restored twice"
@@ -126,7 +126,7 @@ def test_no_revision_is_used_twice():
     assert first_revision(7, now_s + 100 * year_s) < 2**53, "exact as a float"
 
 
-def test_an_alarm_of_the_old_disk_is_not_restored(master, tmp_path):
+def test_nospace_alarm_is_not_restored(master, tmp_path):
     append(master, [encode_command(Alarm(NOBODY, 1, NOSPACE, True))])
     assert state(master).alarms
     run("backup", tmp_path / "b.tar", "--data-dir", master)
@@ -149,7 +149,7 @@ def test_a_backup_does_not_hold_the_store_in_memory(master, tmp_path, file):
 
 
 @pytest.mark.parametrize("same_machine", [False, True])
-def test_files_that_flags_name_come_along(master, tmp_path, same_machine):
+def test_files_referenced_by_flags_are_backed_up_and_restored(master, tmp_path, same_machine):
     etc, new, file = tmp_path / "etc", tmp_path / "new", tmp_path / "b.tar"
     keys = write(etc / "keys.yaml", "kind: EncryptionConfiguration")
     write(etc / "api.yaml", f"encryption-provider-config: {keys}\n")
@@ -192,7 +192,7 @@ def test_every_flag_with_a_path_is_saved_or_known_not_to_be():
     assert {flag for flag in not_saved if not flag.endswith("-dir")} == others
 
 
-def test_a_directory_of_an_earlier_release_has_no_record_of_its_flags(master, tmp_path):
+def test_backup_works_on_an_older_data_dir_without_recorded_flags(master, tmp_path):
     (master / LAST_START).unlink()
     write(master / "machine.yaml", "role: [master]\ningress: true\nkubelet-arg: max-pods=9\n")
     append(master, [encode_command(Txn(NOBODY, (), (PutOp(b"/s", b"k8s:enc:aesgcm:v1:k:x"),)))])
@@ -240,7 +240,7 @@ def test_a_damaged_master_does_not_replace_a_good_backup(master, file, harm, sai
 
 
 @pytest.mark.parametrize("name", ["tokens.csv", "store/x.snap", "pki/ca.key", "manifests/b.tar"])
-def test_a_backup_is_not_written_over_what_it_saves(master, name):
+def test_backup_refuses_to_overwrite_a_file_it_saves(master, name):
     before = tree(master)
     with pytest.raises(ConfigError, match="choose another"):
         run("backup", master / name, "--data-dir", master)
@@ -258,7 +258,7 @@ def with_files_up_to(size_bytes: int, *words: object) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
-def test_a_full_disk_leaves_the_older_backup_and_no_part(master, file, tmp_path):
+def test_full_disk_keeps_the_older_backup_and_leaves_no_partial_file(master, file, tmp_path):
     good = file.read_bytes()
     write(tmp_path / ".b.tar.killed.wherry-part", "of a process that was killed")
     for size in (100, len(good) - 3000, len(good) - 1):

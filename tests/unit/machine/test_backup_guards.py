@@ -55,7 +55,7 @@ def back_up(master: Path, file: Path) -> str:
 
 
 @pytest.mark.parametrize("masters", [1, 2])
-def test_a_stopped_master_may_be_behind_only_if_there_is_another(
+def test_stale_data_warning_appears_only_with_several_masters(
     master: Path, tmp_path: Path, masters: int
 ) -> None:
     write_masters(master, ClusterFile(HOSTS[:masters], {}))
@@ -81,7 +81,7 @@ def test_a_restored_member_knows_its_id_at_once(master: Path, tmp_path: Path) ->
     assert not log.fresh
 
 
-def test_a_key_that_an_earlier_release_has_rotated_returns_only_by_force(
+def test_key_rotated_by_an_earlier_release_is_restored_only_with_force(
     master: Path, tmp_path: Path
 ) -> None:
     """Such a release kept no list of retired credentials."""
@@ -108,7 +108,7 @@ def test_a_restore_that_keeps_the_credentials_deletes_the_join_tokens() -> None:
     assert retired_keys.parse(state.current_version(retired_keys.KEY).value) == {"old": "ca"}
 
 
-def test_an_empty_machine_has_no_credentials_to_keep(master: Path, tmp_path: Path) -> None:
+def test_keep_credentials_is_rejected_on_an_empty_machine(master: Path, tmp_path: Path) -> None:
     back_up(master, file := tmp_path / "b.tar")
     with pytest.raises(ConfigError, match=r"--keep-credentials: .*ca\.crt is missing"):
         restore(file, tmp_path / "new", keep_credentials=True)

@@ -48,7 +48,7 @@ def with_timer() -> MachineFacts:
     return replace(FACTS, installed=Installed(record=record, files=files))
 
 
-def test_the_flag_makes_a_timer_that_stays_until_it_is_given_empty() -> None:
+def test_daily_backup_flag_installs_a_timer_and_empty_value_removes_it() -> None:
     writes = [f"write {paths.BACKUP_UNIT}", f"write {paths.BACKUP_TIMER}"]
     assert about_timer(None) == []
     assert about_timer("/mnt/nas") == [*writes, ENABLE, FIRST]
@@ -61,7 +61,7 @@ def test_the_flag_makes_a_timer_that_stays_until_it_is_given_empty() -> None:
     ]
 
 
-def test_a_directory_reaches_the_unit_as_text() -> None:
+def test_backup_directory_is_escaped_in_the_systemd_unit() -> None:
     planned = plan_install(replace(WANTED, daily_backup='/mnt/$a "100%"'), FACTS)
     [unit] = [
         s.text for s in planned if isinstance(s, steps.WriteFile) and s.path == paths.BACKUP_UNIT
@@ -69,7 +69,7 @@ def test_a_directory_reaches_the_unit_as_text() -> None:
     assert '"/var/lib/wherry" "/mnt/$$a \\"100%%\\""\nSyslog' in unit
 
 
-def test_a_node_a_machine_without_systemd_and_a_missing_directory_are_refused(
+def test_daily_backup_needs_a_master_systemd_and_an_existing_directory(
     tmp_path: Path,
 ) -> None:
     with pytest.raises(ConfigError, match="a flag of the masters"):
@@ -97,7 +97,9 @@ def test_a_node_a_machine_without_systemd_and_a_missing_directory_are_refused(
         (DailyBackup(since_s=0, scheduled=False), 1, Severity.WARNING, "is stopped"),
     ],
 )
-def test_status(daily: DailyBackup, saved_h: int | None, level: Severity, text: str) -> None:
+def test_status_level_reflects_the_age_of_the_last_backup(
+    daily: DailyBackup, saved_h: int | None, level: Severity, text: str
+) -> None:
     saved = None if saved_h is None else SavedFile("/mnt/b.tar", NOW - saved_h * HOUR)
     facts = report.StatusFacts(
         directory="/d", now_s=NOW, free_bytes=0, backup=saved, daily_backup=daily
@@ -106,7 +108,7 @@ def test_status(daily: DailyBackup, saved_h: int | None, level: Severity, text: 
     assert (row.level, text in row.text) == (level, True)
 
 
-def test_containerd_gets_its_saved_settings_only_until_the_first_start(tmp_path: Path) -> None:
+def test_saved_containerd_settings_are_restored_only_before_first_start(tmp_path: Path) -> None:
     own = paths.DROP_INS / "of-this-test.toml"
     for place in (own, paths.CONTAINERD_CONFIG):
         (saved := tmp_path / f"files{place}").parent.mkdir(parents=True, exist_ok=True)

@@ -38,7 +38,7 @@ def test_a_master_on_etcd_runs_no_store():
         (f"--datastore-endpoint=https://a {FILES} --role=node", "a flag of masters"),
     ],
 )
-def test_what_names_no_usable_etcd_is_refused(flags, said):
+def test_invalid_datastore_flags_are_rejected_without_leaking_secrets(flags, said):
     with pytest.raises(ConfigError, match=said) as refused:
         planned(flags)
     assert "secret" not in str(refused.value)
@@ -62,6 +62,6 @@ UP, DOWN = EtcdMemberStatus("a:1", "e1", members=2), EtcdMemberStatus("b:1", fai
         (EtcdStatus([UP, UP], ["a:1"]), Severity.WARNING, "a node's certificate"),
     ],
 )
-def test_the_worst_row(etcd, level, said):
+def test_etcd_health_determines_the_worst_status_row(etcd, level, said):
     worst = max(etcd_rows(etcd), key=lambda row: row.level)
     assert (worst.level, said in worst.text) == (level, True)

@@ -34,7 +34,7 @@ def test_a_flag_replaces_the_image_of_each_addon(tmp_path, addon):
     assert ("example.org/own:1" in text, addons.default_image(addon) in text) == (True, False)
 
 
-def test_a_url_in_the_place_of_an_image_is_named(tmp_path):
+def test_url_given_as_an_image_name_produces_a_warning(tmp_path):
     (note,) = addons.image_warnings(
         start(tmp_path, **{"ingress-image": "https://example.org/own:1"})
     )
@@ -51,7 +51,7 @@ def test_a_new_cluster_gets_the_new_haproxy(tmp_path):
     assert (machine.addons[0].image, addons.image_warnings(machine)) == (NEW, [])
 
 
-def test_an_existing_cluster_keeps_its_haproxy_until_it_follows_the_note(tmp_path):
+def test_existing_cluster_keeps_its_haproxy_image_until_the_flag_changes(tmp_path):
     start(tmp_path, **{"ingress-image": OLD})  # what an earlier release has written
     machine = start(tmp_path)
     assert machine.addons[0].image == OLD
@@ -69,7 +69,7 @@ def test_a_master_that_joins_gets_the_kept_image(tmp_path):
     assert handover.flags["ingress-image"] == OLD
 
 
-def test_the_pause_image_stays_text_in_containerds_file():
+def test_pause_image_is_escaped_in_the_containerd_config():
     image = 'example.org/pause:1"\n[x]'
     text = file_templates.containerd_config(
         Path("/d"), systemd_cgroup=True, restrict_oom=False, pause_image=image
@@ -77,6 +77,6 @@ def test_the_pause_image_stays_text_in_containerds_file():
     assert tomllib.loads(text)["plugins"]["io.containerd.grpc.v1.cri"]["sandbox_image"] == image
 
 
-def test_the_pause_image_of_another_containerd_is_not_ours_to_set(tmp_path, caplog):
+def test_pause_image_flag_warns_with_an_external_containerd(tmp_path, caplog):
     start(tmp_path, **{"pause-image": "example.org/pause:1"})
     assert "--pause-image has no effect" in caplog.text

@@ -35,7 +35,7 @@ def store(
         (SILENT, LEARNER, "wherry store member remove ab --socket '/my dir/store.sock'"),
     ],
 )
-def test_problems_of_another_master(
+def test_peer_master_problems_are_derived_from_its_status(
     answer: ProbedStore | ProbeFailure, member: MemberInfo | None, said: str
 ) -> None:
     why = peer_problem(
@@ -65,7 +65,9 @@ def test_problems_of_another_master(
         pytest.param([REFUSED, SILENT, SILENT], "", id="one does not say"),
     ],
 )
-def test_a_running_majority(answers: list[ProbedStore | ProbeFailure], said: str) -> None:
+def test_running_quorum_of_other_masters_is_detected(
+    answers: list[ProbedStore | ProbeFailure], said: str
+) -> None:
     why = describe_running_quorum(
         {f"10.0.0.{n}:2381": one for n, one in enumerate(answers, 1)}, 3, "new"
     )

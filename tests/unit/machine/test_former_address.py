@@ -22,18 +22,18 @@ def served(directory: Path, *masters: ClusterHost, sans: tuple[str, ...] = ()) -
     return set(certificate_hosts((directory / "pki/apiserver.crt").read_bytes()))
 
 
-def test_a_lone_master_gives_up_its_former_address_and_keeps_other_names(tmp_path: Path) -> None:
+def test_single_master_certificate_drops_its_old_address_keeps_other_sans(tmp_path: Path) -> None:
     before = served(tmp_path, OLD, sans=("lb.example", "10.0.0.100"))
     assert served(tmp_path, NEW) == before - {OLD.address} | {NEW.address}
 
 
-def test_tls_san_keeps_it_for_good(tmp_path: Path) -> None:
+def test_tls_san_keeps_the_old_address_in_the_certificate(tmp_path: Path) -> None:
     served(tmp_path, OLD)
     served(tmp_path, NEW, sans=(OLD.address,))
     assert OLD.address in served(tmp_path, NEW)
 
 
-def test_one_of_several_masters_keeps_it(tmp_path: Path) -> None:
+def test_multi_master_certificate_keeps_the_old_address(tmp_path: Path) -> None:
     served(tmp_path, OLD, OTHER)
     assert OLD.address in served(tmp_path, NEW, OTHER)
 
@@ -50,7 +50,7 @@ def test_one_of_several_masters_keeps_it(tmp_path: Path) -> None:
         ("10.0.0.9_6443", "10.0.0.9", "m 10.0.0.2", False),  # no certificate
     ],
 )
-def test_only_its_own_former_entry_is_removed(
+def test_only_the_masters_own_old_reserved_names_entry_is_removed(
     key: str, listed: str, ours: str, former: bool
 ) -> None:
     assert is_from_earlier_address(key, listed.split(), NEW.address, ours.split()) is former

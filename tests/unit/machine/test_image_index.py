@@ -28,7 +28,7 @@ def test_the_index_of_a_copy_lists_only_the_saved_platform(tmp_path: Path) -> No
     assert file.read_bytes() == before
 
 
-def test_a_whole_archive_is_sent_as_it_is(tmp_path: Path) -> None:
+def test_complete_archive_is_uploaded_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "built.tar"
     oci_image.write_image(file, "app:1", [b"layer"], {}, "arm64")
     with importable_archive(file, file) as sent:

@@ -41,12 +41,14 @@ def cluster(directory: Path, *masters: ClusterHost) -> ClusterInitOptions:
         ("store-master-1", "system:store", ("system:store",)),
     ],
 )
-def test_identities(tmp_path: Path, name: str, user: str, groups: tuple[str, ...]) -> None:
+def test_each_certificate_has_the_expected_user_and_groups(
+    tmp_path: Path, name: str, user: str, groups: tuple[str, ...]
+) -> None:
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     assert identity((tmp_path / "pki" / f"{name}.crt").read_bytes()) == (user, groups)
 
 
-def test_hollow_nodes_have_a_certificate_to_serve_and_to_ask_with(tmp_path: Path) -> None:
+def test_hollow_node_certificate_allows_server_and_client_auth(tmp_path: Path) -> None:
     """The administrator's, by which they once asked, may not serve: kubectl logs failed on it."""
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     path = tmp_path / "pki" / "hollow.crt"
@@ -76,7 +78,7 @@ def test_a_second_run_changes_nothing(tmp_path: Path) -> None:
     assert {p: p.read_bytes() for p in tmp_path.rglob("*") if p.is_file()} == before
 
 
-def test_a_new_master_is_named_by_the_apiserver_certificate(tmp_path: Path) -> None:
+def test_new_master_address_is_added_to_the_apiserver_certificate(tmp_path: Path) -> None:
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     written = initialise_cluster(cluster(tmp_path, ONE, TWO), now_s=NOW_S)
     assert {"pki/apiserver.crt", "pki/store-master-2.crt"} <= set(written)
@@ -101,7 +103,7 @@ def test_an_interrupted_run_is_completed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"-----BEGIN CERTIFICATE-----\nMII"])
-def test_damaged_certificates_are_issued_anew_but_the_authority_is_not(
+def test_damaged_leaf_certificates_are_reissued_but_not_the_ca(
     tmp_path: Path, content: bytes
 ) -> None:
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
@@ -117,7 +119,7 @@ def test_damaged_certificates_are_issued_anew_but_the_authority_is_not(
         initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
 
 
-def test_a_lone_master_issues_anew_while_it_runs(tmp_path: Path) -> None:
+def test_single_master_renews_certificates_while_running(tmp_path: Path) -> None:
     made = cluster(tmp_path, ONE)
     pki, kubeconfig = tmp_path / "pki", tmp_path / "admin.kubeconfig"
 
@@ -151,7 +153,7 @@ def test_a_lone_master_issues_anew_while_it_runs(tmp_path: Path) -> None:
     run(main(), limit_s=30 * DAY_S)
 
 
-def test_kubeconfig(tmp_path: Path) -> None:
+def test_admin_kubeconfig_has_the_server_url_and_admin_certificate(tmp_path: Path) -> None:
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     config = yaml.safe_load((tmp_path / "admin.kubeconfig").read_text())
     assert config["clusters"][0]["cluster"]["server"] == "https://10.0.0.1:6443"
@@ -179,7 +181,7 @@ def test_the_kubeconfig_follows_address_and_port(tmp_path: Path) -> None:
     assert initialise_cluster(moved, now_s=NOW_S) == []
 
 
-def test_what_a_user_wrote_into_the_kubeconfig_stays(tmp_path: Path) -> None:
+def test_user_edits_to_the_kubeconfig_are_preserved(tmp_path: Path) -> None:
     path = tmp_path / "admin.kubeconfig"
     initialise_cluster(cluster(tmp_path, ONE), now_s=NOW_S)
     path.write_text(
@@ -193,7 +195,7 @@ def test_what_a_user_wrote_into_the_kubeconfig_stays(tmp_path: Path) -> None:
     assert path.read_text() == "{"
 
 
-def test_further_names_are_in_the_certificate_and_stay_there(tmp_path: Path) -> None:
+def test_extra_sans_are_added_to_the_certificate_and_persist(tmp_path: Path) -> None:
     def names() -> set[str]:
         return set(certificate_hosts((tmp_path / "pki/apiserver.crt").read_bytes()))
 
@@ -210,7 +212,7 @@ def test_further_names_are_in_the_certificate_and_stay_there(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("text", ["", "https://a.org", "a.org:6443", "a_b", "10.0.0.0/8", "a,,b"])
-def test_names_that_no_certificate_can_have(text: str) -> None:
+def test_invalid_tls_san_values_are_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match=r"--tls-san: .* is neither an IP address nor a DNS name"):
         parse_sans([text])
 
@@ -223,7 +225,7 @@ def test_the_join_token_is_known_to_the_api_servers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["x", "x=", "x=host", "x=1.2.3"])
-def test_parse_host_refuses(text: str) -> None:
+def test_malformed_host_argument_is_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match="NAME=IP-ADDRESS"):
         parse_host(text)
 

@@ -50,7 +50,7 @@ def join_token_works(directory: Path) -> bool:
 @pytest.mark.parametrize(
     "wrong_days", [[1 / 12], [400], [0, 400], [0, -1 / 12], [0, -400], [0, -1100], [0, 4000]]
 )
-def test_a_start_with_the_right_time_mends_those_with_a_wrong_one(
+def test_certificates_issued_under_a_wrong_clock_are_fixed_at_next_start(
     tmp_path: Path, wrong_days: list[float]
 ) -> None:
     for days in wrong_days:
@@ -60,7 +60,7 @@ def test_a_start_with_the_right_time_mends_those_with_a_wrong_one(
 
 
 @pytest.mark.parametrize("days", [-1100, 4000])
-def test_a_clock_outside_the_authority_changes_nothing(tmp_path: Path, days: int) -> None:
+def test_clock_outside_the_ca_validity_reissues_nothing(tmp_path: Path, days: int) -> None:
     start(tmp_path)
     assert start(tmp_path, NOW_S + days * DAY_S) == []
 
@@ -88,7 +88,7 @@ def test_a_certificate_that_cannot_be_written_leaves_the_old_pair(tmp_path: Path
     assert (pki / "apiserver.key").read_bytes() == before
 
 
-def test_the_key_of_the_authority_outlives_its_certificate(tmp_path: Path) -> None:
+def test_lost_ca_certificate_is_recreated_from_its_key(tmp_path: Path) -> None:
     start(tmp_path)
     (tmp_path / "pki/ca.crt").unlink()
     assert start(tmp_path) == ["pki/ca.crt", "join.token", "admin.kubeconfig"]
@@ -96,7 +96,7 @@ def test_the_key_of_the_authority_outlives_its_certificate(tmp_path: Path) -> No
     assert join_token_works(tmp_path)
 
 
-def test_a_new_authority_gets_new_leaves(tmp_path: Path) -> None:
+def test_new_ca_reissues_all_leaf_certificates(tmp_path: Path) -> None:
     start(tmp_path)
     for name in ("ca.crt", "ca.key"):
         (tmp_path / "pki" / name).unlink()
@@ -104,7 +104,7 @@ def test_a_new_authority_gets_new_leaves(tmp_path: Path) -> None:
     assert all_work(tmp_path)
 
 
-def test_an_empty_signing_key_is_named_and_kept(tmp_path: Path) -> None:
+def test_empty_sa_key_is_an_error_and_is_not_overwritten(tmp_path: Path) -> None:
     start(tmp_path)
     (tmp_path / "pki/sa.key").write_bytes(b"")
     with pytest.raises(ConfigError, match=r"pki/sa\.key is empty or damaged: restore it"):
@@ -114,7 +114,9 @@ def test_an_empty_signing_key_is_named_and_kept(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "empty"), [("join.token", 0), ("join.token", 1), ("tokens.csv", 0)]
 )
-def test_one_token_file_is_made_again_from_the_other(tmp_path: Path, name: str, empty: int) -> None:
+def test_lost_token_file_is_recreated_from_its_counterpart(
+    tmp_path: Path, name: str, empty: int
+) -> None:
     start(tmp_path)
     if name != "tokens.csv":
         with (tmp_path / "tokens.csv").open("a") as file:

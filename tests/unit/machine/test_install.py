@@ -145,13 +145,13 @@ def after(steps) -> Installed:
         (having(overrides=(Path("override.conf"),)), "unit", True, "override.conf"),
     ],
 )
-def test_what_would_fail_later_is_found_with_its_remedy(facts, name, fatal, remedy) -> None:
+def test_preflight_reports_each_problem_with_a_remedy(facts, name, fatal, remedy) -> None:
     (found,) = run_preflight_checks(WANTED, facts)
     assert (found.check, found.fatal) == (name, fatal)
     assert remedy in found.message
 
 
-def test_an_installation_is_not_in_its_own_way() -> None:
+def test_preflight_ignores_ports_and_devices_of_the_existing_installation() -> None:
     assert run_preflight_checks(WANTED, FACTS) == []
     running = replace(
         having(record=RECORD, running=True),
@@ -166,7 +166,7 @@ def test_an_installation_is_not_in_its_own_way() -> None:
 @pytest.mark.parametrize(
     ("controllers", "missing"), [("cpuset cpu io pids", True), ("cpu memory", False), (None, True)]
 )
-def test_the_memory_cgroup_is_looked_for(tmp_path, controllers, missing) -> None:
+def test_preflight_detects_a_missing_memory_cgroup(tmp_path, controllers, missing) -> None:
     if controllers:
         (tmp_path / "cgroup.controllers").write_text(controllers)
     assert ("cgroup_enable=memory" in preflight.why_no_memory_cgroup(tmp_path)) == missing
@@ -189,7 +189,7 @@ def test_packages_are_installed_for_missing_programs_only(release, lacks, names)
     assert "--no-remove" in packages.install_command("apt", names)
 
 
-def test_containerd_shares_no_directory_with_the_machines() -> None:
+def test_bundled_containerd_shares_no_directory_with_the_system_one() -> None:
     odd = Path('/srv/my "data" 100%')
     config = tomllib.loads(
         file_templates.containerd_config(odd, systemd_cgroup=True, restrict_oom=False)
@@ -203,7 +203,7 @@ def test_containerd_shares_no_directory_with_the_machines() -> None:
     )
 
 
-def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
+def test_upgrade_rewrites_its_own_files_and_keeps_user_edited_ones() -> None:
     was = after(plan_install(WANTED, FACTS))
     edited = {paths.CONTAINERD_CONFIG: "edited", paths.COMMAND: "pipx's"}
     old = replace(was, files={**was.files, **edited}, environments=(FACTS.software.directory,))
@@ -258,7 +258,7 @@ def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
     assert {name.replace("_", "-"): value for name, value in read.items()} == result
 
 
-def test_a_joined_machine_leaves_name_and_address_to_its_machine_file() -> None:
+def test_joined_machine_keeps_name_and_address_only_in_machine_yaml() -> None:
     joined = {"role": ["node"], "name": "n", "address": "192.168.1.11"}
     assert (
         not joined.keys() & with_install_defaults(joined, address="10.0.2.15", joined=joined).keys()
@@ -275,13 +275,13 @@ def test_a_joined_machine_leaves_name_and_address_to_its_machine_file() -> None:
         ('--registry-mirror a"b', "HOST:PORT"),
     ],
 )
-def test_wrong_flags_are_refused_before_the_machine_is_looked_at(flags, message) -> None:
+def test_invalid_flags_are_rejected_before_preflight(flags, message) -> None:
     done = CliRunner().invoke(install.command, ["--dry-run", *flags.split()], standalone_mode=False)
     assert isinstance(done.exception, click.UsageError | ConfigError)
     assert message in str(done.exception)
 
 
-def test_the_firewall_gets_what_it_lacks_and_loses_only_that() -> None:
+def test_only_missing_firewall_rules_are_added_and_later_removed() -> None:
     shown = "Added user rules:\nufw allow 22/tcp\nufw allow from 10.244.0.0/16 comment 'mine'\n"
     facts = replace(FACTS, firewall=firewall.Firewall("ufw", firewall.parse_ufw(shown)))
     added = [s.rule for s in plan_install(WANTED, facts) if isinstance(s, do.ChangeFirewall)]
@@ -299,7 +299,7 @@ def test_the_firewall_gets_what_it_lacks_and_loses_only_that() -> None:
         assert changes == [do.ChangeFirewall(rule, add=False) for rule in added]
 
 
-def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
+def test_uninstall_removes_installed_files_and_data_only_with_purge() -> None:
     was = after(plan_install(WANTED, having(present=frozenset({paths.KUBELET}))))
     names = frozenset({"store", "agent", "photos"})
     now = replace(was, files={**was.files, paths.MODULES: "edited"}, data=names)
@@ -320,7 +320,7 @@ def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
     assert kinds.index(do.RemovePods) < kinds.index(do.Unmount) < kinds.index(do.RemovePath)
 
 
-def test_a_purge_takes_the_stores_that_a_recovery_or_a_rejoin_has_left() -> None:
+def test_purge_removes_store_directories_left_by_recovery_or_rejoin() -> None:
     ours = {f"store.{tool.ASIDE}-1" for tool in (recovery, rejoin)}
     ours |= {f"store.{tool.BUILDING}" for tool in (recovery, rejoin)}
     found = Installed(data=frozenset({*ours, "store.before-upgrade"}))
@@ -328,7 +328,7 @@ def test_a_purge_takes_the_stores_that_a_recovery_or_a_rejoin_has_left() -> None
     assert {path.name for path in removed if path.parent == paths.DATA} == ours
 
 
-def test_a_removal_spares_the_k3s_that_has_taken_over() -> None:
+def test_uninstall_spares_a_k3s_that_now_owns_the_kubelet_directory() -> None:
     record = Record(data_dir="/srv", node=NODE, directories=(str(paths.KUBELET),))
     steps = plan_removal(record, Installed(other_kubelet="k3s-server"), purge=True)
     assert do.RemovePods(NODE, cgroups=False) in steps
@@ -357,7 +357,7 @@ def test_only_our_chains_are_removed(podman) -> None:
     assert actual.chains == expected.chains
 
 
-def test_empty_tables_go_unless_they_were_there_or_act() -> None:
+def test_empty_nft_tables_are_removed_unless_preexisting_or_filtering() -> None:
     def chain(name: str, policy: str = "accept", rule: str = "") -> str:
         return f"\tchain {name} {{\n\t\ttype filter hook x; policy {policy};\n{rule}\t}}\n"
 
@@ -379,14 +379,14 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
     ]
 
 
-def test_settings_that_a_process_refuses_are_taken_back() -> None:
+def test_settings_are_rolled_back_if_the_service_fails_to_start() -> None:
     assert plan_install(WANTED, FACTS)[-1] == do.WaitReady()
     write, start, _ = plan_install(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
     assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")
 
 
 @pytest.mark.release
-def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
+def test_installed_copy_is_self_contained_and_includes_extras(tmp_path) -> None:
     found = software.plan_software_copy()
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
@@ -409,7 +409,7 @@ def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
         ({"logs"}, RECORD, False),
     ],
 )
-def test_a_directory_whose_files_a_purge_would_take_is_refused(names, record, refused):
+def test_data_dir_with_files_that_purge_would_delete_is_rejected(names, record, refused):
     found = run_preflight_checks(WANTED, having(record=record, data=frozenset(names)))
     assert [each.fatal for each in found if each.check == "data-dir"] == ([True] if refused else [])
 

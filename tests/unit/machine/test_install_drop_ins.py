@@ -111,7 +111,7 @@ def test_the_default_runtime_must_be_defined_by_some_file() -> None:
         config(default)
 
 
-def test_a_failed_start_puts_the_earlier_configuration_back() -> None:
+def test_failed_start_restores_the_previous_containerd_config() -> None:
     def way_back(facts: MachineFacts) -> tuple[do.Step, ...]:
         return next(s for s in plan_install(WANTED, facts) if isinstance(s, do.WaitReady)).otherwise
 

@@ -56,7 +56,7 @@ def write(directory: Path, *names: str) -> None:
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_up_reads_both_files_and_names_what_the_second_overrides(tmp_path, caplog, order):
+def test_up_warns_when_config_yaml_overrides_machine_yaml(tmp_path, caplog, order):
     (tmp_path / "machine.yaml").write_text("kubelet-arg: [a=1, b=1]\nname: x\nnodes: 3")
     (tmp_path / "config.yaml").write_text("kubelet-arg: [b=2]\nname: y\nnodes: 3")
     flags = [f"--data-dir={tmp_path}", f"--config={tmp_path}/config.yaml"][::order]
@@ -85,7 +85,7 @@ def test_a_setting_of_the_machine_file_can_be_removed(tmp_path):
     assert (found.addons, "enable" in found.settings + found.machine_file) == ((), False)
 
 
-def test_the_flags_of_a_restore_all_move_to_the_installation(tmp_path):
+def test_restored_flags_move_into_the_installation_settings(tmp_path):
     (tmp_path / "machine.yaml").write_text(
         "name: m\naddress: 198.51.100.2\nkubelet-arg: [max-pods=50]\nruntime-endpoint: /other.sock"
     )
@@ -108,7 +108,7 @@ def test_etcds_flags_outlast_a_restore_but_not_a_join_without_them(tmp_path):
     assert "datastore" not in wanted(tmp_path, "--datastore-endpoint=").settings
 
 
-def test_what_an_installation_cannot_take_is_refused(tmp_path):
+def test_settings_unsupported_by_install_are_rejected(tmp_path):
     (tmp_path / "machine.yaml").write_text("nodes: 3")
     with pytest.raises(ConfigError, match="cannot take nodes"):
         wanted(tmp_path)
@@ -117,7 +117,7 @@ def test_what_an_installation_cannot_take_is_refused(tmp_path):
 @pytest.mark.parametrize(
     ("flags", "kept"), [("", "auto"), ("--address 198.51.100.2", "198.51.100.2")]
 )
-def test_only_a_chosen_address_is_written_down(tmp_path, flags, kept):
+def test_only_an_explicit_address_is_saved_in_the_settings(tmp_path, flags, kept):
     assert yaml.safe_load(wanted(tmp_path, flags).settings)["address"] == kept
 
 
@@ -130,7 +130,7 @@ def test_an_address_is_detected_again_once_it_is_gone(tmp_path, last, now):
     assert choose_address(tmp_path, ["127.0.0.1:6444"]) == now
 
 
-def test_only_remedies_tell_the_owner_to_start_wherry_up():
+def test_only_the_remedy_module_advises_starting_wherry_up():
     """On an installed machine, such a sentence names a command that is refused."""
     advises = re.compile(r"(?i)(start|stop) 'wherry up'|start it: wherry up|to 'wherry up' as")
     roots = (ROOT / root for root in ("master", "node", "overlay", "proto"))
@@ -145,7 +145,7 @@ def test_only_remedies_tell_the_owner_to_start_wherry_up():
     assert found == {"remedy.py"}
 
 
-def test_real_pods_are_remembered_after_a_start_without_them(tmp_path):
+def test_data_dir_that_ran_real_containers_refuses_a_hollow_start(tmp_path):
     (tmp_path / "overlay").mkdir()
     done = CliRunner().invoke(up.command, ["--data-dir", str(tmp_path), "--address=198.51.100.2"])
     assert "has run real containers" in str(done.exception)
@@ -163,7 +163,7 @@ def test_real_pods_are_remembered_after_a_start_without_them(tmp_path):
         ("--role master", None),
     ],
 )
-def test_the_trial_leaves_out_what_the_machine_lacks(tmp_path, flags, tried):
+def test_post_install_check_skips_disabled_components(tmp_path, flags, tried):
     trial = wanted(tmp_path, flags).trial
     assert (trial and (trial.runs_pod, trial.dns_address, trial.cluster_domain)) == tried
 
@@ -171,7 +171,7 @@ def test_the_trial_leaves_out_what_the_machine_lacks(tmp_path, flags, tried):
 @pytest.mark.parametrize(
     ("running", "ran", "refused"), [(False, True, True), (True, False, True), (True, True, False)]
 )
-def test_an_add_ons_port_is_checked_unless_the_add_on_has_it(tmp_path, running, ran, refused):
+def test_add_on_port_is_checked_unless_the_add_on_already_ran(tmp_path, running, ran, refused):
     start = LastStart({"enable": ["mesh"] if ran else []}, str(tmp_path), "/")
     (tmp_path / "last-start.json").write_bytes(msgspec.json.encode(start))
     facts = MachineFacts(
@@ -230,12 +230,12 @@ def test_no_load_balancer_gets_an_add_ons_port(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["http", "0", "70000", "80,81"])
-def test_what_is_no_port(text):
+def test_invalid_port_numbers_are_rejected(text):
     with pytest.raises(ValueError, match="is not a port number"):
         ports.parse_ports(text, "addon-x")
 
 
-def test_a_purge_takes_wherrys_files_and_names_the_owners(tmp_path):
+def test_purge_removes_wherry_files_and_lists_remaining_user_files(tmp_path):
     data, certs = tmp_path / "data", tmp_path / "certs.d"
     ours = ["logs/store.log", "logs/addon-mesh.log.1", "snapshots/m-20270115T030000Z-48.snap"]
     ours += ["history/history.db", "files/etc/wherry/encryption.yaml", "pki/ca.key", "lock"]

@@ -73,7 +73,7 @@ def check_joined(cluster: JoinCluster, directory: Path, host: ClusterHost = N1) 
     assert machine == JoinedMachine(host, ("10.0.0.1:7444", "10.0.0.2:7444"))
 
 
-def test_a_machine_gets_all_it_needs_and_a_second_run_nothing(tmp_path: Path) -> None:
+def test_join_writes_all_files_and_a_second_run_changes_nothing(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         join = joining(cluster, tmp_path)
@@ -90,7 +90,7 @@ def test_a_machine_gets_all_it_needs_and_a_second_run_nothing(tmp_path: Path) ->
     virtual_loop.run(main())
 
 
-def test_a_machine_learns_the_ranges_of_the_cluster(tmp_path: Path) -> None:
+def test_join_records_the_pod_and_service_cidrs_of_the_cluster(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         cluster.network = {
@@ -106,7 +106,7 @@ def test_a_machine_learns_the_ranges_of_the_cluster(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_what_makes_a_directory_incomplete(tmp_path: Path) -> None:
+def test_join_is_incomplete_after_identity_change_or_missing_files(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         join = joining(cluster, tmp_path)
@@ -124,7 +124,7 @@ def test_what_makes_a_directory_incomplete(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_another_name_or_address_makes_other_certificates(tmp_path: Path) -> None:
+def test_new_name_or_address_reissues_certificates(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         await joining(cluster, tmp_path).run("n1")
@@ -137,7 +137,7 @@ def test_another_name_or_address_makes_other_certificates(tmp_path: Path) -> Non
     virtual_loop.run(main())
 
 
-def test_a_machine_that_was_off_too_long_joins_again(tmp_path: Path) -> None:
+def test_machine_with_expired_certificates_joins_again(tmp_path: Path) -> None:
     async def main() -> None:
         clock = VirtualClock()
         cluster = JoinCluster(clock, most_s=DAY_S)
@@ -152,7 +152,7 @@ def test_a_machine_that_was_off_too_long_joins_again(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_switched_off_at_every_line_the_next_run_completes_it(tmp_path: Path) -> None:
+def test_join_interrupted_at_any_step_is_completed_by_the_next_run(tmp_path: Path) -> None:
     async def main() -> None:
         for steps in range(1000):
             cluster = JoinCluster(VirtualClock())
@@ -172,7 +172,7 @@ def test_switched_off_at_every_line_the_next_run_completes_it(tmp_path: Path) ->
     virtual_loop.run(main())
 
 
-def test_another_cluster_than_the_tokens_writes_nothing(tmp_path: Path) -> None:
+def test_ca_hash_mismatch_aborts_the_join_without_writing(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         wrong = replace(cluster.token, ca_hash="0" * 64)
@@ -197,7 +197,7 @@ def test_a_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_a_token_that_is_not_known_any_more(tmp_path: Path) -> None:
+def test_unknown_bootstrap_token_is_rejected(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         old = replace(cluster.token, secret="f" * 16)
@@ -219,7 +219,7 @@ def test_a_token_that_is_not_known_any_more(tmp_path: Path) -> None:
         ("n1", "10.0.0.2", "may not serve at 10.0.0.2"),
     ],
 )
-def test_names_and_addresses_that_are_not_to_be_had(
+def test_invalid_or_reserved_names_and_addresses_are_rejected(
     tmp_path: Path, name: str, address: str, said: str
 ) -> None:
     async def main() -> None:
@@ -265,7 +265,7 @@ def test_the_name_of_a_node_that_is_ready_is_refused(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_masters_that_are_away_for_a_while_are_asked_again(tmp_path: Path) -> None:
+def test_join_retries_through_a_temporary_master_outage(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         cluster.away = range(2, 9)
@@ -275,7 +275,7 @@ def test_masters_that_are_away_for_a_while_are_asked_again(tmp_path: Path) -> No
     virtual_loop.run(main())
 
 
-def test_a_master_that_cannot_be_reached_is_no_reason_to_wait(tmp_path: Path) -> None:
+def test_unreachable_master_at_first_contact_fails_the_join_at_once(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         cluster.away = range(1, 2)
@@ -287,7 +287,7 @@ def test_a_master_that_cannot_be_reached_is_no_reason_to_wait(tmp_path: Path) ->
     virtual_loop.run(main())
 
 
-def test_who_waits_in_vain_is_told_for_what(tmp_path: Path) -> None:
+def test_certificate_wait_timeout_points_to_the_controller_manager(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         cluster.silent = True
@@ -315,19 +315,19 @@ def test_who_waits_in_vain_is_told_for_what(tmp_path: Path) -> None:
     "text",
     ["", "a.b.c", f"abcdef.0123456789abcdef.{'0' * 63}", f"abcdef.0123456789abcde.{'0' * 64}"],
 )
-def test_what_is_no_token(text: str) -> None:
+def test_malformed_token_is_rejected_without_echoing_it(text: str) -> None:
     with pytest.raises(ConfigError, match=r"expected ID\.SECRET\.CAHASH") as refused:
         parse_token(text)
     assert not text or text not in str(refused.value)
 
 
 @pytest.mark.parametrize("form", ["{}\n", "{}\r\n", "\ufeff{}\n", '"{}"', " {} "])
-def test_a_token_as_editors_and_shells_hand_it_on(form: str) -> None:
+def test_token_is_parsed_despite_editor_and_shell_artifacts(form: str) -> None:
     token = parse_token(form.format(f"abcdef.0123456789abcdef.{'0' * 64}"))
     assert (token.bearer, token.user) == ("abcdef.0123456789abcdef", "system:bootstrap:abcdef")
 
 
-def test_of_a_bundle_only_the_tokens_authority_is_taken() -> None:
+def test_only_the_ca_pinned_by_the_token_is_taken_from_a_bundle() -> None:
     old, new = (create_ca(name, now_s=0).certificate for name in ("old", "new"))
     assert find_pinned_ca(old + new, ca_fingerprint(new)) == new
     with pytest.raises(ConfigError, match="cannot be read"):
@@ -346,13 +346,13 @@ def test_of_a_bundle_only_the_tokens_authority_is_taken() -> None:
         ("https://[fd00::1]:7443", ApiServerAddress("fd00::1", 7443)),
     ],
 )
-def test_servers(text: str, expected: ApiServerAddress) -> None:
+def test_server_addresses_are_parsed(text: str, expected: ApiServerAddress) -> None:
     assert parse_address(text) == expected
     assert parse_address(expected.url) == expected
 
 
 @pytest.mark.parametrize("text", ["", "http://x", "https://", "https://x/api", "x:y", "ftp://x"])
-def test_what_is_no_server(text: str) -> None:
+def test_invalid_server_address_is_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match="cannot read server"):
         parse_address(text)
 
@@ -373,12 +373,12 @@ def test_what_is_no_server(text: str) -> None:
         },
     ],
 )
-def test_a_cluster_info_that_is_none(info: dict[str, object]) -> None:
+def test_malformed_cluster_info_is_rejected(info: dict[str, object]) -> None:
     with pytest.raises(ValueError, match=r".+"):
         parse_cluster_info(info)
 
 
-def test_doors() -> None:
+def test_api_server_endpoints_list_the_contacted_server_first() -> None:
     assert grpc_endpoints(["10.0.0.2", "10.0.0.1"], 6444, first="10.0.0.2") == (
         "10.0.0.2:6444",
         "10.0.0.1:6444",
@@ -387,7 +387,7 @@ def test_doors() -> None:
     assert grpc_endpoints(["fd00::1"], 6444, first="vip.example.org") == ("[fd00::1]:6444",)
 
 
-def test_the_machine_file() -> None:
+def test_machine_file_round_trips_and_malformed_content_is_ignored() -> None:
     machine = JoinedMachine(ClusterHost("1", "10.0.0.11"), ("10.0.0.1:6444",))
     assert parse_machine(format_machine(machine)) == machine
     for data in (b"", b"{", b"x", b"name: a", b"{name: a, address: b, apiserver: x}"):

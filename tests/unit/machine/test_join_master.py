@@ -115,7 +115,7 @@ def test_a_machine_gets_all_that_a_master_needs(tmp_path: Path) -> None:
     virtual_loop.run(main())
 
 
-def test_switched_off_at_every_file_the_next_run_completes_it(tmp_path: Path) -> None:
+def test_join_interrupted_at_any_file_is_completed_by_the_next_run(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         token = master_token(cluster)
@@ -138,7 +138,7 @@ def test_switched_off_at_every_file_the_next_run_completes_it(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("minutes", [-4, 4])
-def test_clocks_may_be_minutes_apart(tmp_path: Path, minutes: int) -> None:
+def test_join_tolerates_minutes_of_clock_skew(tmp_path: Path, minutes: int) -> None:
     async def main() -> None:
         cluster, clock = JoinCluster(VirtualClock()), VirtualClock()
         clock.skew_s = minutes * 60.0
@@ -158,7 +158,7 @@ def test_clocks_may_be_minutes_apart(tmp_path: Path, minutes: int) -> None:
         ("m2", "127.0.0.1", Stores(ONE, answering={"x"}), "the masters have no quorum"),
     ],
 )
-def test_what_is_refused_leaves_a_directory_that_does_not_start(
+def test_rejected_join_leaves_the_directory_unfinished_and_retryable(
     tmp_path: Path, name: str, address: str, stores: Stores, said: str
 ) -> None:
     async def main() -> None:
@@ -174,7 +174,7 @@ def test_what_is_refused_leaves_a_directory_that_does_not_start(
     virtual_loop.run(main())
 
 
-def test_tokens_that_are_no_masters(tmp_path: Path) -> None:
+def test_non_master_tokens_cannot_join_a_master(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         directory = tmp_path / "d"

@@ -31,7 +31,7 @@ users:
 """
 
 
-def test_entries_of_others_keep_their_text() -> None:
+def test_foreign_kubeconfig_entries_keep_their_original_text() -> None:
     config = Kubeconfig(OTHERS)
     config.set_entry("clusters", "wherry", {"server": "https://a"})
     config.set_entry("users", "u", {"token": "0012"})
@@ -52,7 +52,7 @@ def test_merge_keeps_the_namespace_of_the_same_clusters_context(directory, names
 
 
 @pytest.mark.parametrize("text", ["", "clusters: []\nusers:\n", "{clusters: null, kind: Config}"])
-def test_a_file_with_nothing_in_it_is_filled(text: str) -> None:
+def test_empty_kubeconfig_is_populated(text: str) -> None:
     config = Kubeconfig(text)
     assert update_admin_access(config, ACCESS)
     again = Kubeconfig(config.format())
@@ -74,7 +74,7 @@ def test_a_file_with_nothing_in_it_is_filled(text: str) -> None:
         ("https://k8s.example.org", "https://k8s.example.org"),
     ],
 )
-def test_a_file_of_an_earlier_version_follows_unless_it_has_a_name(server: str, then: str) -> None:
+def test_old_kubeconfig_server_is_updated_unless_it_is_a_hostname(server: str, then: str) -> None:
     config = Kubeconfig(f"clusters: [{{name: wherry, cluster: {{server: '{server}'}}}}]")
     update_admin_access(config, ACCESS)
     assert (config.get("clusters", "wherry") or {})["server"] == then
@@ -90,6 +90,6 @@ def test_a_file_of_an_earlier_version_follows_unless_it_has_a_name(server: str, 
         ("\x01", "special characters are not allowed"),
     ],
 )
-def test_what_is_no_kubeconfig_is_refused(text: str, said: str) -> None:
+def test_malformed_kubeconfig_is_rejected(text: str, said: str) -> None:
     with pytest.raises(ValueError, match=said):
         Kubeconfig(text)

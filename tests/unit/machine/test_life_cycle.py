@@ -39,12 +39,12 @@ def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return data
 
 
-def test_a_purge_knows_every_marker():
+def test_purge_recognizes_every_stage_marker_file():
     assert all(is_ours(rule.marker) for rule in STAGES.values() if rule.marker)
     assert list(STAGES) == list(Stage)
 
 
-def test_a_directory_goes_through_the_stages(tmp_path):
+def test_data_dir_stage_follows_its_marker_files(tmp_path):
     assert stage_of(tmp_path) is Stage.NEW
     (tmp_path / "pki").mkdir()
     assert stage_of(tmp_path) is Stage.MANUAL
@@ -58,7 +58,7 @@ def test_a_directory_goes_through_the_stages(tmp_path):
             refuse_unusable(tmp_path)
 
 
-def test_an_installation_knows_its_upgrade(installed):
+def test_upgrading_stage_is_read_from_the_install_record(installed):
     assert stage_of(installed) is Stage.INSTALLED
     paths.RECORD.write_bytes(format_record(Record(data_dir=str(installed), upgrading=True)))
     assert stage_of(installed) is Stage.UPGRADING
@@ -72,7 +72,7 @@ kube-apiserver-arg: [encryption-provider-config=/copy.yaml]
 """
 
 
-def test_the_flags_of_a_restore_win_whoever_takes_the_lock_afterwards(installed):
+def test_restored_flags_override_settings_even_after_the_lock_was_taken(installed):
     (installed / "machine.yaml").write_text(RESTORED)
     begin_stage(installed, Stage.RESTORED)
     with lock.lock_data_directory(installed, "wherry up"):
@@ -89,7 +89,7 @@ def test_the_flags_of_a_restore_win_whoever_takes_the_lock_afterwards(installed)
     assert paths.SETTINGS.read_text().startswith("# mine")
 
 
-def test_a_join_edits_the_installations_file_and_leaves_the_identity(installed):
+def test_join_updates_the_settings_file_and_keeps_identity_in_machine_yaml(installed):
     identity = {"role": ["master"], "runtime": "cri", "name": "m2", "address": "10.0.0.2"}
     (installed / "machine.yaml").write_text(yaml.safe_dump({**identity, "enable": ["mesh"]}))
     adopt_machine_yaml(installed)
@@ -99,7 +99,7 @@ def test_a_join_edits_the_installations_file_and_leaves_the_identity(installed):
     assert (found["enable"], found["proxy-mode"]) == (["mesh"], "nftables")
 
 
-def test_a_flag_of_a_later_release_costs_no_other_setting(tmp_path):
+def test_unknown_flag_from_a_later_release_does_not_drop_other_settings(tmp_path):
     flags = '{"name": "m", "future": "1", "enable": ["unknown"], "runtime": "cri"}'
     record = f'{{"flags": {flags}, "directory": "/", "workingDirectory": "/"}}'
     (tmp_path / "last-start.json").write_text(record)
@@ -114,14 +114,14 @@ def test_a_flag_of_a_later_release_costs_no_other_setting(tmp_path):
         ("token=1", "line 7: could not"),
     ],
 )
-def test_status_names_a_settings_file_that_keeps_the_service_down(installed, line, said):
+def test_status_reports_an_invalid_settings_file_as_critical(installed, line, said):
     (installed / "pki").mkdir()
     paths.SETTINGS.write_text(f"{paths.SETTINGS.read_text()}{line}\n")
     done = CliRunner().invoke(status.command, [f"--data-dir={installed}"])
     assert re.search(rf"CRITICAL +settings file .*config\.yaml.*{said}", done.output)
 
 
-def test_a_value_that_the_command_line_gives_is_not_called_lost(installed, caplog):
+def test_no_override_warning_for_a_value_also_on_the_command_line(installed, caplog):
     (installed / "machine.yaml").write_text("enable: [mesh]")
     assert effective_flags({"enable": ["mesh"]}, paths.SETTINGS)["enable"] == ["mesh"]
     assert not caplog.text

@@ -41,7 +41,9 @@ def test_model_reads_the_printed_plan():
         (BOB, "refused", [UNKNOWN, "has access: user bob"], False, {"accepted", "refused"}),
     ],
 )
-def test_value_goes_back_only_if_the_plan_says_so(fact, now, plan, keeps_credentials, allowed):
+def test_model_allows_a_reverted_value_only_if_the_plan_lists_it(
+    fact, now, plan, keeps_credentials, allowed
+):
     step = StepBack(
         plan=frozenset(plan),
         saved=SAVED,

@@ -58,7 +58,7 @@ LEARNER = MemberInfo(2, "m2", "10.0.0.2:2380", learner=True)
         ),
     ],
 )
-def test_known_masters(
+def test_starting_masters_are_derived_from_flags_and_the_saved_list(
     given: list[ClusterHost], remembered: list[ClusterHost], expected: StartingMasters
 ) -> None:
     assert known_masters(given, remembered) == expected
@@ -75,7 +75,9 @@ def test_known_masters(
         ([ONE, MemberInfo(2, "", "10.0.0.2:2380")], True, MemberStatus.VOTER),
     ],
 )
-def test_the_way_to_a_voter(members: list[MemberInfo], new_disk: bool, expected: object) -> None:
+def test_next_step_to_become_a_voter_follows_the_member_list(
+    members: list[MemberInfo], new_disk: bool, expected: object
+) -> None:
     assert next_membership_change(members, M2, 2380, new_disk=new_disk) == expected
 
 
@@ -94,7 +96,9 @@ def test_members_are_masters_once_they_have_started() -> None:
         (ClusterHost("m3", "10.0.0.2"), "10.0.0.2 is the address of master m2"),
     ],
 )
-def test_names_and_addresses_of_masters_are_taken(host: ClusterHost, said: str) -> None:
+def test_join_with_a_name_or_address_of_another_master_is_rejected(
+    host: ClusterHost, said: str
+) -> None:
     assert why_not_join([ONE, TWO], host)[: len(said)] == said
     assert bool(why_not_join([ONE, TWO], host)) == bool(said)
 
@@ -119,14 +123,14 @@ def test_names_and_addresses_of_masters_are_taken(host: ClusterHost, said: str) 
         ([ONE, LEARNER, MemberInfo(3, "m3", THREE.peer, learner=True)], {"m1"}, M3, ""),
     ],
 )
-def test_all_masters_must_be_up(
+def test_join_requires_all_masters_to_be_healthy(
     members: list[MemberInfo], answering: set[str], host: ClusterHost, said: str
 ) -> None:
     assert why_unhealthy(members, answering, host)[: len(said)] == said
     assert bool(why_unhealthy(members, answering, host)) == bool(said)
 
 
-def test_the_cluster_file() -> None:
+def test_cluster_file_round_trips_and_malformed_content_is_ignored() -> None:
     cluster = ClusterFile((M1, M2), {"service-cidr": "10.96.0.0/12", "ports-from": 21000})
     assert parse_cluster_file(format_cluster(cluster)) == cluster
     assert cluster.ports == ports_from(21000)
@@ -189,7 +193,7 @@ def member(
     )
 
 
-def test_a_machine_becomes_a_learner_then_a_voter_and_hears_of_others() -> None:
+def test_master_joins_as_learner_is_promoted_and_sees_new_members() -> None:
     async def main() -> None:
         cluster, told = Cluster(ONE), list[Sequence[ClusterHost]]()
         cluster.refusals = [UNHEALTHY, None, NOT_IN_SYNC, NOT_IN_SYNC]
@@ -238,7 +242,7 @@ def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
     virtual_loop.run(main())
 
 
-def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
+def test_join_blocked_by_another_learner_names_that_learner() -> None:
     async def main() -> None:
         cluster = Cluster(ONE, MemberInfo(0xAB, "m3", THREE.peer, learner=True))
         cluster.refusals = [TOO_MANY_LEARNERS] * 1000
@@ -256,7 +260,7 @@ def test_a_machine_that_another_learner_keeps_out_names_it() -> None:
     virtual_loop.run(main())
 
 
-def test_a_lone_member_that_is_about_to_be_stopped_removes_nobody() -> None:
+def test_rolled_back_lone_member_does_not_make_a_peer_exit_as_removed() -> None:
     async def main() -> None:
         cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
         cluster.shown = [ONE]  # m1 was rolled back, and the store of m2 is still starting
@@ -269,7 +273,7 @@ def test_a_lone_member_that_is_about_to_be_stopped_removes_nobody() -> None:
     virtual_loop.run(main())
 
 
-def test_who_was_removed_is_told_but_not_for_a_moment_without_a_place() -> None:
+def test_removed_master_exits_but_not_on_a_transient_absence() -> None:
     async def main() -> None:
         cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
         task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
@@ -289,7 +293,9 @@ def test_who_was_removed_is_told_but_not_for_a_moment_without_a_place() -> None:
 
 
 @pytest.mark.parametrize("others", [(), (ONE,)])
-def test_a_master_with_a_new_address(others: tuple[MemberInfo, ...]) -> None:
+def test_master_with_a_new_address_needs_its_peer_address_updated(
+    others: tuple[MemberInfo, ...],
+) -> None:
     async def main() -> None:
         cluster, told = Cluster(*others, MemberInfo(2, "m2", "10.9.9.9:2380")), []
         own = member(cluster, told, new_disk=False)

@@ -40,7 +40,7 @@ MASTERS = ["store", "apiserver", "scheduler", "controller-manager"]
         ),
     ],
 )
-def test_processes(machine: MachineConfig, names: list[str]) -> None:
+def test_processes_are_chosen_by_machine_role(machine: MachineConfig, names: list[str]) -> None:
     assert [p.name for p in plan_processes(machine)] == names
 
 
@@ -59,12 +59,12 @@ def test_the_proxy_gets_the_flags_of_the_user() -> None:
     assert "--resync=5" in flags(node, "proxy")
 
 
-def test_a_client_follows_a_list_that_begins_with_the_master_beside_it() -> None:
+def test_clients_use_an_endpoint_file_with_the_local_master_first() -> None:
     assert values(flags(MASTER, "scheduler"), "--apiserver") == ["file:///d/apiservers"]
     assert MASTER.grpc_endpoints == ["10.0.0.1:6444", "10.0.0.2:6444"]
 
 
-def test_a_new_disk_of_a_master_that_joined_begins_no_cluster() -> None:
+def test_joined_master_starts_its_store_with_cluster_state_existing() -> None:
     joined = replace(MASTER, joins=True)
     assert values(flags(joined, "store"), "--initial-cluster-state") == ["existing"]
     assert not values(flags(MASTER, "store"), "--initial-cluster-state")
@@ -99,7 +99,7 @@ def test_a_node_listens_on_its_own_ports_only() -> None:
     }
 
 
-def test_a_machine_that_joined_asks_where_it_was_told() -> None:
+def test_joined_node_uses_its_configured_api_servers() -> None:
     joined = replace(
         MASTER, roles=frozenset({"node"}), runtime="cri", apiservers=("10.0.0.9:7444",)
     )
@@ -110,7 +110,7 @@ def test_a_machine_that_joined_asks_where_it_was_told() -> None:
     assert not replace(MASTER, roles=frozenset({"master", "node"}), runtime="cri").is_worker
 
 
-def test_only_where_the_authoritys_key_is_certificates_are_signed() -> None:
+def test_signing_flags_are_set_only_on_masters_with_the_ca_key() -> None:
     assert values(flags(MASTER, "controller-manager"), "--cluster-signing-key-file") == [
         "/d/pki/ca.key"
     ]
@@ -122,7 +122,7 @@ BOTH = replace(MASTER, roles=frozenset({"master", "node"}), runtime="cri")
 
 
 @pytest.mark.parametrize("name", [each.name for each in plan_processes(BOTH)])
-def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
+def test_user_flags_for_a_process_come_after_the_generated_ones(name: str) -> None:
     machine = replace(BOTH, arguments={name: ("--log-level=debug",)})
     assert [
         each.name for each in plan_processes(machine) if "--log-level=debug" in each.arguments
@@ -141,7 +141,9 @@ def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
         ("local-path", "controller-manager", {"--controllers=-local-path-provisioner,*"}, set()),
     ],
 )  # fmt: skip
-def test_a_disabled_part(part: str, process: str, gained: set[str], lost: set[str]) -> None:
+def test_disabled_component_drops_its_process_and_adjusts_flags(
+    part: str, process: str, gained: set[str], lost: set[str]
+) -> None:
     machine = replace(BOTH, disabled=(part,))
     assert [p.name for p in plan_processes(machine)] == [
         p.name for p in plan_processes(BOTH) if p.name != part
@@ -150,7 +152,7 @@ def test_a_disabled_part(part: str, process: str, gained: set[str], lost: set[st
     assert (after - before, before - after) == (gained, lost)
 
 
-def test_disabling_a_controller_does_not_widen_the_users_choice() -> None:
+def test_disabling_a_controller_keeps_the_users_controllers_flag() -> None:
     machine = replace(
         BOTH, disabled=("servicelb",), arguments={"controller-manager": ("--controllers=job",)}
     )

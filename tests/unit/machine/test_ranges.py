@@ -61,7 +61,7 @@ def test_dns_follows_the_service_range_and_still_answers_older_pods() -> None:
     assert flags["dns"] == ["--listen=172.20.0.10", "--listen=10.96.0.10"]
 
 
-def test_a_master_keeps_its_families(tmp_path: Path) -> None:
+def test_master_cannot_drop_an_ip_family_on_restart(tmp_path: Path) -> None:
     write_masters(tmp_path, ClusterFile((HOST,), DUAL.flags))
     check_ranges(machine(tmp_path, DUAL))
     with pytest.raises(ConfigError, match=f"start 'wherry up' with --cluster-cidr={DUAL.pods}"):

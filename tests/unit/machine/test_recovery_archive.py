@@ -47,7 +47,7 @@ async def refuse(_file):
     raise UnavailableError("the location is away")
 
 
-def test_status_learns_only_of_an_archive_that_was_sent(master):
+def test_last_backup_is_recorded_only_after_a_successful_upload(master):
     with pytest.raises(UnavailableError):
         asyncio.run(send_master_archive(master, SystemClock(), refuse))
     assert (read_last_backup(master), (master / ARCHIVE_FOLDER).exists()) == (None, False)
@@ -56,14 +56,14 @@ def test_status_learns_only_of_an_archive_that_was_sent(master):
     assert not (master / ARCHIVE_FOLDER).exists()
 
 
-def test_the_owners_archives_stay(master):
+def test_user_archives_are_not_deleted(master):
     (master / "archive").mkdir()
     (master / "archive/wherry.tar").write_text("the owner's")
     asyncio.run(send_master_archive(master, SystemClock(), take))
     assert (master / "archive/wherry.tar").read_text() == "the owner's"
 
 
-def test_a_linked_folder_is_not_emptied(master, tmp_path_factory):
+def test_symlinked_archive_folder_is_rejected_and_not_emptied(master, tmp_path_factory):
     own = tmp_path_factory.mktemp("own")
     (own / "photo").touch()
     (master / ARCHIVE_FOLDER).symlink_to(own)
@@ -74,14 +74,14 @@ def test_a_linked_folder_is_not_emptied(master, tmp_path_factory):
     asyncio.run(send_master_archive(master, SystemClock(), take))
 
 
-def test_an_archive_that_cannot_bring_the_cluster_back_is_no_success(master):
+def test_archive_without_the_ca_key_is_reported_as_a_failure(master):
     (master / "pki/ca.key").unlink()
     with pytest.raises(ConfigError, match=r"is saved, but .*ca\.key is not here"):
         asyncio.run(send_master_archive(master, SystemClock(), take))
     assert read_last_backup(master) is None
 
 
-def test_a_store_is_restored_once_and_over_no_other_cluster(master):
+def test_store_is_restored_once_and_never_over_another_cluster(master):
     for marker in ("", "another"):
         (master / "recovery.unfinished").write_text(marker)
         with pytest.raises(ConfigError, match="needs an empty machine"):
@@ -102,7 +102,7 @@ def test_a_master_gets_restic_only_with_the_add_on(tmp_path):
 
 
 @pytest.mark.parametrize("location", ["backups", "/", "s3:https://host", "sftp:-oX=y:/a", "b2:a"])
-def test_what_is_no_location(location):
+def test_invalid_backup_location_is_rejected(location):
     with pytest.raises(ConfigError, match="is not a valid location: write s3:"):
         parse_location(location)
 
@@ -113,6 +113,6 @@ def test_a_password_in_a_url_is_not_shown():
 
 
 @pytest.mark.parametrize("flags", [["--keep-nodes"], ["--force"]])
-def test_flags_of_a_restore_need_one(flags):
+def test_restore_options_require_the_restore_flag(flags):
     done = CliRunner().invoke(install.command, [*flags, "--dry-run"])
     assert "need --restore FILE" in done.output

@@ -18,7 +18,7 @@ from wherry.machine.recovery.master_restore import needs_store_restore
 from wherry.machine.recovery.rehearsal import rehearsal_flags
 
 
-def test_no_flag_leads_to_the_living_cluster() -> None:
+def test_rehearsal_drops_flags_that_point_to_the_live_cluster() -> None:
     saved = {
         "api-address": "192.0.2.9",
         "snapshot-dir": "/mnt/share",
@@ -50,7 +50,7 @@ def test_no_flag_leads_to_the_living_cluster() -> None:
         ("shop", {}, "*", True),
     ],
 )
-def test_pods_start_only_when_asked_for(namespace, labels, asked, starts) -> None:
+def test_rehearsal_starts_only_the_selected_pods(namespace, labels, asked, starts) -> None:
     one = pod({})
     one = replace(one, metadata=replace(one.metadata, namespace=namespace, labels=labels))
     with contextlib.nullcontext() if starts else pytest.raises(PrepareError, match=NAMESPACES):
@@ -58,7 +58,9 @@ def test_pods_start_only_when_asked_for(namespace, labels, asked, starts) -> Non
 
 
 @pytest.mark.parametrize("began", [True, False])
-def test_an_interrupted_restore_does_not_change_its_kind(tmp_path, began: bool) -> None:
+def test_interrupted_restore_cannot_switch_between_rehearsal_and_real(
+    tmp_path, began: bool
+) -> None:
     recovery = RecoveryFile(cluster="c", location="/l", masters_password="", volumes_password="")
     (tmp_path / "recovery.unfinished").write_text("c")
     (tmp_path / "store").mkdir()
@@ -78,7 +80,7 @@ def test_an_interrupted_restore_does_not_change_its_kind(tmp_path, began: bool) 
         ("arch", None, (), ["kubectl", "lego", "restic", "helm"]),
     ],
 )
-def test_what_add_ons_need_is_installed_or_named(system, manager, installed, told) -> None:
+def test_add_on_dependencies_are_installed_or_reported(system, manager, installed, told) -> None:
     roles = {"master": True, "node": False, "own_runtime": False, "pip": False}
     lacks = packages.missing_programs((), **roles, addons=("acme", "backup", "helm"))
     assert (packages.packages_of(lacks, system, manager) if manager else ()) == installed

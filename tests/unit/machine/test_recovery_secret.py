@@ -13,7 +13,7 @@ def at(location: str, access: dict[str, str]) -> RecoveryFile:
     )
 
 
-def test_the_schedule_stays_and_the_credentials_of_the_old_location_go() -> None:
+def test_new_backup_location_keeps_the_schedule_and_drops_old_credentials() -> None:
     async def story(w: World) -> None:
         await w.create(kinds.NAMESPACE, name=NAMESPACE)
         old = at("s3:s3.example/b", {"AWS_SECRET_ACCESS_KEY": "old", "ca.crt": "old"})

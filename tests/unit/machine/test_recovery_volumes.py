@@ -24,7 +24,7 @@ NOT_N1 = {"required": {"nodeSelectorTerms": [{"matchExpressions": [RULE]}]}}
         (volume("v", nodeAffinity=NOT_N1), "n2"),
     ],
 )
-def test_the_node_of_a_volume(manifest: Manifest, node: str) -> None:
+def test_owning_node_is_derived_from_the_pv(manifest: Manifest, node: str) -> None:
     nodes = {n: Node(metadata=ObjectMeta(name=n, labels={HOSTNAME: n})) for n in ("n1", "n2")}
     assert (
         BackupClusterView({}, {}, nodes, {}, {}).node_with_files(

@@ -31,7 +31,7 @@ from wherry.machine.settings.values import merge_given_flags
         (StartMachine, StartedBy.SYSTEMD, "sudo wherry install"),
     ],
 )
-def test_the_words_depend_on_who_starts_the_machine(remedy, manager, words):
+def test_remedy_text_depends_on_the_service_manager(remedy, manager, words):
     assert str(remedy(MachineService(manager, "/my data", "m2"))) == words
 
 
@@ -47,7 +47,7 @@ def test_the_words_depend_on_who_starts_the_machine(remedy, manager, words):
         ("--api-address 10.0.0.9", "api-address", ""),
     ],
 )
-def test_the_installers_command_gives_the_wanted_value_and_changes_no_other(saved, flag, wanted):
+def test_suggested_install_command_changes_only_the_intended_flag(saved, flag, wanted):
     kept = parse_up_arguments(saved.split())
     remedy = SetFlags(
         MachineService(StartedBy.SYSTEMD), {flag: wanted}, build_settings(kept).enabled_addons

@@ -41,7 +41,7 @@ def renewal(cluster: JoinCluster, pairs: KeyPairFiles, seed: int = 1) -> Certifi
 
 
 @pytest.mark.parametrize(("chance", "part"), [(0.0, 0.7), (0.5, 0.8), (1.0, 0.9)])
-def test_when_a_certificate_is_due(chance: float, part: float) -> None:
+def test_renewal_is_due_at_a_jittered_fraction_of_the_lifetime(chance: float, part: float) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock())
         now = cluster.clock.now()
@@ -53,7 +53,7 @@ def test_when_a_certificate_is_due(chance: float, part: float) -> None:
     virtual_loop.run(main())
 
 
-def test_over_weeks_every_certificate_is_valid_and_renewed_once_a_life(tmp_path: Path) -> None:
+def test_certificates_stay_valid_for_weeks_and_renew_once_per_lifetime(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
         pairs = KeyPairFiles(tmp_path)
@@ -73,7 +73,7 @@ def test_over_weeks_every_certificate_is_valid_and_renewed_once_a_life(tmp_path:
     virtual_loop.run(main(), limit_s=15 * DAY_S)
 
 
-def test_masters_that_are_away_delay_it_and_the_old_one_stays(tmp_path: Path) -> None:
+def test_master_outage_delays_renewal_and_keeps_the_old_certificate(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
         pairs = KeyPairFiles(tmp_path)
@@ -91,7 +91,7 @@ def test_masters_that_are_away_delay_it_and_the_old_one_stays(tmp_path: Path) ->
     virtual_loop.run(main())
 
 
-def test_switched_off_while_renewing_a_pair_that_works_is_there(tmp_path: Path) -> None:
+def test_crash_during_renewal_leaves_a_matching_key_pair(tmp_path: Path) -> None:
     async def main() -> None:
         for steps in range(1000):
             directory = tmp_path / str(steps)
@@ -153,7 +153,7 @@ def test_a_clock_that_is_far_ahead_does_not_flood_the_masters(tmp_path: Path) ->
     virtual_loop.run(main())
 
 
-def test_one_that_becomes_due_during_another_renewal_does_not_back_off(tmp_path: Path) -> None:
+def test_certificate_due_during_another_renewal_is_renewed_without_backoff(tmp_path: Path) -> None:
     first, *_, last = SUBJECTS
 
     async def main() -> None:

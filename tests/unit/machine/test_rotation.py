@@ -93,7 +93,7 @@ def reports(*done: str, **problems: str) -> dict[str, MasterReport]:
         ("b", reports("a", b="the disk is full"), "", "master b: the disk is full"),
     ],
 )
-def test_masters_take_a_step_one_at_a_time_and_not_beside_a_dead_one(
+def test_masters_rotate_one_at_a_time_and_wait_while_one_is_down(
     turn: str, reported: dict[str, MasterReport], down: str, expected: object
 ) -> None:
     action = next_for_masters(msgspec.structs.replace(TRUST, turn=turn), MASTERS, reported, {*down})
@@ -125,7 +125,7 @@ def test_nodes_are_waited_for_unless_they_are_skipped() -> None:
     assert next_for_nodes(msgspec.structs.replace(TRUST, skipped=("off", "earlier")), nodes) is None
 
 
-def test_ready_nodes_take_a_step_one_after_another() -> None:
+def test_ready_nodes_rotate_one_after_another() -> None:
     state = msgspec.structs.replace(TRUST, skipped=("skipped",))
     others = [NodeProgress("off", ready=False), NodeProgress("skipped", ready=True)]
 
@@ -201,7 +201,7 @@ def test_masters_one_step_apart_accept_each_others_tokens(machine: MachineConfig
 
 
 @pytest.mark.parametrize("delimiter", [",", ";", "\t"])
-def test_a_new_join_token_replaces_all_others_and_no_user(delimiter: str) -> None:
+def test_new_join_token_replaces_old_join_tokens_and_keeps_user_tokens(delimiter: str) -> None:
     rows = [
         "# people",
         "secret,ann,1",
@@ -217,7 +217,7 @@ def test_a_new_join_token_replaces_all_others_and_no_user(delimiter: str) -> Non
     assert parse_token(new["join.token"]).ident == "cccccc"
 
 
-def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(
+def test_master_starts_after_a_crash_between_writing_ca_key_and_certificate(
     machine: MachineConfig,
 ) -> None:
     new, pairs = create_ca("wherry-ca", now_s=NOW), KeyPairFiles(machine.pki_directory)
@@ -235,7 +235,7 @@ def test_a_master_starts_after_a_crash_between_the_authoritys_two_files(
         (RotatedCredential.CA, "--client-ca-file=/etc/own/ca.crt"),
     ],
 )
-def test_a_flag_that_names_another_file_holds_a_rotation_up(
+def test_flag_pointing_to_a_custom_credential_file_blocks_rotation(
     machine: MachineConfig, credential: RotatedCredential, flag: str
 ) -> None:
     check_flags(machine, credential)
@@ -243,7 +243,7 @@ def test_a_flag_that_names_another_file_holds_a_rotation_up(
         check_flags(replace(machine, arguments={"apiserver": (flag,)}), credential)
 
 
-def test_only_its_recipient_opens_the_new_credential() -> None:
+def test_only_the_recipient_can_decrypt_the_new_credential() -> None:
     own, other = create_private_key(), create_private_key()
     sealed = seal(b"the new key", x25519_public_key(own))
     assert b"the new key" not in sealed
@@ -251,7 +251,7 @@ def test_only_its_recipient_opens_the_new_credential() -> None:
     assert [unseal(sealed, other), unseal(sealed[:-1], own), unseal(b"", own)] == [None] * 3
 
 
-def test_only_what_an_authority_has_signed_is_followed() -> None:
+def test_only_rotation_state_signed_by_the_ca_is_accepted() -> None:
     ours, theirs = create_ca("wherry-ca", now_s=NOW), create_ca("wherry-ca", now_s=NOW)
     signed = sign(TRUST, ours.key)
     assert verify_and_decode(signed, RotationState, theirs.certificate + ours.certificate) == TRUST

@@ -16,7 +16,7 @@ from wherry.machine.rotation.coordinator import open_rotation
     ("processes", "said"),
     [({"store": 2382}, "not the key of ca.crt"), ({"agent": 10248}, "run this on a master")],
 )
-def test_only_a_running_master_gets_time_for_its_socket(tmp_path, processes, said):
+def test_rotate_waits_for_the_store_socket_only_on_a_running_master(tmp_path, processes, said):
     """With the socket, the command gets as far as the keys, which this directory lacks."""
 
     async def main():

@@ -46,7 +46,7 @@ WELL = StatusFacts(
 )
 
 
-def test_the_screen() -> None:
+def test_healthy_master_report_has_the_expected_text() -> None:
     assert format_report("/d", status_rows(WELL)).splitlines() == [
         "OK: /d",
         "ok        processes      'wherry up' (pid 7) runs store, apiserver",
@@ -102,7 +102,7 @@ def answering(*answers: bool) -> dict[str, object]:
         ({"snapshot": None, "snapshot_interval_s": 0}, 0, "none are scheduled"),
     ],
 )
-def test_what_is_wrong_and_what_helps(change, code, said):
+def test_each_problem_sets_the_level_and_shows_a_remedy(change, code, said):
     rows = status_rows(replace(WELL, **change))
     assert worst_level(rows) == code
     assert any(said in row.text and row.level == code for row in rows), rows
@@ -196,7 +196,7 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
         (STOPPED | {"last_exit": LastExit("crashed", NOW, "KeyError: 1")}, 2, "a bug, KeyError: 1"),
     ],
 )
-def test_the_other_masters_and_the_last_exit(change, code, said):
+def test_peer_master_and_last_exit_problems_set_the_exit_code(change, code, said):
     facts = replace(WELL, **change)
     rows = status_rows(facts)
     assert worst_level(rows) == code
@@ -209,7 +209,7 @@ def test_a_dead_master_gets_one_line() -> None:
     assert [row.topic for row in rows if row.level] == ["members"]
 
 
-def test_what_wherry_up_has_found_too_is_said_once() -> None:
+def test_problem_also_reported_by_wherry_up_is_shown_once() -> None:
     problems = {"master-m3": "m3 runs another cluster"}
     rows = status_rows(replace(WELL, problems=problems, **compared(m3={"cluster_id": "bb"})))
     assert sum("another cluster" in row.text for row in rows) == 1
@@ -220,7 +220,7 @@ def test_members_that_were_not_asked_are_not_called_ok() -> None:
     assert "members" not in [row.topic for row in rows]
 
 
-def test_a_quoted_message_stays_on_its_line() -> None:
+def test_quoted_message_is_stripped_of_newlines_and_escapes() -> None:
     facts = replace(WELL, last_exit=LastExit("refused", NOW, "a\nOK: \x1b[2J"), **STOPPED)
     assert "a OK:  [2J" in format_report("/d", status_rows(facts)).splitlines()[1]
 

@@ -96,11 +96,11 @@ def plan_restore(saved, present, *, keeps_keys=False):
         ),
     ],
 )
-def test_plan_of_a_restore(saved, present, lines):
+def test_restore_plan_lists_differences_between_backup_and_present(saved, present, lines):
     assert lines_of(plan_restore(saved, present)) == lines
 
 
-def test_present_token_is_kept_with_the_present_key():
+def test_rotated_token_is_not_reverted_when_keys_are_kept():
     rotated = user("bob") | {TOKEN: stored(data={"token": "new"})}
     assert lines_of(plan_restore(user("bob"), rotated, keeps_keys=True)) == []
     assert lines_of(plan_restore(user("bob"), rotated)) == [f"reverted: {TOKEN}"]
@@ -126,19 +126,19 @@ def test_harmless_plan_needs_no_consent():
         ),
     ],
 )
-def test_plan_of_a_machines_files(present, result, line):
+def test_plan_lists_changes_to_the_machines_files(present, result, line):
     store = store_of({})
     plan = plan_step_back(ClusterState(store=store, **present), ClusterState(store=store, **result))
     assert lines_of(plan) == [line]
 
 
-def test_long_lists_are_shortened_but_never_returning_access():
+def test_long_plan_lists_are_truncated_except_for_restored_access():
     pods, roles = ({f"{kind}/a/{n}": stored() for n in range(30)} for kind in ("pods", "roles"))
     text = "\n".join(format_plan(plan_restore(roles, pods), whole=False))
     assert (text.count("pods/"), "20 more" in text, text.count("roles/")) == (10, True, 30)
 
 
-def test_rollback_names_fences_and_refuses_unknown_settings():
+def test_rollback_plan_lists_lost_fences_and_rejects_unknown_settings():
     present = ClusterState(store=store_of(FENCED | user("bob")), flags={"enable": ["acme", "helm"]})
     plans = [
         plan_step_back(present, replace(present, release=InstalledRelease(f"0.{n}.0")))
@@ -150,7 +150,7 @@ def test_rollback_names_fences_and_refuses_unknown_settings():
     assert lines_of(plans[2]) == []
 
 
-def test_rollback_says_that_fences_may_end_if_the_store_cannot_be_read():
+def test_rollback_plan_reports_unknown_state_if_the_store_is_unreadable():
     plan = plan_step_back(ClusterState(), ClusterState(release=InstalledRelease("0.2.0")))
     assert lines_of(plan) == ["unknown: the present state"]
 
@@ -161,7 +161,7 @@ def test_each_refusal_has_a_message(reason):
         raise_refusal(StepBackPlan((), (Refusal(reason, ("a", "b")),)))
 
 
-def test_every_stored_setting_has_an_entry():
+def test_every_stored_setting_is_in_the_feature_table():
     sources = "".join(path.read_text() for path in (ROOT / "master").rglob("*.py"))
     actual = {
         "settings": {each.opts[0].lstrip("-") for each in up.params},

@@ -52,14 +52,14 @@ def master(directory: Path) -> MachineConfig:
         ({"a": "full", "b": "full"}, {}, [], ["full"]),
     ],
 )
-def test_a_problem_is_printed_once_and_so_is_its_end(
+def test_problem_and_its_resolution_are_each_printed_once(
     before: dict[str, str], now: dict[str, str], begun: list[str], ended: list[str]
 ) -> None:
     assert diff_problems(before, now) == (begun, ended)
 
 
 @pytest.mark.parametrize(("days", "words"), [(400, "ended at"), (-1 / 12, "begin at")])
-def test_a_master_follows_a_jump_of_its_clock_within_a_minute(
+def test_master_reissues_certificates_within_a_minute_of_a_clock_jump(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, days: float, words: str
 ) -> None:
     async def main() -> None:
@@ -97,7 +97,7 @@ def test_a_master_follows_a_jump_of_its_clock_within_a_minute(
         ("node", False, 400, ("ended at", "'wherry join' again")),
     ],
 )
-def test_a_clock_that_no_new_certificate_mends_is_named(
+def test_clock_error_that_reissuing_cannot_fix_is_reported(
     tmp_path: Path, role: str, issues: bool, days: int, words: tuple[str, ...] | None
 ) -> None:
     initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1, M2)), now_s=NOW_S - 500 * DAY_S)
@@ -112,7 +112,7 @@ def test_a_clock_that_no_new_certificate_mends_is_named(
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS])
-def test_a_start_waits_for_the_disk(
+def test_start_waits_until_the_disk_is_writable(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, number: int
 ) -> None:
     refusals = [OSError(number, os.strerror(number))] * 5
@@ -128,7 +128,7 @@ def test_a_start_waits_for_the_disk(
     assert end == f"resolved: cannot write {tmp_path}: {os.strerror(number)}"
 
 
-def test_other_errors_of_files_end_the_start_with_a_sentence(tmp_path: Path) -> None:
+def test_other_file_errors_abort_the_start_with_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=f"cannot use {tmp_path}: Is a directory"):
         run(retry_until_writable(tmp_path, tmp_path.read_bytes))
 
@@ -166,7 +166,7 @@ def test_an_address_that_is_gone_is_named(tmp_path: Path) -> None:
     assert why_no_address(replace(master(tmp_path), host=ClusterHost("m", "127.0.0.1"))) is None
 
 
-def test_a_master_of_several_begins_no_cluster_of_its_own(tmp_path: Path) -> None:
+def test_joined_master_with_lost_data_does_not_bootstrap_a_new_cluster(tmp_path: Path) -> None:
     (tmp_path / "machine.yaml").write_bytes(format_machine(JoinedMachine(M1, (), ("master",))))
     with pytest.raises(ConfigError, match=r"cluster\.yaml and the store are missing or empty"):
         check_master_files(master(tmp_path))
@@ -185,7 +185,7 @@ def test_the_quota_is_passed_only_if_given(tmp_path: Path) -> None:
     assert (passed(), passed("--quota-backend-bytes=-1")) == ([], ["--quota-backend-bytes=-1"])
 
 
-def test_children_keep_the_lock_of_a_holder_that_is_gone(tmp_path: Path) -> None:
+def test_child_processes_keep_the_data_dir_lock_after_the_parent_exits(tmp_path: Path) -> None:
     with lock_data_directory(tmp_path, "wherry up") as lock:
         assert current_holder(tmp_path) == LockHolder("wherry up", os.getpid())
         child = subprocess.Popen(
@@ -202,7 +202,7 @@ def test_children_keep_the_lock_of_a_holder_that_is_gone(tmp_path: Path) -> None
     assert current_holder(tmp_path) is None
 
 
-def test_a_store_without_the_lock_counts_as_a_holder(tmp_path: Path) -> None:
+def test_listening_store_socket_marks_the_data_dir_as_in_use(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as store:
         store.bind(str(tmp_path / "store.sock"))
         assert current_holder(tmp_path) is None
@@ -215,7 +215,7 @@ def test_a_store_without_the_lock_counts_as_a_holder(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["store.sock"]
 
 
-def test_join_makes_no_node_of_a_master(tmp_path: Path) -> None:
+def test_join_as_node_is_rejected_on_a_master_data_dir(tmp_path: Path) -> None:
     token = f"abcdef.{'0' * 16}.{'0' * 64}"
     words = [token, "--server", "https://127.0.0.1:1", "--dir", str(tmp_path), "--name", "m1"]
     with lock_data_directory(tmp_path, "wherry up") as lock:

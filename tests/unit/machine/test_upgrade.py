@@ -88,7 +88,7 @@ def test_a_change_of_settings_keeps_the_snapshot_and_the_earlier_copy() -> None:
     assert "--rollback" in wait_of(found).advice
 
 
-def test_the_way_back_replaces_the_program_and_no_data() -> None:
+def test_automatic_rollback_restores_the_program_but_not_the_data() -> None:
     assert wait_of(planned(running(OLD))).otherwise == (
         steps.WriteFile(paths.LAUNCHER, file_templates.render_launcher(OLD), 0o755),
         steps.WriteFile(paths.COMMAND, file_templates.render_launcher(OLD), 0o755),
@@ -158,7 +158,7 @@ def test_the_data_format_is_raised_with_the_stores_formats() -> None:
         ("addon-helm", True, False, True, ReadinessVerdict()),
     ],
 )
-def test_only_a_process_that_newly_keeps_ending_fails_a_start(
+def test_only_a_newly_crash_looping_process_fails_the_start(
     name, keeps_ending, failed_before, strict, verdict
 ) -> None:
     readiness = ReadinessTracker([name] if failed_before else [], strict=strict)
@@ -167,7 +167,7 @@ def test_only_a_process_that_newly_keeps_ending_fails_a_start(
     assert readiness.evaluate_poll(answers, problems, 3600) == verdict
 
 
-def test_a_process_that_recovers_gets_its_time_again() -> None:
+def test_failure_timer_resets_when_a_process_recovers() -> None:
     readiness = ReadinessTracker([], strict=True)
     readiness.evaluate_poll({"store": None, "agent": "no answer"}, ["agent"], 0)
     readiness.evaluate_poll({"store": "no leader", "agent": None}, ["agent"], 1)
@@ -177,7 +177,9 @@ def test_a_process_that_recovers_gets_its_time_again() -> None:
 @pytest.mark.parametrize(
     ("runtime", "at_once"), [("cri", {"overlay", "agent", "proxy", "dns"}), ("hollow", set())]
 )
-def test_a_masters_node_starts_without_the_api_server(runtime: str, at_once: set[str]) -> None:
+def test_node_processes_on_a_master_start_without_waiting_for_the_api_server(
+    runtime: str, at_once: set[str]
+) -> None:
     host = ClusterHost("m", "192.0.2.1")
     roles = frozenset({"master", "node"})
     machine = processes.MachineConfig(

@@ -154,7 +154,7 @@ def test_a_refused_route_is_reported_and_retried_while_pods_start() -> None:
     run(main())
 
 
-def test_the_host_is_complete_before_containerd_is_told() -> None:
+def test_host_network_and_cni_config_are_set_up_when_the_overlay_is_ready() -> None:
     async def main() -> None:
         api, clock = await configured()
         host = Host(1)
@@ -188,7 +188,7 @@ def test_nothing_is_written_before_there_is_a_lease() -> None:
     run(main())
 
 
-def test_the_lease_belongs_to_the_node_and_the_node_shows_the_subnet() -> None:
+def test_subnet_lease_is_owned_by_the_node_and_sets_its_pod_cidr() -> None:
     async def main() -> None:
         api, clock = await configured()
         host = Host(1)
@@ -228,7 +228,7 @@ def test_a_removed_node_does_not_take_its_lease_again_until_it_returns() -> None
     run(main())
 
 
-def test_the_lease_is_renewed_each_hour_and_after_a_time_without_masters() -> None:
+def test_lease_is_renewed_hourly_and_after_a_master_outage() -> None:
     async def main() -> None:
         api, clock = await configured()
         async with running(Host(1).overlay(api, clock)):
@@ -247,7 +247,7 @@ def test_the_lease_is_renewed_each_hour_and_after_a_time_without_masters() -> No
     run(main(), limit_s=200_000)
 
 
-def test_a_host_that_boots_while_every_master_is_dead_programs_what_it_knew() -> None:
+def test_host_restores_saved_routes_when_booting_with_all_masters_down() -> None:
     async def main() -> None:
         api, clock = await configured()
         one, two = Host(1), Host(2)
@@ -308,7 +308,7 @@ def test_a_change_of_backend_moves_every_route() -> None:
 
 
 @pytest.mark.parametrize("state", [b"", b"{", b'{"own": 5}'])
-def test_a_damaged_memory_counts_as_none(state: bytes) -> None:
+def test_corrupt_state_file_is_ignored(state: bytes) -> None:
     async def main() -> None:
         api, clock = await configured()
         host = Host(1)
@@ -319,7 +319,7 @@ def test_a_damaged_memory_counts_as_none(state: bytes) -> None:
     run(main())
 
 
-def test_a_full_disk_keeps_no_memory_but_the_host_is_programmed() -> None:
+def test_host_is_programmed_even_if_the_state_file_cannot_be_saved() -> None:
     class Full(MemoryFile):
         room = False
 
@@ -342,7 +342,7 @@ def test_a_full_disk_keeps_no_memory_but_the_host_is_programmed() -> None:
     run(main())
 
 
-def test_a_refusal_to_show_the_subnet_does_not_stop_the_host() -> None:
+def test_forbidden_pod_cidr_patch_does_not_stop_the_overlay() -> None:
     class Strict(FlakyApi):
         async def patch(self, kind: Any, *args: Any, **kwargs: Any) -> bytes:
             if kind == kinds.NODE:
@@ -379,7 +379,7 @@ def events(api: FakeApi) -> list[tuple[str, int]]:
     return sorted((event["reason"], event["count"]) for event in api.objects(kinds.EVENT))
 
 
-def test_a_lasting_fault_of_a_path_is_reported_once_and_so_is_its_end() -> None:
+def test_persistent_path_fault_and_its_recovery_each_emit_one_event() -> None:
     async def main() -> None:
         api, clock = await configured()
         one, two = Host(1), Host(2)

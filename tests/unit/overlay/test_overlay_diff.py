@@ -87,11 +87,11 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_diff(case: Case) -> None:
+def test_diff_yields_the_expected_route_neighbour_and_fdb_operations(case: Case) -> None:
     assert tuple(diff(tables(*case.desired), tables(*case.actual))) == case.want
 
 
-def test_from_tunnel_to_host_gw_the_route_is_replaced_before_its_tunnel_goes() -> None:
+def test_switch_to_host_gw_replaces_the_route_before_removing_the_tunnel() -> None:
     direct = tables(lease(2, backend="host-gw"), backend=BackendConfig(type="host-gw"))
     ops = diff(direct, tables(lease(2)))
     assert [type(op).__name__ + type(op.entry).__name__ for op in ops] == [
@@ -111,7 +111,9 @@ def test_from_tunnel_to_host_gw_the_route_is_replaced_before_its_tunnel_goes() -
     ],
     ids=["vxlan", "direct routing on one segment", "direct routing elsewhere", "host-gw"],
 )
-def test_which_way_packets_take(backend: BackendConfig, peer: SubnetLease, direct: bool) -> None:
+def test_route_is_direct_or_tunneled_depending_on_backend_and_peer(
+    backend: BackendConfig, peer: SubnetLease, direct: bool
+) -> None:
     (route,) = tables(peer, backend=backend).routes.values()
     assert route.direct is direct
 
@@ -154,7 +156,7 @@ def test_which_way_packets_take(backend: BackendConfig, peer: SubnetLease, direc
         ),
     ],
 )
-def test_a_peer_that_cannot_be_reached_is_named_and_harms_no_other(
+def test_unreachable_peer_is_reported_and_does_not_affect_other_peers(
     backend: str, peer: SubnetLease, why: str
 ) -> None:
     good = lease(3, backend=backend)
@@ -225,7 +227,7 @@ def test_diff_of_equals_is_empty(state: ForwardingTables) -> None:
 
 
 @given(desired=clusters, actual=clusters)
-def test_every_prefix_keeps_routes_connected(
+def test_routes_stay_usable_after_any_prefix_of_the_operations(
     desired: ForwardingTables, actual: ForwardingTables
 ) -> None:
     """A crash between any two operations leaves no route that drops packets in silence."""

@@ -102,7 +102,7 @@ def test_flanneld_finds_its_keys_and_values(backend, data, data6, mtu) -> None:
     in_world(test)
 
 
-def test_a_lease_that_flanneld_wrote_is_routed_to_or_on_its_own_host_taken_over() -> None:
+def test_flanneld_lease_is_routed_to_or_adopted_by_its_own_host() -> None:
     async def test(w: World) -> None:
         value = (
             b'{"PublicIP":"192.0.2.%d","PublicIPv6":null,"BackendType":"vxlan",'
@@ -155,7 +155,7 @@ def test_the_network_is_divided_as_by_flannel(config: dict, gateway: str) -> Non
         (DUAL | {"Backend": {"MTU": 1300}}, "at least 1360"),
     ],
 )
-def test_what_the_overlay_cannot_do_is_refused(config: dict, why: str) -> None:
+def test_unsupported_flannel_options_are_rejected(config: dict, why: str) -> None:
     async def test(w: World) -> None:
         with pytest.raises(InvalidError, match=why):
             await w.create(kinds.NETWORK_CONFIG, name="config", **IPV4 | config)

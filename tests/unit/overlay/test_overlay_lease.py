@@ -106,7 +106,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_allocate(case: Case) -> None:
+def test_subnet_is_chosen_from_existing_leases_and_the_preferred_one(case: Case) -> None:
     choice = allocate(
         SMALL,
         case.leases,
@@ -123,7 +123,7 @@ def test_allocate(case: Case) -> None:
     taken=st.dictionaries(st.integers(0, 9), st.sampled_from(["me", "a", "b", "gone"])),
     preferred=st.lists(st.integers(0, 9).map(subnet)),
 )
-def test_a_choice_never_takes_what_is_in_use(
+def test_allocation_never_picks_a_subnet_in_use(
     taken: dict[int, str], preferred: list[IPv4Network]
 ) -> None:
     leases = [held(number, node) for number, node in taken.items()]
@@ -210,7 +210,7 @@ def test_hardware_addresses_are_local_unicast() -> None:
     assert not first & 0b01, "not multicast"
 
 
-def test_dual_stack_needs_both_subnets_free_and_ends_with_the_smaller_range() -> None:
+def test_dual_stack_needs_both_subnets_free_and_is_capped_by_smaller_range() -> None:
     network = parse_network(NetworkConfig(enable_ipv6=True, ipv6_network="fd00::/62"))
     assert lease_name(network.dual_stack_subnets(subnet(2))) == "10.244.2.0-24&fd00:0:0:2::-64"
 

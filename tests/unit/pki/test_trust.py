@@ -59,7 +59,7 @@ JOE_OF_MALLORY = MALLORY.issue("joe", lasts_s=100).certificate
         ([JOE_OF_MALLORY, MALLORY.pem], [ROOT], 0, None),
     ],
 )
-def test_until_when_a_certificate_counts(
+def test_trust_expiry_is_computed_from_the_chain_and_trusted_cas(
     chain: list[bytes], believed: list[Authority], after_s: float, until_s: float | None
 ) -> None:
     authorities = ClientCaBundle(b"".join(one.pem for one in believed))
@@ -71,11 +71,11 @@ def test_until_when_a_certificate_counts(
     "text",
     [b"", b"nothing", JOE[:-60], b"-----BEGIN CERTIFICATE-----\n\n-----END CERTIFICATE-----"],
 )
-def test_what_cannot_be_read(text: bytes) -> None:
+def test_unparsable_ca_bundle_is_rejected(text: bytes) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         ClientCaBundle(text)
 
 
-def test_a_file_may_say_what_it_holds() -> None:
+def test_ca_bundle_may_contain_comments_between_certificates() -> None:
     file = b"0 of 2026\n" + ROOT.pem + b"\n# of 2025\n" + OTHER.pem
     assert ClientCaBundle(file).trusted_until(parse_certificates(JOE), NOW) == NOW + 100

@@ -74,17 +74,21 @@ def found(tmp_path: Path, text: str, *arguments: str, encoding: str = "utf-8") -
         ('name: "\\ud83d\\ude80"', "name", "🚀"),
     ],
 )
-def test_values(tmp_path: Path, text: str, name: str, value: object) -> None:
+def test_config_values_are_parsed_like_command_line_flags(
+    tmp_path: Path, text: str, name: str, value: object
+) -> None:
     assert found(tmp_path, text)[name] == value
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
-def test_files_as_editors_on_windows_save_them(tmp_path: Path, encoding: str) -> None:
+def test_config_files_with_windows_encodings_and_crlf_are_read(
+    tmp_path: Path, encoding: str
+) -> None:
     flags = found(tmp_path, "# ノード\r\nnodes: 2\r\nname: worker-1 \r\n", encoding=encoding)
     assert (flags["nodes"], flags["name"]) == (2, "worker-1")
 
 
-def test_a_key_that_first_stood_without_a_value_is_named_and_taken(
+def test_repeated_key_after_an_empty_value_is_used_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert found(tmp_path, "name:\nname: b")["name"] == "b"
@@ -114,7 +118,7 @@ def test_the_command_line_wins(tmp_path: Path) -> None:
         ("name: a\n---\nnodes: 2", "line 3: expected one document"),
     ],
 )
-def test_what_is_refused(text: str, said: str) -> None:
+def test_invalid_config_files_are_rejected(text: str, said: str) -> None:
     with pytest.raises(ValueError, match=r"^") as refused:
         parse_flags(command, text, home="/root")
     assert str(refused.value).startswith(said)

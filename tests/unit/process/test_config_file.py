@@ -152,7 +152,9 @@ SAVED: dict[str, Callable[[str], bytes]] = {
 
 @pytest.mark.parametrize("saved", SAVED)
 @pytest.mark.parametrize("kind", FILES)
-def test_the_type_of_the_field_decides(tmp_path: Path, kind: str, saved: str) -> None:
+def test_values_are_parsed_by_field_type_however_the_file_was_saved(
+    tmp_path: Path, kind: str, saved: str
+) -> None:
     text, read, want = FILES[kind]
     (tmp_path / "file").write_bytes(SAVED[saved](text))
     assert read(tmp_path / "file") == want
@@ -175,7 +177,9 @@ def test_the_type_of_the_field_decides(tmp_path: Path, kind: str, saved: str) ->
         ("# soon\n", "the file is empty"),
     ],
 )
-def test_what_is_refused(tmp_path: Path, text: str, said: str) -> None:
+def test_invalid_config_file_error_names_the_file_and_cause(
+    tmp_path: Path, text: str, said: str
+) -> None:
     (tmp_path / "file").write_text(text)
     with pytest.raises(ConfigError) as refused:
         read_config(tmp_path / "file", AuditPolicy)
@@ -183,7 +187,7 @@ def test_what_is_refused(tmp_path: Path, text: str, said: str) -> None:
 
 
 @pytest.mark.parametrize(("kind", "key"), [("scheduler", "profiles"), ("cluster", "masters")])
-def test_a_repeated_key_that_a_release_takes_is_a_warning(
+def test_repeated_key_accepted_by_earlier_releases_is_only_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kind: str, key: str
 ) -> None:
     text, read, want = FILES[kind]

@@ -71,13 +71,13 @@ def test_values_have_the_types_of_the_fields() -> None:
         (("--node-name", "n"), "No such option '--node-name'"),
     ],
 )
-def test_what_is_refused(arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_flag_values_are_rejected(arguments: tuple[str, ...], said: str) -> None:
     output, flags = run(*arguments)
     assert said in output
     assert flags is None
 
 
-def test_help_lists_them_in_the_order_of_the_fields() -> None:
+def test_help_lists_flags_in_field_order() -> None:
     lines = [line.split()[0] for line in run("--help")[0].splitlines() if line.startswith("  --")]
     names = ["key", "log", "name", "dns", "backend", "resync", "quiet", "hollow", "every", "help"]
     assert lines == [f"--{name}" for name in names]

@@ -62,7 +62,7 @@ def test_renewed_files_are_used(tmp_path: Path, caplog: pytest.LogCaptureFixture
     assert shown_by(context) == "second"
 
 
-def test_the_context_for_agents_is_replaced_only_by_files_that_fit(tmp_path: Path) -> None:
+def test_agent_tls_context_is_reloaded_only_when_key_and_certificate_match(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "c.crt", tmp_path / "c.key", tmp_path / "ca.crt")
     context_for_agents = AgentTls(files)
     with pytest.raises(ConfigError):

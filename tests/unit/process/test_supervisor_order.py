@@ -3,7 +3,7 @@
 from wherry.process.supervisor import ChildSpec, probe_delay_s, stop_order
 
 
-def test_clients_then_the_api_server_then_the_store() -> None:
+def test_shutdown_stops_clients_then_the_api_server_then_the_store() -> None:
     def child(name: str, after: tuple[str, ...] = (), uses: tuple[str, ...] = ()) -> ChildSpec:
         return ChildSpec(name, [], None, after=after, uses=uses)
 
@@ -26,7 +26,7 @@ def asked(until_s: float) -> int:
     return count
 
 
-def test_a_slow_start_is_not_asked_for_much_more_often_than_a_quick_one() -> None:
+def test_readiness_probing_backs_off_during_a_slow_start() -> None:
     assert max(probe_delay_s(s / 10) for s in range(20)) < 0.2
     assert asked(2) <= 30
     assert asked(60) <= 120

@@ -33,7 +33,7 @@ class Segment:
         return dict(claims)
 
 
-def test_only_the_addresses_of_a_lost_node_move_and_a_healed_partition_has_one_announcer() -> None:
+def test_only_a_lost_nodes_addresses_move_and_one_announcer_remains_on_heal() -> None:
     segment = Segment()
     before = segment.run(2)
     assert set(before.values()) == {0, 1, 2}
@@ -44,7 +44,7 @@ def test_only_the_addresses_of_a_lost_node_move_and_a_healed_partition_has_one_a
     segment.run(0.6)
 
 
-def test_a_node_that_returns_takes_nothing_back() -> None:
+def test_returning_node_does_not_reclaim_its_addresses() -> None:
     segment = Segment()
     segment.run(2)
     segment.nodes[0].set_candidate_ips([], segment.now)
@@ -54,7 +54,7 @@ def test_a_node_that_returns_takes_nothing_back() -> None:
     assert segment.run(10) == without
 
 
-def test_only_the_announcer_answers_a_request() -> None:
+def test_only_the_announcer_answers_an_arp_request() -> None:
     segment = Segment()
     mac = bytes([2, 0, 0, 0, 0, segment.run(2)[POOL[0]]])
     request = Arp(REQUEST, b"client", IPv4Address("192.0.2.9"), bytes(6), POOL[0])

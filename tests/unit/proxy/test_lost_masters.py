@@ -81,12 +81,12 @@ STORIES = {
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_connections_end_only_at_a_master_that_is_lost(name):
+def test_connections_are_reset_only_for_a_lost_master(name):
     story, expected = STORIES[name]
     assert ended_at({0: ("abc", "abc"), **story}) == expected
 
 
-def test_a_failure_of_the_kernel_is_retried():
+def test_failed_conntrack_reset_is_retried():
     class FailsOnce(FakeConntrack):
         failed = False
 
@@ -102,7 +102,7 @@ def test_a_failure_of_the_kernel_is_retried():
 @pytest.mark.parametrize(
     ("client", "service"), [("10.244.1.2", "10.96.0.1"), ("fd00::2", "fd01::1")]
 )
-def test_the_checksum_of_the_syn_ack(client, service):
+def test_syn_ack_has_a_valid_tcp_checksum(client, service):
     segment = syn_ack(Flow("tcp", client, 54321, service, 443, "", 0))[-20:]
     covered = ip_address(service).packed + ip_address(client).packed + b"\0\x06\0\x14" + segment
     total = sum(word for (word,) in struct.iter_unpack("!H", covered))

@@ -177,7 +177,9 @@ def test_rules_return_from_the_checkpoint_and_after_a_flush_without_masters() ->
         (None, ForbiddenError("an older master"), True),
     ],
 )
-def test_a_node_that_cannot_list(checkpoint: bytes | None, error: Exception, starts: bool) -> None:
+def test_pod_start_without_policy_list_depends_on_checkpoint_and_error(
+    checkpoint: bytes | None, error: Exception, starts: bool
+) -> None:
     async def main() -> None:
         node = Node(checkpoint)
         node.api.error = error

@@ -40,7 +40,7 @@ def isolated(spec: str, namespace: str = "x") -> dict[str, str]:
     }
 
 
-def test_which_directions_are_isolated() -> None:
+def test_isolated_directions_follow_policy_types_and_pod_selector() -> None:
     assert isolated("") == {"Ingress": ""}
     assert isolated("policyTypes: [Egress], ingress: [{}]") == {"Egress": ""}
     assert isolated("", "z") == isolated(B) == {}
@@ -70,7 +70,9 @@ def test_which_directions_are_isolated() -> None:
         ("to", [], "{protocol: ICMP}, {port: 70000}, {port: 9, endPort: 8}", ""),
     ],
 )
-def test_a_rule(side: str, peers: list[str], ports: str, allowed: str) -> None:
+def test_rule_peers_and_ports_determine_allowed_traffic(
+    side: str, peers: list[str], ports: str, allowed: str
+) -> None:
     direction = "Ingress" if side == "from" else "Egress"
     listed = ", ".join(f"{{{peer}}}" for peer in peers)
     spec = f"{direction.lower()}: [{{{side}: [{listed}], ports: [{ports}]}}]"
@@ -91,7 +93,7 @@ CIDRS = st.builds("0.0.0.{}/{}".format, st.integers(0, 15), st.integers(28, 32))
 
 
 @given(CIDRS, st.lists(CIDRS, max_size=4))
-def test_a_block_has_the_addresses_outside_its_exceptions(cidr: str, holes: list[str]) -> None:
+def test_ip_block_covers_its_cidr_minus_the_exceptions(cidr: str, holes: list[str]) -> None:
     whole, *parts = ({int(a) for a in ip_network(text, strict=False)} for text in (cidr, *holes))
     ranges = tuple(ip_block_ranges(cidr, holes))
     assert {n for n in range(17) if contains(ranges, IpRange(4, n, n))} == whole.difference(*parts)

@@ -90,7 +90,7 @@ async def web() -> tuple[FakeApi, VirtualClock]:
     return api, clock
 
 
-def test_further_service_cidrs_are_followed_and_outlast_the_masters() -> None:
+def test_extra_service_cidrs_are_tracked_and_survive_a_master_outage() -> None:
     def accepted(node: Node) -> list[str]:
         rules = node.iptables.chains.get(Chain("filter", "KUBE-HOST-ENDPOINTS"), ())
         return re.findall(r"--ctorigdst (\S+)", " ".join(rules))
@@ -276,7 +276,7 @@ def test_chains_of_others_are_left_alone() -> None:
 
 
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
-def test_entries_follow_the_endpoints(protocol: str) -> None:
+def test_conntrack_entries_follow_endpoint_changes(protocol: str) -> None:
     async def main() -> None:
         clock = VirtualClock()
         api, node = FakeApi(clock), Node()
@@ -296,7 +296,9 @@ def test_entries_follow_the_endpoints(protocol: str) -> None:
     run(main())
 
 
-def test_what_gets_no_rules(caplog: pytest.LogCaptureFixture) -> None:
+def test_cluster_dns_foreign_services_and_unsupported_sctp_get_no_rules(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """The cluster DNS, another proxy's Service, a stranger's slice, SCTP where it is refused."""
 
     class WithoutSctp(FakeIptables):
@@ -364,7 +366,7 @@ def test_hints_follow_the_zone_of_the_node() -> None:
     run(main())
 
 
-def test_a_storm_of_changes_is_few_passes() -> None:
+def test_burst_of_changes_is_coalesced_into_few_syncs() -> None:
     async def main() -> None:
         api, clock = await web()
         node = Node()

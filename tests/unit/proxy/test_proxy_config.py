@@ -23,7 +23,9 @@ NODE, SECOND, LOOPBACK = LOCAL = ("192.0.2.1", "198.51.100.1", "127.0.0.1")
         (("127.0.0.0/8",), False, set()),
     ],
 )
-def test_where_node_ports_are(ranges: tuple[str, ...], localnet: bool, answering: set[str]) -> None:
+def test_node_ports_listen_only_on_the_configured_addresses(
+    ranges: tuple[str, ...], localnet: bool, answering: set[str]
+) -> None:
     config = ProxyConfig("n", node_port_addresses=ranges, localnet=localnet)
     facts = config.rule_settings("IPv4", [NODE, "fd00::1"])
     web = ServicePortal(
@@ -46,7 +48,9 @@ def test_where_node_ports_are(ranges: tuple[str, ...], localnet: bool, answering
         (0, 8, 65536, (None, None)),
     ],
 )
-def test_conntrack_only_grows(per_core: int, cores: int, actual: int, wanted: object) -> None:
+def test_conntrack_limits_are_only_ever_raised(
+    per_core: int, cores: int, actual: int, wanted: object
+) -> None:
     limits = ConntrackLimits(conntrack_max_per_core=per_core)
     found = limits.sysctls(cores=cores, actual_max=actual, actual_buckets=actual // 4)
     assert (found.get("max"), found.get("buckets")) == wanted

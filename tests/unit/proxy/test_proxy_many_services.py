@@ -51,7 +51,9 @@ def test_a_new_service_is_one_inserted_rule_and_no_drift(iptables: FakeIptables)
     ("chain", "resyncs"),
     [("PREROUTING", 1), (SERVICES.name, 1), (chain_name("KUBE-SVC", *PORTALS[-1].key), 3)],
 )
-def test_samples_find_drift_everywhere(iptables: FakeIptables, chain: str, resyncs: int) -> None:
+def test_sampled_resyncs_repair_drift_in_any_chain(
+    iptables: FakeIptables, chain: str, resyncs: int
+) -> None:
     proxier = IptablesProxier(iptables)
     run(proxier.sync(PORTALS, FACTS))
     wanted = run(iptables.save())

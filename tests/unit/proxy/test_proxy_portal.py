@@ -79,7 +79,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
-def test_which_endpoints_count(case: Case) -> None:
+def test_endpoints_are_selected_by_readiness_and_locality(case: Case) -> None:
     found = one_portal(service(), endpoints(*case.found))
     assert [NAMES[b.address] for b in found.cluster] == list(case.cluster)
     assert [NAMES[b.address] for b in found.local] == list(case.local)
@@ -122,14 +122,16 @@ def hinted(
         ),
     ],
 )
-def test_hints_choose_near_endpoints(found: list[dict[str, object]], near: str) -> None:
+def test_topology_hints_select_same_zone_or_same_node_endpoints(
+    found: list[dict[str, object]], near: str
+) -> None:
     (portal,) = build_service_ports(service(), [endpoints(endpoints=found)], node="here", zone="z")
     assert "".join(NAMES[b.address] for b in portal.cluster) == near
     ready = {NAMES[e["addresses"][0]] for e in found if e["conditions"]["ready"]}  # type: ignore[index]
     assert {NAMES[b.address] for b in portal.far} == ready - set(near)
 
 
-def test_slices_are_merged_and_strangers_ignored() -> None:
+def test_slices_are_merged_and_non_matching_ones_ignored() -> None:
     found = one_portal(
         service(),
         endpoints(("10.0.0.1", "here", READY)),
@@ -148,7 +150,7 @@ def test_slices_are_merged_and_strangers_ignored() -> None:
     [{"clusterIP": "None"}, {"clusterIP": ""}, {"type": "ExternalName"}, {"clusterIP": "fd00::5"}],
     ids=["headless", "not allocated yet", "external name", "IPv6"],
 )
-def test_services_without_an_address_have_no_portal(spec: dict[str, str]) -> None:
+def test_services_without_a_cluster_ip_are_not_proxied(spec: dict[str, str]) -> None:
     assert build_service_ports(service(**spec), [], node="here") == []
 
 
@@ -175,7 +177,9 @@ def test_each_family_has_its_own_addresses_in_canonical_form() -> None:
         ("NodePort", {}, False),
     ],
 )
-def test_addresses_of_the_status(kind: str, ingress: dict[str, object], programmed: bool) -> None:
+def test_load_balancer_status_ips_are_programmed_only_when_applicable(
+    kind: str, ingress: dict[str, object], programmed: bool
+) -> None:
     raw = {"loadBalancer": {"ingress": [{"ip": "192.0.2.9", **ingress}]}}
     given = msgspec.structs.replace(service(type=kind), status=msgspec.convert(raw, ServiceStatus))
     assert one_portal(given).balancer_ips == (("192.0.2.9",) if programmed else ())
@@ -191,7 +195,9 @@ def test_addresses_of_the_status(kind: str, ingress: dict[str, object], programm
         (["nonsense"], ()),
     ],
 )
-def test_source_ranges_by_field_or_annotation(ranges: list[str], want: object) -> None:
+def test_source_ranges_are_read_from_the_field_or_annotation(
+    ranges: list[str], want: object
+) -> None:
     by_field = service(type="LoadBalancer", loadBalancerSourceRanges=ranges)
     annotations = {"service.beta.kubernetes.io/load-balancer-source-ranges": ",".join(ranges)}
     annotated = Service(
@@ -237,7 +243,9 @@ def test_an_address_and_port_belong_to_one_service() -> None:
         ({"ports": [{"port": 53, "protocol": "UDP"}]}, "protocol", "udp"),
     ],
 )
-def test_what_a_portal_says(spec: dict[str, object], attribute: str, want: object) -> None:
+def test_service_spec_fields_map_to_proxy_settings(
+    spec: dict[str, object], attribute: str, want: object
+) -> None:
     assert getattr(one_portal(service(**spec)), attribute) == want
 
 
@@ -269,7 +277,7 @@ FLOWS = [
 
 
 @pytest.mark.parametrize(("entry", "stale"), [f[1:] for f in FLOWS], ids=[f[0] for f in FLOWS])
-def test_stale_flows(entry: Flow, stale: bool) -> None:
+def test_conntrack_flows_are_classified_as_stale_or_valid(entry: Flow, stale: bool) -> None:
     found = stale_flows([entry], [DNS], local_addresses=LOCAL, service_cidrs=[CIDR])
     assert found == ([entry] if stale else [])
 
@@ -285,7 +293,7 @@ def test_each_protocol_of_one_address_has_its_own_endpoints() -> None:
     assert found == wrong
 
 
-def test_entries_to_an_address_that_was_taken_away_are_stale() -> None:
+def test_conntrack_entries_to_a_removed_address_are_stale() -> None:
     former = [msgspec.structs.replace(DNS, balancer_ips=("192.0.2.1",))]
     lost, kept = flow("192.0.2.1", 53, "10.244.1.2"), flow("10.96.0.53", 53, "10.244.1.2")
     flows = [lost, kept, flow("192.0.2.1", 8472, "192.0.2.1", 8472)]
@@ -293,13 +301,13 @@ def test_entries_to_an_address_that_was_taken_away_are_stale() -> None:
     assert found == [lost]
 
 
-def test_without_endpoints_every_entry_is_stale() -> None:
+def test_without_endpoints_every_conntrack_entry_is_stale() -> None:
     empty = ServicePortal("d/dns", "udp", "10.96.0.53", 53)
     entry = flow("10.96.0.53", 53, "10.244.1.2")
     assert stale_flows([entry], [empty], local_addresses=LOCAL, service_cidrs=[CIDR]) == [entry]
 
 
-def test_ports_times_endpoints_have_a_bound() -> None:
+def test_endpoints_are_capped_for_services_with_many_ports() -> None:
     ports = [{"name": f"p{n}", "port": n + 1, "protocol": "TCP"} for n in range(1000)]
     endpoints = [{"addresses": [f"10.0.0.{n}"], "nodeName": f"n{n}"} for n in range(1, 61)]
     one = msgspec.convert(

@@ -51,9 +51,7 @@ def sent(*backends: ServiceBackend, masqueraded: bool = False) -> set[PacketFate
         ("kube-system/kube-dns:dns-tcp", "tcp", "KUBE-SVC-ERIFXISQEP7F7OF4"),
     ],
 )
-def test_chain_names_are_those_that_everybody_has_seen(
-    name: str, protocol: str, chain: str
-) -> None:
+def test_iptables_chain_names_match_kube_proxy(name: str, protocol: str, chain: str) -> None:
     assert chain_name("KUBE-SVC", name, protocol) == chain
 
 
@@ -90,7 +88,9 @@ def test_hairpin_is_masqueraded_and_only_hairpin() -> None:
         (Packet(OTHER_NODE, NODE, 22), "accept"),
     ],
 )
-def test_without_endpoints_only_its_own_addresses_refuse(packet: Packet, verdict: str) -> None:
+def test_service_without_endpoints_rejects_only_its_own_addresses(
+    packet: Packet, verdict: str
+) -> None:
     empty = portal(node_port=30080, external_ips=("198.51.100.1",))
     assert {o.verdict for o in trace(empty, packet)} == {verdict}
 
@@ -117,18 +117,20 @@ EXTERNAL_LOCAL = {"node_port": 30080, "external_ips": ("198.51.100.1",), "extern
     ],
     ids=["keeps the client", "external IP too", "this node", "a pod", "inside it is ignored"],
 )
-def test_external_policy_local(packet: Packet, want: set[PacketFate]) -> None:
+def test_external_traffic_policy_local_sends_outside_traffic_to_local_pods(
+    packet: Packet, want: set[PacketFate]
+) -> None:
     web = portal(**EXTERNAL_LOCAL, cluster=(A, B), local=(A,))
     assert set(trace(web, packet)) == want
 
 
-def test_external_policy_local_without_local_endpoints_is_silent_outside() -> None:
+def test_external_policy_local_without_local_endpoints_drops_outside_traffic() -> None:
     web = portal(**EXTERNAL_LOCAL, cluster=(A, B))
     assert {o.verdict for o in trace(web, Packet(OUTSIDE, NODE, 30080))} == {"drop"}
     assert set(trace(web, Packet(POD, "10.96.0.5", 80))) == sent(A, B)
 
 
-def test_internal_policy_local() -> None:
+def test_internal_traffic_policy_local_uses_only_local_endpoints() -> None:
     near = portal(internal_local=True, cluster=(A, B), local=(A,))
     assert set(trace(near, Packet(POD, "10.96.0.5", 80))) == sent(A)
     far = portal(internal_local=True, cluster=(B,))
@@ -160,7 +162,7 @@ def test_localnet_protects_what_listens_on_loopback() -> None:
 
 
 @pytest.mark.parametrize("left", range(2, 300))
-def test_probabilities_are_multiples_of_what_the_kernel_keeps(left: int) -> None:
+def test_probabilities_are_rounded_to_the_kernels_31_bit_precision(left: int) -> None:
     """xt_statistic holds 31 bits: other values would be printed back differently."""
     text = format_probability(left)
     assert f"{round(float(text) * 2**31) / 2**31:.11f}" == text
@@ -259,7 +261,7 @@ def test_other_packets_pass_unchanged(found: list[ServicePortal], source: str) -
 
 
 @given(before=portal_lists(), now=portal_lists(), size=st.integers(1, 50))
-def test_any_rule_set_leads_to_any_other_and_every_input_is_taken(
+def test_diff_between_any_two_rule_sets_applies_cleanly(
     before: list[ServicePortal], now: list[ServicePortal], size: int
 ) -> None:
     iptables = FakeIptables()

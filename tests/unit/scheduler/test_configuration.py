@@ -119,7 +119,7 @@ def chosen(profile: Profile, info: Any, *nodes: Any) -> str:
         ),
     ],
 )
-def test_arguments_change_the_decision(name: str, args: str, info: Any, want: str) -> None:
+def test_plugin_args_change_the_chosen_node(name: str, args: str, info: Any, want: str) -> None:
     profile = one(config=f"[{{name: {name}, args: {args}}}]")
     assert chosen(profile, info, node("a"), node("b")) == want
     assert chosen(DEFAULT_PROFILE, info, node("a"), node("b")) != want
@@ -170,7 +170,7 @@ def test_arguments_change_the_decision(name: str, args: str, info: Any, want: st
         ),
     ],
 )
-def test_mistakes_are_named(text: str, want: str) -> None:
+def test_invalid_configuration_is_rejected_with_a_specific_message(text: str, want: str) -> None:
     with pytest.raises(ValueError, match=f"^{re.escape(want)}$"):
         profiles(text)
 
@@ -202,7 +202,7 @@ def test_the_file_sets_flags_and_a_file_of_flags_still_works(tmp_path: Path) -> 
             read_config(command, file)
 
 
-def test_a_cluster_without_room_is_searched_whole() -> None:
+def test_percentage_of_nodes_to_score_limits_the_search_unless_nothing_fits() -> None:
     (profile,) = profiles("percentageOfNodesToScore: 50")
     cache = cluster(node(f"n{n:03}") for n in range(400))
     decision = schedule(pod("p"), cache, profile)

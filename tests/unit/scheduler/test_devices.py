@@ -78,11 +78,11 @@ MOST = device_claim(
         (f"{OURS}.typo", "claim default/c0: selector #0: CEL runtime error: no such key: typo"),
     ],
 )
-def test_selectors(text: str, expected: str) -> None:
+def test_cel_selectors_choose_matching_devices(text: str, expected: str) -> None:
     assert allocated(THREE, wants(text, allocationMode="All")) == [expected]
 
 
-def test_requests_in_turn() -> None:
+def test_successive_claims_allocate_from_the_remaining_devices() -> None:
     assert allocated(THREE, MOST, MOST, MOST) == ["ab", "c", NO_DEVICES]
     every, watcher = wants(allocationMode="All"), wants(allocationMode="All", adminAccess=True)
     assert allocated(THREE, wants(), every, watcher, wants()) == ["a", NO_DEVICES, "abc", "b"]
@@ -99,24 +99,26 @@ def test_requests_in_turn() -> None:
         (f"{OURS}.numa == 0", {"distinctAttribute": NUMA}, "ba"),
     ],
 )
-def test_the_search_goes_back(second: str, constraint: Json, expected: str) -> None:
+def test_allocator_backtracks_to_satisfy_constraints(
+    second: str, constraint: Json, expected: str
+) -> None:
     claim = device_claim("c", request("x"), request("y", second), constraints=[constraint])
     assert allocated(THREE, claim) == [expected]
 
 
-def test_the_search_is_bounded() -> None:
+def test_allocator_gives_up_on_a_too_large_search() -> None:
     many = devices("n1", *(f"d{n}" for n in range(20)))
     assert allocated([many], device_claim("c", *(request(f"r{n}") for n in range(21)))) == [
         TOO_HARD
     ]
 
 
-def test_taints() -> None:
+def test_tainted_device_is_allocated_only_with_a_toleration() -> None:
     tainted = [devices("n1", {"name": "a", "taints": [{"key": "hot", "effect": "NoSchedule"}]})]
     assert allocated(tainted, wants(), wants(tolerations=[{"key": "hot"}])) == [NO_DEVICES, "a"]
 
 
-def test_partitions_share_the_counters_of_their_card() -> None:
+def test_device_partitions_consume_shared_counters() -> None:
     def part(name: str, size: str) -> Json:
         takes = {"counterSet": "card", "counters": {"memory": {"value": size}}}
         return {"name": name, "consumesCounters": [takes]}
@@ -141,13 +143,15 @@ def test_partitions_share_the_counters_of_their_card() -> None:
         ({"validRange": {"min": "1", "max": "2"}}, {"bits": "3"}, 0),
     ],
 )
-def test_shares_of_a_capacity(policy: Json, asked: Json, shares: int) -> None:
+def test_shared_device_capacity_limits_the_number_of_allocations(
+    policy: Json, asked: Json, shares: int
+) -> None:
     capacity = {"bits": {"value": "10", "requestPolicy": policy}}
     link = devices("n1", {"name": "a", "allowMultipleAllocations": True, "capacity": capacity})
     assert allocated([link], *[wants(capacity={"requests": asked})] * 6).count("a") == shares
 
 
-def test_only_a_whole_newest_pool_counts() -> None:
+def test_only_a_complete_pool_of_the_newest_generation_is_used() -> None:
     pool = {"name": "n1", "generation": 2, "resourceSliceCount": 2}
     half = [devices("n1", "a"), devices("n1", "b", name="x", pool=pool)]
     assert allocated(half, wants()) == [f"resource pool {DRIVER}/n1 is currently being updated"]
@@ -166,7 +170,7 @@ def test_a_network_device_stays_usable_on_all_its_nodes() -> None:
     assert fits == [True, True, False]
 
 
-def test_the_node_with_the_first_alternative_wins() -> None:
+def test_node_satisfying_the_first_available_subrequest_wins() -> None:
     cache = cluster([node("n1"), node("n2")], {"n2": [pod("busy", cpu="2")]})
     fill(cache, device_class(), MOST, devices("n1", "a"), devices("n2", "a", "b"))
     assert schedule(pod("p", resourceClaims=uses("c")), cache, DEFAULT_PROFILE) == Bind("n2", 2)

@@ -96,7 +96,7 @@ def history(chance: Random) -> Iterator[tuple[PodInfo, SchedulerCache]]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_shared_results_change_no_decision(seed: int) -> None:
+def test_equivalence_cache_changes_no_decision(seed: int) -> None:
     chance = Random(seed)
     known = EquivalenceCache()
     for info, cache in history(chance):
@@ -111,7 +111,7 @@ def test_shared_results_change_no_decision(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_the_draw_is_among_the_best_nodes_of_the_plain_plugins(seed: int) -> None:
+def test_chosen_node_is_among_the_best_scored_by_per_node_plugins(seed: int) -> None:
     chance = Random(seed)
     profile = replace(DEFAULT_PROFILE, percentage=100)
     for info, cache in history(chance):
@@ -129,7 +129,7 @@ def test_the_draw_is_among_the_best_nodes_of_the_plain_plugins(seed: int) -> Non
 @pytest.mark.parametrize(
     "plugin", [p for p, _ in DEFAULT_PROFILE.set_score_plugins], ids=lambda p: p.name
 )
-def test_the_set_form_scores_as_the_plain_one(plugin: SetScorePlugin, seed: int) -> None:
+def test_node_set_scoring_matches_per_node_scoring(plugin: SetScorePlugin, seed: int) -> None:
     chance = Random(seed)
     for info, cache in history(chance):
         some = [n for n in range(len(cache.nodes)) if chance.random() < 0.7]
@@ -138,7 +138,7 @@ def test_the_set_form_scores_as_the_plain_one(plugin: SetScorePlugin, seed: int)
         assert plugin.score_sets(info, from_positions(some), cache) == want
 
 
-def test_only_the_latest_classes_are_kept() -> None:
+def test_equivalence_cache_evicts_the_oldest_classes() -> None:
     known = EquivalenceCache()
     first = known.class_for_pod(pod("p", cpu="1m"))
     assert known.class_for_pod(pod("q", cpu="1m", labels={"other": "labels"})) is first

@@ -33,20 +33,20 @@ def woken(
     return named(fit + evict)
 
 
-def test_a_node_wakes_as_many_pods_as_it_can_take() -> None:
+def test_node_event_requeues_only_as_many_pods_as_fit() -> None:
     many = [pod(f"p{n}", cpu="1500m") for n in range(100)]
     assert woken([many]) == ["p0", "p1"]
     assert woken([many], pod("q", cpu="1")) == ["p0", "p1"]
     assert woken([many], pod("q", cpu="3")) == []
 
 
-def test_the_most_important_pods_come_first_and_small_ones_fill_the_rest() -> None:
+def test_high_priority_pods_are_requeued_first_and_small_ones_fill_the_rest() -> None:
     low, small = [pod("low", cpu="3")], [pod(f"s{n}", cpu="500m") for n in range(9)]
     high = [pod("high", cpu="3", priority=9)]
     assert woken([low, small, high]) == ["high", "s0", "s1"]
 
 
-def test_pods_that_could_evict_others_are_woken_unless_they_have_done_so() -> None:
+def test_pods_that_could_preempt_are_requeued_unless_already_nominated() -> None:
     high = [pod("h1", cpu="3", priority=9), pod("h2", cpu="3", priority=9)]
     assert woken([high], pod("q", cpu="3")) == ["h1", "h2"]
     assert woken([high], pod("q", cpu="3"), nominated=("pod-h1",)) == ["h2"]
@@ -80,12 +80,16 @@ X = {"app": "x"}
         ),
     ],
 )
-def test_pods_are_related_by_their_rules(waiting: PodInfo, other: PodInfo, want: bool) -> None:
+def test_pod_event_is_relevant_to_pods_with_matching_affinity_or_spread(
+    waiting: PodInfo, other: PodInfo, want: bool
+) -> None:
     assert are_pods_related(waiting, other, cluster([]), DEFAULT_PROFILE) is want
 
 
 @pytest.mark.parametrize(("owner", "want"), [("rs", True), ("other", False)])
-def test_pods_are_related_by_default_constraints(owner: str, want: bool) -> None:
+def test_default_spread_constraints_make_same_owner_pod_events_relevant(
+    owner: str, want: bool
+) -> None:
     plugin = PodTopologySpread(defaults=[TopologySpreadConstraint(topology_key=HOST)])
     profile = Profile([plugin], [])
     assert (

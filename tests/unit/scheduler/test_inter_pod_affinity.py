@@ -51,7 +51,7 @@ def fitting(info: PodInfo, cache: SchedulerCache) -> list[str]:
     return [name for name, why in verdicts(info, cache).items() if not why]
 
 
-def test_replicas_that_keep_apart_get_a_node_each_and_the_next_one_none() -> None:
+def test_anti_affinity_places_one_replica_per_node_until_none_is_left() -> None:
     cache = place({})
     for want in (["a1", "a2", "b1"], ["a2", "b1"], ["b1"], []):
         info = pod(f"store-{len(want)}", labels=STORE, affinity=apart(term(STORE)))
@@ -61,13 +61,13 @@ def test_replicas_that_keep_apart_get_a_node_each_and_the_next_one_none() -> Non
     assert set(verdicts(info, cache).values()) == {NOT_APART}
 
 
-def test_a_pod_that_wants_to_be_alone_rejects_others_that_say_nothing() -> None:
+def test_existing_pods_anti_affinity_rejects_matching_incoming_pods() -> None:
     cache = place({"a1": [pod("store", labels=STORE, affinity=apart(term(WEB, ZONE)))]})
     assert verdicts(pod("web", labels=WEB), cache) == {"a1": NOT_WANTED, "a2": NOT_WANTED, "b1": ""}
     assert fitting(pod("other"), cache) == ["a1", "a2", "b1"]
 
 
-def test_web_servers_go_where_the_stores_are_one_to_each() -> None:
+def test_affinity_with_anti_affinity_places_one_pod_beside_each_target() -> None:
     rules = near(term(STORE)) | apart(term(WEB))
     cache = place({"a1": [pod("s1", labels=STORE)], "b1": [pod("s2", labels=STORE)]})
     first = pod("w1", labels=WEB, affinity=rules)
@@ -77,7 +77,7 @@ def test_web_servers_go_where_the_stores_are_one_to_each() -> None:
     assert verdicts(second, cache) == {"a1": NOT_APART, "a2": NOT_NEAR, "b1": ""}
 
 
-def test_near_means_the_same_zone_if_the_key_says_so() -> None:
+def test_affinity_with_a_zone_topology_key_allows_the_whole_zone() -> None:
     cache = place({"a1": [pod("s", labels=STORE)]})
     assert fitting(pod("w", affinity=near(term(STORE, ZONE))), cache) == ["a1", "a2"]
 
@@ -87,7 +87,7 @@ def test_one_pod_must_meet_all_terms() -> None:
     assert fitting(pod("p", affinity=near(term(STORE, ZONE), term(WEB, ZONE))), cache) == []
 
 
-def test_the_first_pod_of_a_group_that_seeks_itself_may_choose() -> None:
+def test_first_pod_with_self_affinity_may_go_on_any_node() -> None:
     cache = place({})
     group = near(term(WEB, ZONE))
     assert fitting(pod("w1", labels=WEB, affinity=group), cache) == ["a1", "a2", "b1"]
@@ -96,7 +96,7 @@ def test_the_first_pod_of_a_group_that_seeks_itself_may_choose() -> None:
     assert fitting(pod("w2", labels=WEB, affinity=group), cache) == ["b1"]
 
 
-def test_a_node_without_the_topology_key_is_near_nothing_and_apart_from_all() -> None:
+def test_node_without_topology_key_fails_affinity_and_passes_anti_affinity() -> None:
     cache = place({"a1": [pod("s", labels=STORE)]})
     cache.set_node(node("bare"))
     assert "bare" not in fitting(pod("p", affinity=near(term(STORE, ZONE))), cache)
@@ -118,7 +118,7 @@ def test_a_node_without_the_topology_key_is_near_nothing_and_apart_from_all() ->
         ),
     ],
 )
-def test_a_term_is_about_its_namespaces_or_the_pods_own(
+def test_term_matches_its_listed_namespaces_or_the_pods_own(
     more: dict[str, Any], want: list[str]
 ) -> None:
     rule = apart(term(STORE, **more))
@@ -132,7 +132,7 @@ def test_a_term_is_about_its_namespaces_or_the_pods_own(
     assert fitting(there, cache) == want
 
 
-def test_a_term_without_selector_is_about_no_pod_one_with_an_empty_selector_about_all() -> None:
+def test_nil_selector_matches_no_pod_and_empty_selector_matches_all() -> None:
     cache = place({"a1": [pod("s", labels=STORE)]})
     assert fitting(pod("p", affinity=apart(term(None))), cache) == ["a1", "a2", "b1"]
     assert fitting(pod("p", affinity=apart(term({}))), cache) == ["a2", "b1"]
@@ -147,7 +147,7 @@ def scores(info: PodInfo, cache: SchedulerCache) -> list[int] | None:
     return None if found is None else list(found)
 
 
-def test_wishes_add_up_over_pods_and_domains() -> None:
+def test_preferred_term_weights_add_up_over_pods_and_domains() -> None:
     cache = place(
         {"a1": [pod("s1", labels=STORE), pod("s2", labels=STORE)], "b1": [pod("w", labels=WEB)]}
     )
@@ -159,7 +159,7 @@ def test_wishes_add_up_over_pods_and_domains() -> None:
     assert scores(pod("p"), cache) is None
 
 
-def test_pods_that_are_there_have_wishes_too() -> None:
+def test_affinity_terms_of_existing_pods_affect_the_score() -> None:
     cache = place(
         {
             "a1": [pod("likes", affinity=wish("podAffinity", 10, WEB))],

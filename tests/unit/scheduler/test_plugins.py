@@ -229,7 +229,7 @@ CASES = [
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: f"{c.plugin.name}: {c.id}")
-def test_filter(case: Case) -> None:
+def test_filter_plugins_reject_nodes_with_the_expected_reasons(case: Case) -> None:
     assert reasons(case.plugin, case.pod, case.bound, **case.node) == case.want
 
 
@@ -248,7 +248,7 @@ def ported(name: str, address: str) -> PodInfo:
         ("10.0.0.1", "", True),
     ],
 )
-def test_a_host_port_is_taken_at_its_address(one: str, other: str, conflict: bool) -> None:
+def test_host_port_conflicts_depend_on_the_host_ip(one: str, other: str, conflict: bool) -> None:
     assert bool(reasons(PORTS, ported("p", one), [ported("q", other)])) is conflict
 
 
@@ -284,7 +284,7 @@ def test_the_emptier_node_scores_higher() -> None:
     assert got == {"a": (25 + 72) // 2, "b": 75}
 
 
-def test_strategies_pack_or_follow_a_line() -> None:
+def test_most_allocated_and_requested_to_capacity_ratio_score_nodes() -> None:
     nodes: dict[str, dict[str, Any]] = {"a": {}, "b": {}}
     want, bound = pod("p", cpu="1", memory="2Gi"), [pod("q", cpu="1", memory="2Gi")]
     packed = scores(NodeResourcesFit(strategy=most_allocated), want, nodes, a=bound)
@@ -312,7 +312,7 @@ def test_an_extended_resource_is_scored_for_pods_that_ask_for_it() -> None:
     assert scores(disk, pod("p"), {"a": {"ephemeral_storage": "1Gi"}}) == {"a": 100}
 
 
-def test_images_that_are_there_need_not_be_pulled() -> None:
+def test_image_locality_prefers_nodes_that_have_the_image() -> None:
     image = {"names": ["nginx:latest"], "sizeBytes": 1000 * 2**20}
     nodes: dict[str, dict[str, Any]] = {"a": {"images": [image]}, "b": {}}
     info = pod("p", containers=[{"name": "c", "image": "nginx"}])
@@ -328,7 +328,7 @@ def test_pods_without_requests_count_for_the_score() -> None:
     assert got["a"] < got["b"]
 
 
-def test_a_pod_goes_where_it_evens_out_the_shares() -> None:
+def test_balanced_allocation_prefers_even_cpu_and_memory_use() -> None:
     plugin = NodeResourcesBalancedAllocation()
     thirsty = {"x": [pod("x", memory="4Gi")]}  # half of the memory, nothing of the cpu
     cache = cluster([node("a"), node("b", memory="80Gi"), node("x")], thirsty)
@@ -369,7 +369,7 @@ def test_pods_of_one_owner_spread() -> None:
     assert got == {"a": 40, "b": 60, "c": 100}
 
 
-def test_pods_of_one_service_spread_if_nobody_owns_them() -> None:
+def test_ownerless_pods_of_one_service_are_spread() -> None:
     web = {"app": "web"}
     got = scores(
         PodTopologySpread(),
@@ -380,7 +380,7 @@ def test_pods_of_one_service_spread_if_nobody_owns_them() -> None:
     assert got == {"a": 66, "b": 100}
 
 
-def test_the_zone_counts_too() -> None:
+def test_default_spreading_also_considers_the_zone() -> None:
     zones = {
         name: {"labels": {"topology.kubernetes.io/zone": name[0]}} for name in ("x1", "x2", "y1")
     }
@@ -388,11 +388,11 @@ def test_the_zone_counts_too() -> None:
     assert got == {"x1": 66, "x2": 88, "y1": 100}
 
 
-def test_who_has_no_owner_and_no_service_is_not_spread() -> None:
+def test_pod_without_owner_or_service_is_not_spread() -> None:
     assert scores(PodTopologySpread(), pod("p"), {"a": {}}, a=[pod("q")]) is None
 
 
-def test_a_pod_that_is_going_does_not_count() -> None:
+def test_terminating_pod_is_not_counted_for_spreading() -> None:
     going = pod("q", owner="rs")
     meta = msgspec.structs.replace(going.pod.metadata, deletion_timestamp="2026-01-01T00:00:00Z")
     info = PodInfo.from_pod(msgspec.structs.replace(going.pod, metadata=meta))
@@ -401,7 +401,7 @@ def test_a_pod_that_is_going_does_not_count() -> None:
 
 
 @given(st.lists(st.integers(0, 50), max_size=6), st.booleans())
-def test_scaling_keeps_order_and_stays_in_range(raw: list[int], reverse: bool) -> None:
+def test_score_normalization_keeps_order_and_stays_in_range(raw: list[int], reverse: bool) -> None:
     got = normalize_scores(raw, reverse=reverse)
     assert all(0 <= s <= MAX_NODE_SCORE for s in got)
     for a, x in zip(raw, got, strict=True):

@@ -75,7 +75,7 @@ def test_a_larger_skew_allows_more() -> None:
     assert fitting(spread(constraint(ZONE, maxSkew=3)), cache) == ["a1", "a2", "b1", "b2"]
 
 
-def test_a_node_without_the_label_is_no_domain() -> None:
+def test_node_without_the_topology_label_is_rejected_and_not_counted() -> None:
     cache = place(ZONES, {"a1": 1})
     cache.set_node(node("bare"))
     assert verdicts(spread(constraint(ZONE)), cache)["bare"] == NO_LABEL
@@ -83,13 +83,13 @@ def test_a_node_without_the_label_is_no_domain() -> None:
     assert fitting(spread(constraint(ZONE)), cache) == ["b1", "b2"]
 
 
-def test_too_few_domains_count_as_an_empty_one() -> None:
+def test_fewer_domains_than_min_domains_makes_the_global_minimum_zero() -> None:
     cache = place(ZONES, {"a1": 1, "b1": 1})
     assert fitting(spread(constraint(ZONE, minDomains=2)), cache) == list(ZONES)
     assert fitting(spread(constraint(ZONE, minDomains=3)), cache) == []
 
 
-def test_nodes_that_the_pod_cannot_use_do_not_count_unless_the_policy_says_so() -> None:
+def test_node_affinity_policy_decides_whether_excluded_nodes_count() -> None:
     cache = place(ZONES | {"c1": "c"}, {"a1": 1, "b1": 1})
     only = {
         "nodeSelectorTerms": [
@@ -102,7 +102,7 @@ def test_nodes_that_the_pod_cannot_use_do_not_count_unless_the_policy_says_so() 
     assert fitting(spread(ignoring, affinity=affinity), cache) == ["c1"]
 
 
-def test_tainted_nodes_count_unless_the_policy_says_so() -> None:
+def test_node_taints_policy_decides_whether_tainted_nodes_count() -> None:
     cache = place(ZONES, {"a1": 1, "b1": 1})
     taint = {"key": "k", "effect": "NoSchedule"}
     cache.set_node(node("c1", labels={"zone": "c"}, taints=[taint]))
@@ -122,7 +122,7 @@ def test_other_namespaces_and_pods_that_the_selector_misses_do_not_count() -> No
     assert fitting(spread(nothing), place(ZONES, {"a1": 5})) == list(ZONES)
 
 
-def test_a_pod_that_its_own_selector_misses_adds_nothing() -> None:
+def test_pod_not_matching_its_own_selector_does_not_add_to_the_skew() -> None:
     cache = place(ZONES, {"a1": 1})
     stranger = pod("p", topologySpreadConstraints=[constraint(ZONE)])
     assert fitting(stranger, cache) == list(ZONES)

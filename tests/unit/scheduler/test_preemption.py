@@ -45,19 +45,19 @@ def one_node(*pods: PodInfo, **fields: Any) -> SchedulerCache:
     return cluster([node("n", **fields)], {"n": pods})
 
 
-def test_as_few_as_possible_go_the_least_important_first() -> None:
+def test_fewest_victims_are_preempted_lowest_priority_first() -> None:
     cache = one_node(running("a", 5, "2"), running("b", 1), running("c", 2))
     assert answer(pod("p", priority=9, cpu="1"), cache) == ("n", ["b"])
     assert answer(pod("p", priority=9, cpu="2"), cache) == ("n", ["c", "b"])
     assert answer(pod("p", priority=9, cpu="4"), cache) == ("n", ["a", "c", "b"])
 
 
-def test_of_equals_the_youngest_goes() -> None:
+def test_youngest_pod_is_preempted_among_equal_priorities() -> None:
     cache = one_node(running("old", since=1), running("young", since=9), cpu="2")
     assert answer(pod("p", priority=9, cpu="1"), cache) == ("n", ["young"])
 
 
-def test_equal_priority_is_no_reason() -> None:
+def test_pods_of_equal_priority_are_not_preempted() -> None:
     cache = one_node(running("a", 5, "4"))
     why = "0/1 nodes are available: 1 No preemption victims found for incoming pod."
     assert answer(pod("p", priority=5, cpu="1"), cache) == why
@@ -90,7 +90,7 @@ def test_the_message_counts_nodes_where_no_eviction_helps() -> None:
         ),
     ],
 )
-def test_the_node_whose_victims_matter_least(
+def test_node_with_the_least_important_victims_is_chosen(
     on_a: list[PodInfo], on_b: list[PodInfo], want: str
 ) -> None:
     for order in ("ab", "ba"):
@@ -108,7 +108,7 @@ def budget(allowed: int, **status: Any) -> PodDisruptionBudget:
     return msgspec.convert(obj, PodDisruptionBudget)
 
 
-def test_budgets_are_respected_where_there_is_a_choice() -> None:
+def test_pdbs_are_respected_when_another_victim_exists() -> None:
     web = running("web", 0, "4", labels={"app": "web"})
     important = running("db", 5, "4")
     cache = cluster([node("a"), node("b")], {"a": [web], "b": [important]})
@@ -120,7 +120,7 @@ def test_budgets_are_respected_where_there_is_a_choice() -> None:
     assert answer(want, cache, budget(0)) == ("a", ["web"])
 
 
-def test_a_pod_that_must_be_alone_evicts_whom_it_avoids() -> None:
+def test_pod_preempts_pods_that_violate_its_anti_affinity() -> None:
     rule = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "x"}}}
     terms = {"requiredDuringSchedulingIgnoredDuringExecution": [rule]}
     cache = one_node(running("x", 0, labels={"app": "x"}), running("y", 0))
@@ -132,9 +132,7 @@ def test_a_pod_that_must_be_alone_evicts_whom_it_avoids() -> None:
     st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 3), st.integers(1, 3)), max_size=8),
     st.integers(1, 4),
 )
-def test_the_pod_fits_without_its_victims_and_not_with_any_of_them(
-    pods: list[tuple[str, int, int]], cpu: int
-) -> None:
+def test_victim_set_is_sufficient_and_minimal(pods: list[tuple[str, int, int]], cpu: int) -> None:
     cache = cluster([node("a", cpu="4"), node("b", cpu="6")])
     for index, (name, priority, cores) in enumerate(pods):
         cache.set_pod(running(f"p{index}", priority, str(cores), since=index), name)
@@ -155,7 +153,7 @@ def test_the_pod_fits_without_its_victims_and_not_with_any_of_them(
             cache.remove_pod(victim.uid)
 
 
-def test_a_new_leader_knows_victims_by_their_condition() -> None:
+def test_new_leader_recognizes_victims_by_disruption_target_condition() -> None:
     urgent = pod("p", priority=9)
     victim = running("v")
     marked = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
@@ -169,7 +167,7 @@ def test_a_new_leader_knows_victims_by_their_condition() -> None:
     assert not are_victims_terminating(pod("q"), one_node(ending).node("n"), [])
 
 
-def test_nominated_pods_are_ahead_of_those_that_are_no_more_important() -> None:
+def test_nominated_pods_reserve_room_against_equal_or_lower_priority() -> None:
     nominations = Nominations()
     low, middle, high = (pod(name, priority=p) for name, p in (("l", 1), ("m", 5), ("h", 9)))
     nominations.add(middle, "n", ["victim"])

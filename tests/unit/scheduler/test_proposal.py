@@ -213,7 +213,7 @@ def answer(cache: SchedulerCache, info: PodInfo) -> tuple[dict[str, str], list[s
         ),
     ],
 )
-def test_what_is_in_the_way_and_what_would_help(
+def test_unschedulable_pod_gets_its_obstacle_and_proposed_fixes(
     nodes: Iterable[Any],
     there: Mapping[str, Iterable[PodInfo]],
     wanted: PodInfo,

@@ -112,7 +112,7 @@ def test_the_message_says_why_each_node_does_not_fit(
     assert decision.message == want
 
 
-def test_two_replicas_on_two_nodes_end_one_on_each_though_one_is_busier() -> None:
+def test_two_replicas_spread_over_two_nodes_even_if_one_is_busier() -> None:
     for busy in range(6):
         others = [pod(f"o{n}", cpu="400m", memory="900Mi") for n in range(busy)]
         cache = cluster([node("a"), node("b")], {"a": others})
@@ -133,7 +133,7 @@ def test_large_clusters_are_sampled(count: int, want: int) -> None:
     assert num_feasible_nodes_to_find(count) == want
 
 
-def test_the_search_goes_on_where_the_last_one_ended() -> None:
+def test_node_search_resumes_where_the_last_one_ended() -> None:
     cache = cluster(node(f"n{n:03}") for n in range(300))
     enough = num_feasible_nodes_to_find(300)
     seen = set()
@@ -148,7 +148,7 @@ def test_the_search_goes_on_where_the_last_one_ended() -> None:
     assert len(seen) == 30
 
 
-def test_pods_that_were_rejected_for_other_pods_wait_for_those() -> None:
+def test_pod_added_requeues_only_pods_rejected_by_inter_pod_plugins() -> None:
     assert (
         DEFAULT_PROFILE.requeue_events_for(frozenset(("InterPodAffinity",)))
         & ClusterEvent.POD_ADDED
@@ -168,7 +168,9 @@ steps = st.lists(
 
 
 @given(steps)
-def test_sums_stay_true_whatever_comes_and_goes(story: list[tuple[str, str, str, str]]) -> None:
+def test_cache_totals_stay_consistent_as_pods_and_nodes_change(
+    story: list[tuple[str, str, str, str]],
+) -> None:
     cache = SchedulerCache()
     for what, where, name, owner in story:
         match what:

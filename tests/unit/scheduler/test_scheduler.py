@@ -89,7 +89,7 @@ def play(
     run(main())
 
 
-def test_a_pod_is_bound_and_told() -> None:
+def test_pod_is_bound_and_gets_a_scheduled_event() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("node-1")
         await cluster.add_pods("web-1")
@@ -130,7 +130,7 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
     play(story)
 
 
-def test_no_node_then_one() -> None:
+def test_pending_pod_is_scheduled_when_the_first_node_appears() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_pods("p")
         await eventually(
@@ -142,7 +142,7 @@ def test_no_node_then_one() -> None:
     play(story)
 
 
-def test_cordon_and_uncordon() -> None:
+def test_pod_waits_on_a_cordoned_node_until_uncordon() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", unschedulable=True)
         await cluster.add_pods("p")
@@ -153,7 +153,7 @@ def test_cordon_and_uncordon() -> None:
     play(story)
 
 
-def test_room_is_never_given_away_twice() -> None:
+def test_nodes_are_never_overcommitted() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("a", "b", cpu="5")
         await cluster.add_pods(*(f"p{n}" for n in range(20)), cpu="1")
@@ -165,7 +165,7 @@ def test_room_is_never_given_away_twice() -> None:
     play(story)
 
 
-def test_other_peoples_pods_are_left_alone() -> None:
+def test_pods_with_another_scheduler_name_are_ignored() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n")
         await cluster.add_pods("theirs", schedulerName="another")
@@ -177,7 +177,7 @@ def test_other_peoples_pods_are_left_alone() -> None:
     play(story)
 
 
-def test_an_important_pod_evicts_another_and_takes_its_place() -> None:
+def test_high_priority_pod_preempts_and_takes_the_victims_place() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="2")
         await cluster.add_pods("batch", cpu="2")
@@ -292,7 +292,7 @@ def test_a_new_leader_waits_until_its_watch_shows_all_resource_claims() -> None:
     run(main())
 
 
-def test_a_pod_follows_the_one_that_it_must_be_near() -> None:
+def test_pod_with_affinity_is_scheduled_once_its_target_pod_is_bound() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("a", "b")
         rule = {
@@ -337,7 +337,7 @@ def test_a_binding_that_failed_is_tried_again() -> None:
     play(story, binder=lambda api: Flaky(api, happened=False))
 
 
-def test_a_binding_that_happened_though_it_failed_keeps_its_room() -> None:
+def test_binding_that_succeeded_despite_an_error_keeps_its_resources() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n", cpu="1")
         await cluster.add_pods("p", cpu="1")
@@ -349,7 +349,7 @@ def test_a_binding_that_happened_though_it_failed_keeps_its_room() -> None:
     play(story, binder=lambda api: Flaky(api, happened=True))
 
 
-def test_a_new_leader_goes_on() -> None:
+def test_scheduling_continues_after_leader_failover() -> None:
     async def main() -> None:
         cluster = Cluster()
         async with asyncio.TaskGroup() as group:
@@ -376,7 +376,7 @@ def test_a_new_leader_goes_on() -> None:
     run(main())
 
 
-def test_a_thousand_pods_on_a_hundred_nodes() -> None:
+def test_thousand_pods_spread_evenly_over_a_hundred_nodes() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes(*(f"n{n:02}" for n in range(100)))
         await cluster.add_pods(*(f"p{n}" for n in range(1000)), cpu="10m", owner="rs")
@@ -479,7 +479,7 @@ def test_each_profile_schedules_the_pods_that_name_it() -> None:
     play(story, leader_elect=False, profiles=(DEFAULT_PROFILE, packing))
 
 
-def test_the_leader_tells_its_configuration_in_its_lease() -> None:
+def test_leader_publishes_its_configuration_in_its_lease() -> None:
     async def story(cluster: Cluster) -> None:
         await eventually(lambda: bool(cluster.api.objects(kinds.LEASE)))
         (lease,) = cluster.api.objects(kinds.LEASE)
@@ -502,7 +502,7 @@ async def waits_for(cluster: Cluster, change: Awaitable[object]) -> None:
     assert "p" in cluster.placed()
 
 
-def test_a_pod_that_lacked_a_node_first_still_hears_of_its_partner() -> None:
+def test_pod_pending_for_a_node_is_retried_when_its_affinity_target_appears() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_pods("p", affinity=by_zone("podAffinity"))
         await eventually(lambda: bool(cluster.events("FailedScheduling")))
@@ -513,7 +513,7 @@ def test_a_pod_that_lacked_a_node_first_still_hears_of_its_partner() -> None:
 
 
 @pytest.mark.parametrize("kind", [POD, kinds.NAMESPACE, NODE], ids=lambda kind: kind.kind)
-def test_anti_affinity_ends_with_a_label_or_a_node(kind: Kind) -> None:
+def test_anti_affinity_block_lifts_on_label_change_or_node_deletion(kind: Kind) -> None:
     async def story(cluster: Cluster) -> None:
         labels, api = {"app": "x"}, cluster.api
         await cluster.create(kinds.NAMESPACE, {"metadata": {"name": "default", "labels": labels}})
@@ -530,7 +530,7 @@ def test_anti_affinity_ends_with_a_label_or_a_node(kind: Kind) -> None:
     play(story)
 
 
-def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
+def test_capacity_of_a_deleted_nominated_pod_is_offered_to_other_pods() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n1", cpu="2")
         await cluster.add_pods("victim", cpu="1", nodeName="n1")
@@ -542,7 +542,7 @@ def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
     play(story)
 
 
-def test_the_room_of_a_nominee_that_moves_is_offered_to_others() -> None:
+def test_capacity_of_a_nominated_pod_placed_elsewhere_is_offered_to_others() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n1", cpu="2")
         await cluster.add_pods("victim", cpu="1", nodeName="n1")
@@ -570,7 +570,7 @@ INFEASIBLE = {"type": "PodResizePending", "status": "True", "reason": "Infeasibl
     [("4", "1", running_with("1")), ("1", "100", running_with("1", INFEASIBLE))],
     ids=["shrunk", "refused"],
 )
-def test_a_resize_frees_room_once_the_node_has_answered(
+def test_resize_frees_capacity_only_after_the_node_reports_it(
     had: str, asked: str, answer: bytes
 ) -> None:
     async def story(cluster: Cluster) -> None:
@@ -586,7 +586,7 @@ def test_a_resize_frees_room_once_the_node_has_answered(
     play(story)
 
 
-def test_a_nominee_is_woken_though_another_pod_has_waited_longer() -> None:
+def test_nominated_pod_is_requeued_even_if_another_pod_waited_longer() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n")
         await cluster.add_pods("victim", cpu="4", nodeName="n")
@@ -618,7 +618,7 @@ def test_an_eviction_that_failed_is_tried_again() -> None:
     play(story, api=Failing)
 
 
-def test_room_that_a_woken_pod_cannot_use_is_offered_to_others() -> None:
+def test_capacity_unused_by_a_requeued_pod_is_offered_to_other_pods() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("n")
         await cluster.add_pods("old", cpu="4", nodeName="n")

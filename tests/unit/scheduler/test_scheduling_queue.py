@@ -24,7 +24,7 @@ def taken(queue: SchedulingQueue, now_s: float) -> QueuedPod:
     return entry
 
 
-def test_priority_first_then_age() -> None:
+def test_queue_orders_by_priority_then_age() -> None:
     queue = SchedulingQueue()
     for name, priority in (("a", 0), ("b", 5), ("c", 0), ("d", 5)):
         queue.add(pod(name, priority=priority))
@@ -45,7 +45,7 @@ def test_back_off_doubles_up_to_ten_seconds() -> None:
     assert waits == [1, 2, 4, 8, 10, 10]
 
 
-def test_a_woken_pod_waits_for_its_back_off() -> None:
+def test_requeued_unschedulable_pod_still_honors_its_backoff() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a"))
     queue.add_unschedulable(taken(queue, 0.0), wakes=GONE)
@@ -56,7 +56,7 @@ def test_a_woken_pod_waits_for_its_back_off() -> None:
     assert names(queue, 100.0) == ["a"]
 
 
-def test_parked_pods_are_grouped_by_what_they_ask() -> None:
+def test_unschedulable_pods_are_grouped_by_equal_requirements() -> None:
     queue = SchedulingQueue()
     for name, cpu in (("a", "1"), ("b", "2"), ("c", "1")):
         queue.add(pod(name, cpu=cpu, owner="rs"))
@@ -75,7 +75,7 @@ def test_after_five_minutes_a_pod_is_tried_again_anyway() -> None:
     assert names(queue, 7.0 + LONGEST_PARKED_S) == ["a"]
 
 
-def test_a_change_of_the_pod_itself_wakes_it_its_status_does_not() -> None:
+def test_pod_spec_change_requeues_it_but_a_status_change_does_not() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a", cpu="9"))
     queue.add_unschedulable(taken(queue, 0.0), wakes=GONE)

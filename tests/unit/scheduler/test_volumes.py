@@ -110,14 +110,16 @@ CASES = {
 
 
 @pytest.mark.parametrize(("objects", "n1", "n2"), CASES.values(), ids=list(CASES))
-def test_filters(objects: list[Manifest], n1: str, n2: str) -> None:
+def test_volume_plugins_reject_nodes_with_the_expected_reasons(
+    objects: list[Manifest], n1: str, n2: str
+) -> None:
     cache = fill(cluster(NODES, {"n1": [pod("other", volumes=mounts("used"))]}), *objects)
     info = pod("p", volumes=mounts("c"))
     said = [rejection_on(each, info, cache, DEFAULT_PROFILE) for each in cache.nodes]
     assert [no.reasons[0] if no else "" for no in said] == [n1, n2]
 
 
-def test_a_volume_is_promised_once() -> None:
+def test_pv_is_reserved_for_only_one_pvc() -> None:
     cache = fill(cluster(NODES), STATIC, LATE, claim("d", storageClassName="late"), free("v", "n1"))
 
     def fits(*claims: str) -> bool:

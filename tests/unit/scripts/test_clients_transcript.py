@@ -26,11 +26,13 @@ def step(text: str) -> Step:
         ("$ get # exit 1", Output(1, TABLE, ""), ""),
     ],
 )
-def test_what_is_missing(transcript: str, output: Output, problem: str) -> None:
+def test_expected_lines_missing_from_the_output_are_reported(
+    transcript: str, output: Output, problem: str
+) -> None:
     assert step(transcript).missing(output) == problem
 
 
-def test_notes() -> None:
+def test_command_comments_set_exit_code_retry_stdin_and_version_range() -> None:
     first, second, third = parse("$ a 'b c' # exit 2, until, < x\n$ d # 1.20-1.28\n$ e # 1.31+")
     assert (first.arguments, first.code, first.until, first.stdin) == (["a", "b c"], 2, True, "x")
     assert second.builds == ((1, 20), (1, 28))
@@ -42,7 +44,7 @@ def test_notes() -> None:
         step("a")
 
 
-def test_values() -> None:
+def test_placeholders_are_substituted_in_command_and_output() -> None:
     assert step("$ get {x}\n{x}").typed == "get {x}"
     found = next(parse("$ get {x}\n{x}", {"x": "1"}))
     assert (found.typed, found.out) == ("get 1", ["1"])
@@ -70,7 +72,7 @@ def exact(text: str, build: tuple[int, int] = (1, 33)) -> Step:
         ("$ get\n[1.20] ! old\n[1.27+] ! new\n## said", Output(0, "", "new"), ""),
     ],
 )  # fmt: skip
-def test_what_is_missing_or_too_much_in_the_table(
+def test_exact_mode_reports_missing_and_extra_table_content(
     transcript: str, output: Output, problem: str
 ) -> None:
     assert exact(transcript).missing(output) == problem

@@ -29,7 +29,7 @@ def test_a_seed_decides_the_expressions_and_objects(place):
         ("true", "refused: undeclared reference to 'a'"),
     ],
 )
-def test_another_outcome_for_any_object_is_a_new_difference(place, theirs, ours):
+def test_different_result_for_any_object_counts_as_a_new_difference(place, theirs, ours):
     findings = Findings()
     findings.add(Result(place, Expression("a", "bool"), ["true", theirs], ["true", ours]))
     assert findings.new == 1

@@ -36,11 +36,11 @@ def seen(node: int, *, code: int = 1, restarts: int = 0, events: tuple[str, ...]
     )
 
 
-def test_a_seed_names_a_pod() -> None:
+def test_same_seed_generates_the_same_pod() -> None:
     assert pod_spec(Random(1)) == pod_spec(Random(1)) != pod_spec(Random(2))
 
 
-def test_what_depends_on_the_node_or_the_moment_is_no_difference() -> None:
+def test_node_and_timing_specific_details_are_not_differences() -> None:
     early = "Readiness probe failed: dial tcp 10.244.1.2:8080: connect: connection refused"
     assert differences(seen(1, events=(early,)), seen(2)) == []
     assert differences(seen(1, restarts=2), seen(2, restarts=3)) == []
@@ -57,14 +57,16 @@ def test_what_depends_on_the_node_or_the_moment_is_no_difference() -> None:
     ],
 )
 @pytest.mark.parametrize("stage", ["at rest", "deleted"])
-def test_another_end_is_a_difference_that_nothing_excuses(theirs, ours, stage) -> None:
+def test_different_pod_outcome_is_never_a_known_difference(theirs, ours, stage) -> None:
     lines = differences(seen(1, **theirs), seen(2, **ours))
     known = Known(PATTERNS.read_text())
     assert [line for line in lines if not known.pattern_of(f"pod {stage}: {line}")]
 
 
 @pytest.mark.parametrize(("normal", "compared"), [(23, True), (24, False)])
-def test_a_missing_killing_event_counts_until_the_burst_is_used_up(normal, compared) -> None:
+def test_missing_killing_event_is_a_difference_unless_events_are_throttled(
+    normal, compared
+) -> None:
     def event(type_, message, count):
         return {
             "type": type_,

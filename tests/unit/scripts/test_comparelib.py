@@ -39,7 +39,7 @@ def owned(*names):
         (refusal(a=f"{GO} A.b of type v1.B"), refusal(a=f"{GO} B.b of type B"), [f"cause a: {GO} A.b of type v1.B <> {GO} B.b of type B"]),
     ],
 )  # fmt: skip
-def test_differences(theirs, ours, lines):
+def test_response_differences_are_listed_by_field(theirs, ours, lines):
     assert [str(each) for each in differences(CREATE, theirs, ours)] == [
         f"Pod create: {line}" for line in lines
     ]
@@ -66,7 +66,7 @@ def test_a_pattern_matches_whole_lines():
         "SubjectAccessReview create: object .status.allowed: false <> true",
     ],
 )
-def test_the_manual_excuses_no_grave_fault(line):
+def test_known_differences_do_not_match_serious_faults(line):
     assert Known(PATTERNS.read_text()).pattern_of(line) is None
 
 
@@ -78,7 +78,7 @@ def test_each_known_difference_has_one_reason_in_the_manual():
     assert [entry.reason for entry in entries if page.count(f"\n* {entry.reason}") != 1] == []
 
 
-def test_a_case_shrinks_to_what_shows_the_difference():
+def test_case_is_shrunk_to_the_minimum_that_shows_the_difference():
     def put(**body):
         return Request("", "PUT", "/", body)
 

@@ -8,7 +8,7 @@ from support import ROOT
 SCRIPT = ROOT / "scripts" / "packages"
 
 
-def test_it_spares_dockers_containerd_and_disables_only_new_services(tmp_path: Path) -> None:
+def test_script_spares_dockers_containerd_and_disables_only_new_services(tmp_path: Path) -> None:
     programs = {
         **dict.fromkeys(("apt-get", "systemctl", "update-rc.d"), 'echo "${0##*/} $*" >> "$LOG"'),
         **dict.fromkeys(("containerd", "runc"), ""),

@@ -56,7 +56,7 @@ def short(files):
         ("requirements/dev.lock", short(FILES)),
     ],
 )
-def test_what_a_change_touches(changed, chosen):
+def test_changed_file_selects_the_affected_tests(changed, chosen):
     assert short(changes.touched([changed], FILES, TEXTS)) == chosen
 
 
@@ -77,7 +77,7 @@ def test_what_a_change_touches(changed, chosen):
         ("integration/test_life.py", "life"),
     ],
 )
-def test_what_words_name(words, chosen):
+def test_command_line_words_select_matching_test_files(words, chosen):
     assert short(layout.named(words.split(), FILES)) == chosen
 
 
@@ -102,7 +102,7 @@ def test_a_single_test_is_left_to_pytest():
         "unit/dsn/a_test.py",
     ],
 )
-def test_a_file_outside_the_tiers_and_packages_is_a_stray(file):
+def test_file_outside_known_tiers_and_packages_is_reported(file):
     known = layout.packages(ROOT)
     assert layout.strays([*FILES, f"tests/{file}"], known) == [f"tests/{file}"]
 
@@ -127,7 +127,7 @@ def test_each_file_of_the_checkout_has_one_stage_and_one_suite():
 
 
 @pytest.mark.parametrize("suite", suites.SUITES, ids=lambda suite: suite.name)
-def test_a_suite_names_what_exists_and_hides_no_other_name(suite):
+def test_suite_prefixes_match_files_and_suite_names_do_not_shadow_others(suite):
     for prefix in (*suite.prefixes, *suite.repeats):
         assert any(file.startswith(f"tests/{prefix}") for file in suites.files_of(suite, CHECKOUT))
     assert not suite.command or (ROOT / f"tests/support/soak/{suite.command[1]}.py").exists()

@@ -56,7 +56,7 @@ from wherry.stack.progress import objects_to_prune, permanent_failure_reason, re
         ),
     ],
 )
-def test_the_container(keys, field, value):
+def test_compose_service_keys_map_to_container_fields(keys, field, value):
     stack = stack_of({"a": keys})
     assert pod(stack)["containers"][0].get(field) == value
     assert stack.notes == stack.refusals == []
@@ -113,7 +113,7 @@ def test_every_key_without_an_effect_is_named():
         ("/etc/timezone", True, [], "left out"),
     ],
 )
-def test_bind_mounts(source, read_only, kinds, note):
+def test_bind_mounts_become_the_expected_volume_type_with_a_note(source, read_only, kinds, note):
     stack = stack_of({"a": bind(source, read_only=read_only)})
     assert [
         key for volume in pod(stack).get("volumes", ()) for key in volume if key != "name"
@@ -122,14 +122,14 @@ def test_bind_mounts(source, read_only, kinds, note):
     assert note in only
 
 
-def test_with_a_node_bind_mounts_are_its_paths():
+def test_bind_mounts_become_host_paths_when_a_node_is_given():
     stack = stack_of({"a": bind("/p/conf"), "b": {}}, node="n1")
     assert pod(stack)["volumes"][0]["hostPath"] == {"path": "/p/conf"}
     assert "'values': ['n1']" in str(pod(stack)["affinity"])
     assert "affinity" not in pod(stack, "b")
 
 
-def test_a_copy_keeps_path_bytes_and_mode():
+def test_files_copied_to_a_config_map_keep_path_bytes_and_mode():
     stack = stack_of({"a": bind("/p/conf", read_only=True)})
     (item,) = pod(stack)["volumes"][0]["configMap"]["items"]
     (config,) = named(stack, "ConfigMap").values()
@@ -144,7 +144,7 @@ def test_nested_folders_share_a_claim(read_only):
     assert pod(stack, "b")["containers"][0]["volumeMounts"][0]["subPath"] == "db"
 
 
-def test_services_that_claims_connect_run_on_one_node():
+def test_services_sharing_pvcs_are_placed_on_one_node():
     both = bind("/p/data")["volumes"] + bind("/srv/b", target="/u")["volumes"]
     stack = stack_of(
         {"a": bind("/p/data"), "b": bind("/srv/b"), "c": {"volumes": both}, "d": bind("/srv/d")}
@@ -168,7 +168,7 @@ def test_a_moved_project_keeps_its_claims():
         ({"file": "/home/me/.ssh/id"}, b"", "--upload"),
     ],
 )
-def test_secrets(definition, data, refusal):
+def test_compose_secrets_become_mounted_kubernetes_secrets(definition, data, refusal):
     stack = stack_of({"a": {"secrets": [{"source": "k"}]}}, secrets={"k": definition})
     (secret,) = named(stack, "Secret").values()
     assert base64.b64decode(secret["data"]["file"]) == data
@@ -176,7 +176,7 @@ def test_secrets(definition, data, refusal):
     assert refusal in stack.refusals[0] if refusal else not stack.refusals
 
 
-def test_every_name_leads_to_its_service():
+def test_aliases_links_and_container_names_resolve_to_their_service():
     db = {"container_name": "Store", "hostname": "h", "networks": {"default": {"aliases": ["d.b"]}}}
     app = {"links": ["my_db:sql"], "hostname": "store", "environment": {"PEERS": "tasks.a:1"}}
     stack = stack_of({"my_db": db, "a": app})
@@ -195,7 +195,7 @@ def test_every_name_leads_to_its_service():
     assert "services.a.hostname: the name store is taken, and does not resolve to a" in stack.notes
 
 
-def test_an_alias_cannot_write_directives():
+def test_alias_cannot_inject_corefile_directives():
     stack = stack_of({"a": {"networks": {"default": {"aliases": ["x\nforward . 192.0.2.1"]}}}})
     assert stack.rewrites == []
 
@@ -211,7 +211,7 @@ def test_names_that_collide_are_refused(services):
     assert stack_of(services).refusals
 
 
-def test_a_port_of_loopback_stays_there():
+def test_port_published_on_loopback_is_not_exposed_externally():
     ports = [
         {"target": 1, "published": "10", "host_ip": "127.0.0.1"},
         {"target": 2, "published": "20", "protocol": "udp"},
@@ -229,7 +229,7 @@ def test_a_port_of_loopback_stays_there():
     ]
 
 
-def test_networks():
+def test_compose_networks_become_network_policies():
     joins = {"a": ["front"], "b": ["front", "back"], "c": ["back"]}
     services = {name: {"networks": dict.fromkeys(its)} for name, its in joins.items()}
     stack = stack_of(services, networks={"front": {}, "back": {"internal": True}})
@@ -251,14 +251,14 @@ def test_networks():
         (3, {}, bind("/p/data"), None),
     ],
 )
-def test_updates(replicas, update, more, steps):
+def test_update_config_maps_to_the_deployment_strategy(replicas, update, more, steps):
     stack = stack_of({"a": {"deploy": {"replicas": replicas, "update_config": update}, **more}})
     strategy = workload(stack)["spec"]["strategy"]
     assert strategy["type"] == ("RollingUpdate" if steps else "Recreate")
     assert tuple(strategy.get("rollingUpdate", {}).values()) == (steps or ())
 
 
-def test_rollback():
+def test_failure_action_rollback_sets_the_rollback_annotation():
     stack = stack_of({"a": {"deploy": {"update_config": {"failure_action": "rollback"}}}})
     assert workload(stack)["metadata"]["annotations"] == {ON_FAILURE: "true"}
 
@@ -289,7 +289,7 @@ def live(**status):
         ({"availableReplicas": 1, "replicas": 2}, False, set()),
     ],
 )
-def test_only_the_new_template_fulfils_a_condition(status, new_pod, conditions):
+def test_depends_on_condition_is_met_only_by_pods_of_the_new_template(status, new_pod, conditions):
     deployment = live(**status)
     metadata = (
         deployment["spec"]["template"]["metadata"] if new_pod else {"annotations": {DIGEST: "old"}}
@@ -298,7 +298,7 @@ def test_only_the_new_template_fulfils_a_condition(status, new_pod, conditions):
     assert reached_conditions(deployment, [running]) == conditions
 
 
-def test_failures():
+def test_progress_deadline_and_rollback_are_reported_as_deploy_failures():
     late = [{"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}]
     assert permanent_failure_reason(live(), live(conditions=late))
     assert not permanent_failure_reason(live(), live(conditions=late, updatedReplicas=0))
@@ -342,7 +342,7 @@ CHECK = {"healthcheck": {"test": ["CMD", "true"]}}
         ({"restart": "on-failure", "scale": 2}, "Deployment", None, None),
     ],
 )
-def test_restart_decides_the_kind(keys, kind, policy, retries):
+def test_restart_policy_decides_the_workload_kind(keys, kind, policy, retries):
     stack = stack_of({"a": keys})
     made = workload(stack)
     assert made["kind"] == kind
@@ -361,7 +361,7 @@ def test_a_restart_pulls_only_if_the_file_asks(given, policy):
 
 
 @pytest.mark.parametrize(("replicas", "stays_open"), [(1, True), (2, None)])
-def test_published_ports_show_the_client_and_ignore_the_health_check(replicas, stays_open):
+def test_published_ports_use_local_traffic_policy_and_may_ignore_readiness(replicas, stays_open):
     ports = [*PORT["ports"], {"target": 81}]
     services = named(stack_of({"a": {"ports": ports, "scale": replicas, **CHECK}}), "Service")
     for name in ("a-published", "a-random"):
@@ -397,7 +397,7 @@ def test_a_sysctl_of_the_whole_node_is_refused():
         ({"hostname": "a.b", "network_mode": "host"}, {}),
     ],
 )
-def test_host_names(keys, fields):
+def test_compose_hostname_maps_to_pod_hostname_fields(keys, fields):
     spec = pod(stack_of({"a": keys}))
     assert {key: value for key, value in spec.items() if key.startswith("hostname")} == fields
 
@@ -410,12 +410,12 @@ def test_host_names(keys, fields):
         ({}, None),
     ],
 )
-def test_an_update_that_can_be_rolled_back_is_monitored(update, ready_s):
+def test_update_with_rollback_sets_min_ready_seconds(update, ready_s):
     stack = stack_of({"a": {"deploy": {"update_config": update}}})
     assert workload(stack)["spec"].get("minReadySeconds") == ready_s
 
 
-def test_a_service_in_the_hosts_network_runs_beside_loopback_ports():
+def test_host_network_service_is_colocated_with_loopback_port_services():
     loopback = {"ports": [{"target": 80, "published": "81", "host_ip": "127.0.0.1"}]}
     proxy = {"network_mode": "host", "command": ["--to=localhost:8080"]}
     elsewhere = {"deploy": {"placement": {"constraints": ["node.hostname==n2"]}}}
@@ -432,7 +432,7 @@ def test_a_service_in_the_hosts_network_runs_beside_loopback_ports():
 
 @pytest.mark.parametrize("mode", ["service:vpn", "container:tunnel"])
 @pytest.mark.parametrize("condition", [STARTED, HEALTHY])
-def test_a_service_in_anothers_network_is_a_container_of_its_pod(mode, condition):
+def test_service_sharing_anothers_network_becomes_a_container_of_its_pod(mode, condition):
     guest = {"network_mode": mode, "depends_on": {"vpn": {"condition": condition}, "db": {}}}
     stack = stack_of(
         {
@@ -468,7 +468,7 @@ def test_a_service_in_anothers_network_is_a_container_of_its_pod(mode, condition
         ),
     ],
 )
-def test_a_network_that_cannot_be_shared(services, reason):
+def test_unsupported_network_sharing_is_rejected(services, reason):
     (only,) = stack_of(services).refusals
     assert reason in only
 
@@ -480,7 +480,7 @@ def test_the_address_of_dockers_dns_gets_a_note(address, told):
 
 
 @pytest.mark.parametrize(("services", "told"), [("a", False), ("ab", True)])
-def test_a_shared_volume_is_said_to_lack_the_images_files(services, told):
+def test_shared_volume_gets_a_note_that_it_starts_empty(services, told):
     mount = {"volumes": [{"type": "volume", "source": "static", "target": "/static"}]}
     notes = stack_of(dict.fromkeys(services, mount), volumes={"static": {}}).notes
     assert any("static will start empty" in note for note in notes) == told

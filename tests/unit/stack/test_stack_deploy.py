@@ -81,7 +81,7 @@ def test_a_deploy_prunes_secrets_and_leaves_claims_as_they_are() -> None:
 
 
 @pytest.mark.parametrize(("volumes", "claims"), [(False, ["data", "logs"]), (True, [])])
-def test_a_removal_takes_only_what_is_the_stacks(volumes: bool, claims: list[str]) -> None:
+def test_removal_deletes_only_objects_of_the_stack(volumes: bool, claims: list[str]) -> None:
     async def story(c: Cluster) -> None:
         assert c.dns() == {"own.override": "log", "stack-shop.override": "rewrite name my_db db\n"}
         await c.deployer.remove(volumes=volumes)
@@ -91,7 +91,7 @@ def test_a_removal_takes_only_what_is_the_stacks(volumes: bool, claims: list[str
     deployed(story)
 
 
-def test_an_object_that_does_not_go_ends_the_removal_and_the_next_deploy() -> None:
+def test_object_stuck_in_deletion_fails_the_removal_and_the_next_deploy() -> None:
     async def story(c: Cluster) -> None:
         await c.patch(SECRET, "a", b'{"metadata": {"finalizers": ["example.com/x"]}}', "shop")
         with pytest.raises(ConfigError, match="secret/a: it is not gone after 60 s"):

@@ -29,7 +29,7 @@ def test_a_service_gets_an_ingress_with_tls(text, keys, port):
 
 
 @pytest.mark.parametrize("text", ["", "true", "https://a.test", "a.test/x", "a.test:0", "10.0.0.1"])
-def test_what_is_no_host_is_refused(text):
+def test_invalid_host_in_the_https_label_is_rejected(text):
     assert "write HOST or HOST:PORT" in labelled(text).refusals[0]
 
 

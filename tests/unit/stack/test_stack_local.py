@@ -29,7 +29,7 @@ def home(tmp_path):
         ("key", OutsidePath()),
     ],
 )
-def test_what_is_at_a_path(home, path, found):
+def test_local_path_is_read_as_file_folder_or_missing(home, path, found):
     assert ReadablePaths(home / "p", home).read(home / path) == found
 
 
@@ -44,12 +44,12 @@ def test_what_is_at_a_path(home, path, found):
         ("big", "1 MB"),
     ],
 )
-def test_what_is_not_uploaded(home, path, reason):
+def test_unsafe_or_unusable_local_paths_are_not_uploaded(home, path, reason):
     found = ReadablePaths(home / "p", home).read(home / "p" / path)
     assert isinstance(found, UnusablePath)
     assert reason in found.reason
 
 
-def test_the_home_directory_is_no_project(home):
+def test_home_directory_files_are_unreadable_unless_explicitly_allowed(home):
     assert isinstance(ReadablePaths(home, home).read(home / "key"), UnusablePath)
     assert ReadablePaths(home, home, [home / "key"]).read(home / "key") == LocalFile(b"private")

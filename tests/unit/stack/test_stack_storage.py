@@ -43,7 +43,7 @@ def mounts(*entries):
         (["/p/app.conf:/t", "/etc/localtime:/etc/localtime:ro"], [], ""),
     ],
 )
-def test_edits_of_one_service(before, after, line):
+def test_mount_edits_that_change_a_services_storage_are_reported(before, after, line):
     old, new = (stack_of({"a": mounts(*it)}) for it in (before, after))
     found = problems(old, new)
     assert line in found[0] if line else not found
@@ -51,13 +51,13 @@ def test_edits_of_one_service(before, after, line):
 
 
 @pytest.mark.parametrize(("before", "after"), [("n1", ""), ("", "n1"), ("n1", "n2")])
-def test_another_node_is_other_storage(before, after):
+def test_changing_the_node_counts_as_a_storage_change(before, after):
     old, new = (stack_of({"a": bind("/p/data")}, node=it) for it in (before, after))
     assert problems(old, new)
 
 
 @pytest.mark.parametrize("grown", [True, False])
-def test_a_removed_stack_does_not_leave_its_data_behind(grown):
+def test_redeploy_after_removal_reports_data_left_in_the_old_pvc(grown):
     small = stack_of({"db": bind("/p/data/db")})
     large = stack_of({"db": bind("/p/data/db"), "backup": bind("/p/data", read_only=True)})
     old, new = (small, large) if grown else (large, small)
@@ -76,13 +76,13 @@ def test_a_removed_stack_does_not_leave_its_data_behind(grown):
         ({"v": {"name": "s_db", "external": True}}, [], "s-db"),
     ],
 )
-def test_one_volume_of_docker_is_one_claim(volumes, existing, claim):
+def test_same_docker_volume_maps_to_the_same_pvc(volumes, existing, claim):
     stack = stack_of({"a": mounts("v:/t")}, volumes=volumes, more={"claims": existing})
     assert pod(stack)["volumes"][0]["persistentVolumeClaim"]["claimName"] == claim
     assert stack.refusals == []
 
 
-def test_two_volumes_of_docker_are_not_one_claim():
+def test_distinct_docker_volumes_mapping_to_one_pvc_are_rejected():
     volumes = {"v": {"name": "s_v"}, "w": {"name": "v"}}
     assert stack_of({"a": mounts("v:/t", "w:/u")}, volumes=volumes).refusals
 
@@ -95,7 +95,7 @@ def test_a_read_only_claim_needs_a_writer(others, unfilled):
     assert len(stack.unfilled) == unfilled
 
 
-def test_a_node_path_pins_all_that_share_a_claim_with_its_service():
+def test_host_path_mount_pins_all_services_sharing_a_pvc_with_it():
     services = {"a": mounts("/mnt/m/x:/m:ro", "/mnt:/t"), "b": mounts("/mnt:/t"), "c": {}}
     stack = stack_of(services, node="n1", more={"node_paths": ["/mnt/m"]})
     assert pod(stack)["volumes"][0]["hostPath"] == {"path": "/mnt/m/x"}
@@ -104,7 +104,7 @@ def test_a_node_path_pins_all_that_share_a_claim_with_its_service():
 
 
 @pytest.mark.parametrize(("nodes", "refused"), [(("n1", "n1"), False), (("n1", "n2"), True)])
-def test_a_service_cannot_join_the_claims_of_two_nodes(nodes, refused):
+def test_service_cannot_mount_pvcs_bound_to_two_different_nodes(nodes, refused):
     both = mounts("/p/data:/a:ro", "/srv:/b:ro")
     stack = stack_of({"a": bind("/p/data"), "b": bind("/srv"), "backup": both})
     claims = [

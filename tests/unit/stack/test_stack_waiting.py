@@ -52,7 +52,7 @@ def outcome(services, story, *, balancer=None, events=(), conditions=None, **sta
     return None, wait.late[0].why
 
 
-def test_success_needs_ten_calm_seconds():
+def test_deploy_succeeds_after_ten_stable_seconds():
     assert outcome({"a": {}}, lambda _, now: RUNNING if now >= 5 else {}) == (15, "ok")
 
 
@@ -65,14 +65,14 @@ def test_a_container_that_crashes_after_three_seconds_is_no_success():
     assert why.endswith("exit code 1; its output: kubectl logs -n s a-1 -c a")
 
 
-def test_restarts_between_two_looks_are_noticed():
+def test_restarts_between_two_polls_are_detected():
     assert outcome({"a": {}}, lambda _, now: RUNNING | {"restartCount": min(now // 5, 3)}) == (
         25,
         "ok",
     )
 
 
-def test_crashes_are_borne_while_another_service_starts():
+def test_crashes_are_tolerated_while_another_service_starts():
     def story(name, now):
         if name == "db":
             return RUNNING if now >= 200 else {}
@@ -81,14 +81,14 @@ def test_crashes_are_borne_while_another_service_starts():
     assert outcome({"db": {}, "app": {}}, story) == (220, "ok")
 
 
-def test_a_deployment_whose_container_succeeds_gets_advice():
+def test_service_exiting_with_code_0_gets_advice_to_set_restart_no():
     second, why = outcome({"a": {}}, lambda _, now: crashed(now // 10, code=0))
     assert second == 20
     assert why.endswith('give it restart: "no"')
 
 
 @pytest.mark.parametrize(("awaited", "second"), [(True, 60), (False, 10)])
-def test_only_an_awaited_job_must_end(awaited, second):
+def test_deploy_waits_for_job_completion_only_if_a_service_depends_on_it(awaited, second):
     services = {"a": {"restart": "no"}}
     if awaited:
         services["b"] = {"depends_on": {"a": {"condition": COMPLETED}}}
@@ -126,7 +126,7 @@ NO_FILE = event("FailedMount", "/a is not a file")
         ({"state": {"running": {}}}, {}, None, "fails its health check"),
     ],
 )
-def test_each_trouble_is_borne_for_its_own_time(container, more, second, why):
+def test_each_container_failure_has_its_own_timeout(container, more, second, why):
     found = outcome({"a": {}}, lambda *_: container, **more)
     assert found[0] == second
     assert why in found[1]
@@ -170,7 +170,7 @@ def test_published_ports_need_addresses(balancer, second, why):
 
 
 @pytest.mark.parametrize(("container", "replaced"), [(RUNNING, False), (crashed(9), True)])
-def test_a_second_deploy_does_not_sit_out_a_back_off(container, replaced):
+def test_redeploy_replaces_pods_that_are_in_backoff(container, replaced):
     workload, pod = observed(stack_of({"a": {}}).workloads[0], container)
     assert bool(failing_pods(workload, [pod])) == replaced
 

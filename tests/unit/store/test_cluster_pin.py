@@ -67,7 +67,7 @@ async def keys(client: StoreClient) -> list[bytes]:
     return [kv.key for kv in (await client.range(Range(b"/", b"0"))).kvs]
 
 
-def test_a_master_does_not_use_a_lone_store_of_its_own_cluster_id() -> None:
+def test_master_does_not_fail_over_to_a_rolled_back_single_member_store() -> None:
     """m1 was rolled back to its time alone, and the store of m2 has not started yet."""
 
     async def main() -> None:
@@ -100,7 +100,7 @@ def test_reads_writes_and_watches_fail_over_within_the_cluster() -> None:
     virtual_loop.run(main())
 
 
-def test_a_client_that_starts_while_its_store_is_down_reads_the_id(tmp_path: Path) -> None:
+def test_client_reads_the_pinned_cluster_id_while_its_store_is_down(tmp_path: Path) -> None:
     async def main() -> None:
         file = tmp_path / "store.sock.cluster"
         write_pin(file, "sim")
@@ -141,7 +141,7 @@ def test_a_client_follows_its_own_store_and_leaves_the_old_cluster() -> None:
     virtual_loop.run(main())
 
 
-def test_only_a_client_without_an_id_follows_when_all_its_stores_are_restored() -> None:
+def test_only_an_unpinned_client_follows_when_all_its_stores_are_restored() -> None:
     stores = ("a:1", "b:1")
     for pin, follows in ((ClusterPin(), True), (ClusterPin("old"), False)):
         assert pin.admits("a:1", "old", stores, own=False)
@@ -181,6 +181,6 @@ def test_a_member_without_a_log_chooses_between_the_old_and_the_recovered_cluste
 
 
 @pytest.mark.parametrize("content", [b"", b"\0\0\0", b"\xff", b"two words"])
-def test_a_damaged_file_holds_no_id(tmp_path: Path, content: bytes) -> None:
+def test_corrupt_pin_file_yields_no_cluster_id(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "pin").write_bytes(content)
     assert read_pin(tmp_path / "pin") == ""

@@ -35,7 +35,9 @@ def members(voters: str, learners: str = "", removed: str = "") -> MemberConfigu
         (members("a", removed="bc"), members("ab", removed="c"), False),
     ],
 )
-def test_lacks(own: MemberConfiguration, committed: MemberConfiguration, want: bool) -> None:
+def test_configuration_missing_a_committed_member_change_is_detected(
+    own: MemberConfiguration, committed: MemberConfiguration, want: bool
+) -> None:
     assert lacks_membership_change(own, committed) is want
 
 
@@ -61,7 +63,9 @@ CONTRADICTIONS = {
 
 
 @pytest.mark.parametrize(("append", "want"), CONTRADICTIONS.values(), ids=CONTRADICTIONS)
-def test_contradicts(append: msg.Append, want: int | None) -> None:
+def test_append_contradicting_a_committed_entry_is_detected(
+    append: msg.Append, want: int | None
+) -> None:
     assert first_conflict_index(LOG, COMMIT, append) == want
 
 
@@ -88,7 +92,7 @@ def test_messages_are_read_with_and_without_their_newest_fields(
     assert again == kind(*(getattr(message, name) for name in names))
 
 
-def test_only_this_members_kept_directories_are_a_problem(tmp_path: Path) -> None:
+def test_only_this_members_diverged_directories_are_reported(tmp_path: Path) -> None:
     (tmp_path / "store.before-rejoin-1").mkdir()
     (tmp_path / "other.diverged-1").mkdir()
     assert diverged_directory_warning(tmp_path / "store") is None

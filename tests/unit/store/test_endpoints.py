@@ -11,7 +11,7 @@ from wherry.store.rpc.net import SocketNetwork
 LOCAL = "unix:///run/store.sock"
 
 
-def test_a_store_that_came_later_is_asked_when_the_local_one_fails(tmp_path: Path) -> None:
+def test_store_added_later_is_used_when_the_local_one_fails(tmp_path: Path) -> None:
     async def main() -> None:
         loop, others = asyncio.get_running_loop(), tmp_path / "stores"
         others.write_bytes(b"")

@@ -90,12 +90,12 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_good(name: str) -> None:
+def test_linearizable_histories_are_accepted(name: str) -> None:
     assert check(GOOD[name]) is None
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad(name: str) -> None:
+def test_non_linearizable_histories_are_rejected(name: str) -> None:
     violation = check(BAD[name])
     assert violation is not None
     assert violation.decided
@@ -107,7 +107,7 @@ def _txn(client: str, call: float, end: float | None, txn: Txn, result: bool) ->
     return Operation(client, "", call, end, "txn", txn, result)
 
 
-def test_a_transaction_ties_its_keys_together() -> None:
+def test_transaction_is_checked_across_all_its_keys() -> None:
     """Each key alone is in order; both together are not."""
     move = Txn((("x", "1"),), (("x", "0"), ("y", "1")))
     moved = [Operation("a", "x", 1, 2, "put", "1"), _txn("a", 3, 9, move, True)]
@@ -137,13 +137,13 @@ def test_an_operation_that_ends_before_it_begins_is_a_mistake() -> None:
         check(history("a 2-1 put x 1"))
 
 
-def test_the_report_can_be_read() -> None:
+def test_violation_report_names_the_key_and_the_operation() -> None:
     text = str(check(BAD["stale read"]))
     assert "not linearizable: x" in text
     assert "b: 5.000000 get x ... 6.000000 -> '1'" in text
 
 
-def test_what_keys_held_before() -> None:
+def test_initial_key_values_are_taken_into_account() -> None:
     assert check(history("a 1-2 get x = 5"), initial={"x": "5"}) is None
     assert check(history("a 1-2 get x = none"), initial={"x": "5"}) is not None
 
@@ -209,7 +209,7 @@ def in_order(rng: Random, count: int, clients: int = 4) -> list[Operation]:
 
 @settings(max_examples=sized(37, release=150))
 @given(st.integers(0, 1 << 32), st.integers(1, 60))
-def test_what_really_happened_is_accepted(seed: int, count: int) -> None:
+def test_generated_sequential_histories_are_accepted(seed: int, count: int) -> None:
     rng = Random(seed)
     done = in_order(rng, count)
     rng.shuffle(done)
@@ -261,7 +261,7 @@ def _fits(order: Sequence[Operation], where: dict[str, int]) -> bool:
 
 @settings(max_examples=sized(50, release=200))
 @given(st.integers(0, 1 << 32))
-def test_it_agrees_with_brute_force(seed: int) -> None:
+def test_checker_agrees_with_brute_force(seed: int) -> None:
     rng = Random(seed)
     done = in_order(rng, rng.randrange(2, 7), clients=3)
     if rng.random() < 0.7 and done:  # tell somebody something else

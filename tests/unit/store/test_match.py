@@ -70,7 +70,7 @@ ROWS = (
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.id)
-def test_match(row: Row) -> None:
+def test_follower_log_matching_handles_each_append_case(row: Row) -> None:
     got = match_entries(
         Log(row.log, row.first),
         commit=row.commit,
@@ -88,7 +88,7 @@ ascending = st.lists(st.integers(0, 2), max_size=8).map(
 
 
 @given(ascending, ascending, st.data())
-def test_committed_entries_are_never_cut_and_the_logs_agree_afterwards(
+def test_committed_entries_are_never_truncated_and_logs_converge(
     mine: list[int], leaders: list[int], data: st.DataObject
 ) -> None:
     common = 0

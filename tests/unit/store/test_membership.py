@@ -55,7 +55,7 @@ async def other_leader(world: Cluster, *old: Member) -> Member:
     return found()[0]
 
 
-def test_a_learner_is_given_everything_and_counts_for_nothing() -> None:
+def test_learner_replicates_the_log_but_does_not_vote() -> None:
     async def main() -> None:
         world = cluster()
         leader = await settled(world)
@@ -82,7 +82,7 @@ def test_a_learner_is_given_everything_and_counts_for_nothing() -> None:
     run(main())
 
 
-def test_one_grows_to_three_under_load() -> None:
+def test_cluster_grows_from_one_to_three_members_under_load() -> None:
     async def main() -> None:
         world = cluster("a", snapshot_count=20)
         leader = await world.leader()
@@ -108,7 +108,7 @@ def test_one_grows_to_three_under_load() -> None:
     run(main())
 
 
-def test_a_removed_member_stops_and_disturbs_nobody() -> None:
+def test_removed_member_stops_and_does_not_disrupt_the_leader() -> None:
     async def main() -> None:
         world = cluster()
         leader = await settled(world)
@@ -148,7 +148,7 @@ def test_no_leader_removes_itself() -> None:
     run(main())
 
 
-def test_the_leader_is_moved_to_whom_one_says_while_writes_go_on() -> None:
+def test_leadership_transfers_to_the_chosen_member_during_writes() -> None:
     async def main() -> None:
         world = cluster()
         leader = await settled(world)
@@ -216,7 +216,7 @@ def test_a_new_leader_changes_nothing_before_its_own_term_is_committed() -> None
     run(main())
 
 
-def test_a_change_that_another_leader_cuts_off_is_reverted() -> None:
+def test_uncommitted_membership_change_is_reverted_by_a_new_leader() -> None:
     async def main() -> None:
         world = cluster()
         old = await settled(world)
@@ -238,7 +238,7 @@ def test_a_change_that_another_leader_cuts_off_is_reverted() -> None:
 
 
 @pytest.mark.parametrize("at", range(12))
-def test_members_crash_at_any_sync_while_members_change(at: int) -> None:
+def test_membership_change_survives_a_crash_at_any_fsync(at: int) -> None:
     async def main() -> None:
         world = cluster()
         leader = await settled(world)
@@ -263,7 +263,7 @@ def test_members_crash_at_any_sync_while_members_change(at: int) -> None:
     run(main())
 
 
-def test_a_snapshot_says_who_the_members_are() -> None:
+def test_snapshot_contains_the_member_list() -> None:
     async def main() -> None:
         world = cluster(snapshot_count=10)
         leader = await settled(world)
@@ -319,7 +319,7 @@ def test_a_wiped_member_returns_as_a_learner_under_a_new_id_and_is_promoted() ->
     run(main())
 
 
-def test_nothing_acknowledged_is_lost_with_a_disk_while_another_is_behind() -> None:
+def test_disk_loss_with_a_lagging_member_loses_no_acknowledged_write() -> None:
     """The wiped member and the one behind are a majority, and must not decide alone."""
 
     async def main() -> None:
@@ -371,7 +371,7 @@ def test_an_old_disk_of_a_replaced_member_returns_under_another_id() -> None:
     run(main())
 
 
-def test_a_new_disk_takes_an_id_only_when_that_is_agreed() -> None:
+def test_wiped_member_takes_a_new_id_only_once_it_is_committed() -> None:
     """The entry that gives it may yet be cut off; the id that it took would be nobody's."""
 
     async def main() -> None:
@@ -402,7 +402,7 @@ def test_a_new_disk_takes_an_id_only_when_that_is_agreed() -> None:
     run(main())
 
 
-def test_ids_follow_from_cluster_and_name() -> None:
+def test_member_ids_are_derived_from_cluster_and_name() -> None:
     one = initial_configuration("c", ("a", "b"), ("h1:1", "h2:1"))
     assert [m.id for m in one.members] == [
         m.id for m in initial_configuration("c", ("b", "a")).members

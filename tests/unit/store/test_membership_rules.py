@@ -75,7 +75,7 @@ LEARNER = AddMember("new", "new:1", learner=True)
         (members(3), (2,), ReplaceMember(3), UNHEALTHY),
     ],
 )
-def test_what_is_refused(
+def test_unsafe_membership_changes_are_rejected(
     before: MemberConfiguration, down: tuple[int, ...], asked: Change, expected: MemberError
 ) -> None:
     assert membership.apply_change(before, asked, 50, healthy(before, *down)) == expected
@@ -87,7 +87,7 @@ def after(before: MemberConfiguration, asked: Change, *down: int) -> MemberConfi
     return got
 
 
-def test_what_is_allowed() -> None:
+def test_valid_membership_changes_are_applied() -> None:
     assert len(after(members(1), ADD).voters) == 2
     assert after(members(3), LEARNER).learners == (MemberInfo(50, "new", "new:1", True),)
     assert len(after(members(3, learners=1), PromoteMember(4)).voters) == 4
@@ -118,11 +118,13 @@ def test_an_id_is_never_given_twice() -> None:
     [(89, 100, False, False), (90, 100, False, True), (99_000, 100_000, False, True),
      (98_999, 100_000, False, False), (100, 100, True, False)],
 )  # fmt: skip
-def test_who_is_in_sync(matched: int, last: int, *, unsure: bool, expected: bool) -> None:
+def test_member_is_in_sync_depending_on_its_match_index(
+    matched: int, last: int, *, unsure: bool, expected: bool
+) -> None:
     progress = ReplicationProgress({4}, {4: matched}, last, {4} if unsure else set())
     assert progress.in_sync(4) is expected
 
 
-def test_bytes_and_back() -> None:
+def test_configuration_round_trips_through_its_encoding() -> None:
     replaced = after(members(3), ReplaceMember(2))
     assert membership.decode(membership.encode(replaced)) == replaced

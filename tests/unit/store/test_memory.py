@@ -18,7 +18,7 @@ class LoopClock:
 
 
 @pytest.mark.usefixtures("real_loop")
-def test_a_lease_that_is_not_renewed_takes_its_keys_along() -> None:
+def test_expired_lease_deletes_its_keys() -> None:
     async def main() -> None:
         store = MemoryStore(LoopClock())
         lease = await store.lease_grant(1)

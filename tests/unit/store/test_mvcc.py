@@ -92,7 +92,7 @@ COMPARISONS = (
 
 
 @pytest.mark.parametrize("row", COMPARISONS, ids=lambda row: row.id)
-def test_comparison(row: Row) -> None:
+def test_txn_comparisons_evaluate_against_key_state(row: Row) -> None:
     state = MvccState()
     do(state, Grant(NOBODY, 10, 7))
     txn(state, [Put(b"a", b"1")])
@@ -141,12 +141,12 @@ def test_a_missing_lease_refuses_the_whole_transaction() -> None:
         ([Put(b"", b"")], "key is not provided"),
     ],
 )
-def test_what_must_not_be_proposed(ops: list[Op], why: str) -> None:
+def test_invalid_transactions_are_rejected_before_proposal(ops: list[Op], why: str) -> None:
     with pytest.raises(ValueError, match=why):
         transaction_command(NOBODY, [], ops, [])
 
 
-def test_leases_take_their_keys_along_in_one_revision() -> None:
+def test_lease_revocation_deletes_its_keys_in_one_revision() -> None:
     state = MvccState()
     granted = do(state, Grant(NOBODY, 10))
     assert isinstance(granted, Granted)
@@ -201,7 +201,7 @@ def test_a_retried_command_is_applied_once() -> None:
     assert keys(state) == {b"a": b"2", b"b": b"1"}
 
 
-def test_refusals_are_remembered_too() -> None:
+def test_retried_command_gets_its_original_rejection() -> None:
     state = MvccState()
     do(state, Register())
     origin = CommandOrigin(1, 1, 1)
@@ -210,7 +210,7 @@ def test_refusals_are_remembered_too() -> None:
     assert txn(state, [Put(b"a", b"", 5)], origin=origin) == Refused("lease_not_found")
 
 
-def test_sessions_are_bounded_and_the_least_recently_used_goes() -> None:
+def test_sessions_are_bounded_with_lru_eviction() -> None:
     state = MvccState()
     for _ in range(MAX_SESSIONS):
         do(state, Register())
@@ -222,7 +222,7 @@ def test_sessions_are_bounded_and_the_least_recently_used_goes() -> None:
     )
 
 
-def test_a_snapshot_is_of_one_moment_although_the_state_moves_on() -> None:
+def test_snapshot_is_consistent_despite_later_writes() -> None:
     state = MvccState()
     for n in range(50):
         txn(state, [Put(b"k%02d" % (n % 20), b"%d" % n)])
@@ -378,7 +378,7 @@ def check(state: MvccState, model: Model) -> None:
     )
 
 
-def test_put_returns_what_was_there() -> None:
+def test_put_returns_the_previous_key_value() -> None:
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
     got = txn(state, [Put(b"a", b"2")])

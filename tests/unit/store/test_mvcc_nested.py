@@ -58,7 +58,7 @@ def value(state: MvccState, key: bytes) -> bytes | None:
 IS_1 = Compare(b"a", CompareTarget.VALUE, "=", b"1")
 
 
-def test_a_nested_transaction_is_decided_before_anything_is_written() -> None:
+def test_nested_comparisons_are_evaluated_before_any_write() -> None:
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
     nested = NestedTxn([IS_1], [Put(b"n", b"then")], [Put(b"n", b"else")])
@@ -71,7 +71,7 @@ def test_a_nested_transaction_is_decided_before_anything_is_written() -> None:
     assert value(state, b"n") == b"else"
 
 
-def test_a_refusal_deep_inside_leaves_everything_as_it_was() -> None:
+def test_error_in_a_nested_txn_leaves_the_state_unchanged() -> None:
     state = MvccState()
     deep = NestedTxn([], [NestedTxn([], [Put(b"x", b"", 4711)])])
     before = state.revision
@@ -81,7 +81,7 @@ def test_a_refusal_deep_inside_leaves_everything_as_it_was() -> None:
     assert isinstance(txn(state, [elsewhere]), Transacted), "the branch not taken stops nothing"
 
 
-def test_each_level_goes_by_its_own_comparison() -> None:
+def test_each_nesting_level_uses_its_own_comparison() -> None:
     """Decided from the outside in, as they are performed."""
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
@@ -96,7 +96,7 @@ def test_each_level_goes_by_its_own_comparison() -> None:
     assert [value(state, key) for key in (b"i", b"o", b"f")] == [b"else", None, b"else"]
 
 
-def test_a_read_within_sees_what_was_written_before_it() -> None:
+def test_nested_read_sees_earlier_writes_of_the_transaction() -> None:
     state = MvccState()
     read = NestedTxn([], [Range(b"a")])
     done = txn(state, [Put(b"a", b"1"), NestedTxn([], [Put(b"b", b"2"), Range(b"a", b"c")]), read])
@@ -109,7 +109,7 @@ def test_a_read_within_sees_what_was_written_before_it() -> None:
     assert [kv.value for kv in one.results[0].kvs] == [b"1"]  # type: ignore[union-attr]  # as above
 
 
-def test_what_cannot_be_written_is_said_before_what_cannot_be_read() -> None:
+def test_write_errors_take_precedence_over_read_errors() -> None:
     """As in etcd, on all levels together."""
     state = MvccState()
     unreadable = NestedTxn([], [Range(b"a", revision=99)])
@@ -136,7 +136,7 @@ RANGES = (  # a1 and a2 were written once, b twice
 
 
 @pytest.mark.parametrize("row", RANGES, ids=lambda row: row.id)
-def test_comparisons_of_ranges(row: Row) -> None:
+def test_comparisons_over_key_ranges_are_evaluated(row: Row) -> None:
     state = MvccState()
     for key in (b"a1", b"a2", b"b", b"b"):
         txn(state, [Put(key, b"v")])
@@ -148,7 +148,7 @@ def test_comparisons_of_ranges(row: Row) -> None:
     assert txn_result(nested).results == [NestedResult(row.holds, [])]
 
 
-def test_updates_keep_what_they_are_told_to() -> None:
+def test_put_honors_ignore_value_and_ignore_lease() -> None:
     state = MvccState()
     state.apply(encode_command(Grant(NOBODY, 60, 7)))
     assert txn(state, [Put(b"a", b"", ignore_value=True)]) == Refused(KEY_NOT_FOUND)
@@ -162,7 +162,7 @@ def test_updates_keep_what_they_are_told_to() -> None:
     assert kv.version == 3
 
 
-def test_under_an_alarm_only_deletions_are_done() -> None:
+def test_nospace_alarm_allows_deletes_and_rejects_puts() -> None:
     state = MvccState()
     txn(state, [Put(b"a", b"1")])
     assert state.apply(encode_command(Alarm(NOBODY, 5, NOSPACE, active=True))) == Done(2)
@@ -195,7 +195,7 @@ CONFLICTS: tuple[tuple[str, Sequence[Op]], ...] = (
 
 
 @pytest.mark.parametrize(("name", "ops"), CONFLICTS, ids=[name for name, _ in CONFLICTS])
-def test_no_key_is_written_twice(name: str, ops: Sequence[Op]) -> None:
+def test_duplicate_key_in_a_transaction_is_rejected(name: str, ops: Sequence[Op]) -> None:
     with pytest.raises(ValueError, match="duplicate key given in txn request"):
         transaction_command(NOBODY, [], ops, [])
 
@@ -215,14 +215,14 @@ def test_branches_that_exclude_each_other_may_write_the_same() -> None:
         (Compare(b"a", CompareTarget.MOD, "=", b"x"), "does not fit"),
     ],
 )
-def test_comparisons_that_cannot_be_made(compare: Compare, why: str) -> None:
+def test_invalid_comparisons_are_rejected(compare: Compare, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         transaction_command(NOBODY, [compare], [], [])
     with pytest.raises(ValueError, match=why):
         transaction_command(NOBODY, [], [NestedTxn([compare], [])], [])
 
 
-def test_logs_and_snapshots_from_before_are_read() -> None:
+def test_old_format_logs_and_snapshots_are_readable() -> None:
     """Bytes that were written before any of this existed."""
     old = msgspec.msgpack.encode(
         ["txn", [0, 0, 0], [[b"a", "mod", "=", 0]], [["p", b"a", b"1", 0]], [["r", b"a", None, 0]]]
@@ -236,7 +236,7 @@ def test_logs_and_snapshots_from_before_are_read() -> None:
     assert msgspec.msgpack.decode(header, type=MvccSnapshotHeader).alarms == []
 
 
-def test_what_an_old_version_can_read_is_still_written_so_that_it_can() -> None:
+def test_plain_transactions_keep_the_old_wire_format() -> None:
     """A cluster is updated member by member: only what is new has another form."""
     plain = transaction_command(NOBODY, [IS_1], [Put(b"a", b"1"), Range(b"a")], [DeleteRange(b"a")])
     assert isinstance(plain, Txn)

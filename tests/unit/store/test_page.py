@@ -53,14 +53,16 @@ def view(pair: Pair) -> Iterator[RevisionView]:
     found.close()
 
 
-def test_what_is_published_is_seen(pair: Pair, view: RevisionView) -> None:
+def test_published_revision_is_visible_to_readers(pair: Pair, view: RevisionView) -> None:
     assert view.revision() == 0
     for revision in (1, 7, 2**63, 0, 8):
         pair.page.publish(revision)
         assert view.revision() == revision
 
 
-def test_a_connection_that_is_not_quiet_shows_nothing(pair: Pair, view: RevisionView) -> None:
+def test_revision_is_hidden_while_the_socket_is_readable_or_closed(
+    pair: Pair, view: RevisionView
+) -> None:
     pair.page.publish(7)
     pair.far.sendall(b"x")
     assert view.revision() == 0
@@ -70,7 +72,7 @@ def test_a_connection_that_is_not_quiet_shows_nothing(pair: Pair, view: Revision
     assert view.revision() == 0  # though the page still says 7: who wrote it may be dead
 
 
-def test_a_view_has_its_own_hold_on_the_connection(pair: Pair, view: RevisionView) -> None:
+def test_view_keeps_its_own_duplicate_of_the_socket(pair: Pair, view: RevisionView) -> None:
     pair.page.publish(7)
     number = pair.near.fileno()
     left, right = socket.socketpair()
@@ -86,7 +88,7 @@ def test_a_view_has_its_own_hold_on_the_connection(pair: Pair, view: RevisionVie
         right.close()
 
 
-def test_a_page_of_another_process_is_not_believed(pair: Pair) -> None:
+def test_revision_page_written_by_another_process_is_not_trusted(pair: Pair) -> None:
     child = os.fork()
     if not child:  # pragma: no cover  # another process
         SharedRevision(pair.path).publish(9)
@@ -96,14 +98,14 @@ def test_a_page_of_another_process_is_not_believed(pair: Pair) -> None:
     assert pair.view() is None
 
 
-def test_a_store_without_a_page_is_asked(pair: Pair) -> None:
+def test_missing_or_empty_revision_page_gives_no_view(pair: Pair) -> None:
     pair.path.unlink()
     assert pair.view() is None
     pair.path.write_bytes(b"")
     assert pair.view() is None
 
 
-def test_a_page_closes_once_it_shows_nothing(tmp_path: Path) -> None:
+def test_closed_revision_page_reads_zero_and_is_deleted(tmp_path: Path) -> None:
     one = Pair(tmp_path)
     one.page.publish(7)
     view = one.view()
@@ -116,6 +118,6 @@ def test_a_page_closes_once_it_shows_nothing(tmp_path: Path) -> None:
     one.far.close()
 
 
-def test_a_place_where_no_page_can_be(tmp_path: Path) -> None:
+def test_uncreatable_revision_page_path_is_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"cannot create .*/none/p: No such file or directory"):
         SharedRevision(tmp_path / "none" / "p")

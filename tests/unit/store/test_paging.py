@@ -22,7 +22,7 @@ async def filled(sizes):
 
 
 @given(st.lists(st.tuples(KEYS, st.booleans()), max_size=40), KEYS, KEYS | st.just(b"\0"))
-def test_every_old_revision_is_counted_right(changes, key, end):
+def test_range_count_is_correct_at_every_past_revision(changes, key, end):
     async def main():
         store, states, live = await filled([]), {}, set()
         for each, put in changes:
@@ -39,7 +39,7 @@ def test_every_old_revision_is_counted_right(changes, key, end):
 
 
 @pytest.mark.parametrize(("limit", "keys", "more"), [(0, 9, False), (9, 9, False), (5, 5, True)])
-def test_short_answers_are_joined_at_the_revision_of_the_first(limit, keys, more):
+def test_pages_are_joined_at_the_revision_of_the_first_page(limit, keys, more):
     async def main():
         store = await filled([100] * 9)
         before = store.state.revision

@@ -80,7 +80,7 @@ async def world(progress_s: float = 60.0) -> AsyncIterator[World]:
         made.push.close()
 
 
-def test_what_there_is_and_what_comes_is_sent_in_the_same_turn() -> None:
+def test_existing_and_new_events_are_pushed_synchronously() -> None:
     async def main() -> None:
         async with world() as w:
             w.put(b"/a/1")
@@ -93,7 +93,7 @@ def test_what_there_is_and_what_comes_is_sent_in_the_same_turn() -> None:
     run(main())
 
 
-def test_who_is_slow_is_waited_for_and_then_reads_on() -> None:
+def test_slow_watcher_is_paused_and_then_catches_up() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()
@@ -111,7 +111,7 @@ def test_who_is_slow_is_waited_for_and_then_reads_on() -> None:
     run(main())
 
 
-def test_who_is_too_slow_is_told_from_where_it_can_read() -> None:
+def test_too_slow_watcher_is_cancelled_with_a_resume_revision() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()
@@ -128,7 +128,7 @@ def test_who_is_too_slow_is_told_from_where_it_can_read() -> None:
     run(main())
 
 
-def test_compaction_of_what_was_sent_ends_nothing() -> None:
+def test_compacting_already_sent_revisions_does_not_end_the_watch() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()
@@ -142,7 +142,7 @@ def test_compaction_of_what_was_sent_ends_nothing() -> None:
     run(main())
 
 
-def test_progress_is_told_when_nothing_else_was() -> None:
+def test_progress_notifications_are_sent_while_idle() -> None:
     async def main() -> None:
         async with world(progress_s=10) as w:
             w.push.begin()
@@ -160,7 +160,7 @@ def test_progress_is_told_when_nothing_else_was() -> None:
     run(main())
 
 
-def test_a_closed_store_ends_it() -> None:
+def test_closing_the_store_ends_the_watch_with_retry() -> None:
     async def main() -> None:
         async with world() as w:
             w.push.begin()

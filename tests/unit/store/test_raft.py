@@ -53,7 +53,7 @@ def test_a_deposed_leader_refuses_reads_and_writes_within_its_lease() -> None:
     run(main())
 
 
-def test_a_member_that_cannot_hear_does_not_raise_the_term() -> None:
+def test_member_cut_off_from_incoming_messages_does_not_raise_the_term() -> None:
     async def main() -> None:
         world = cluster()
         leader = await world.leader()
@@ -68,7 +68,7 @@ def test_a_member_that_cannot_hear_does_not_raise_the_term() -> None:
     run(main())
 
 
-def test_what_is_sent_again_in_a_shorter_message_takes_nothing_back() -> None:
+def test_resent_shorter_append_does_not_truncate_the_log() -> None:
     """PySyncObj's blind truncation: 70 of 192 acknowledged writes lost, on a perfect disk."""
 
     async def main() -> None:
@@ -89,7 +89,7 @@ def test_what_is_sent_again_in_a_shorter_message_takes_nothing_back() -> None:
     run(main())
 
 
-def test_a_heartbeat_commits_nothing_that_was_not_compared() -> None:
+def test_heartbeat_does_not_commit_unmatched_entries() -> None:
     """A follower with entries of its own that nobody else has, in touch with a new leader."""
 
     async def main() -> None:
@@ -145,7 +145,7 @@ def test_a_vote_survives_a_crash() -> None:
     run(main())
 
 
-def test_an_acknowledgement_of_an_older_term_counts_for_nothing() -> None:
+def test_acknowledgement_from_an_older_term_is_ignored() -> None:
     async def main() -> None:
         world = cluster()
         leader = await world.leader()
@@ -168,7 +168,7 @@ def test_an_acknowledgement_of_an_older_term_counts_for_nothing() -> None:
     run(main())
 
 
-def test_a_wiped_member_is_given_everything_before_it_may_vote() -> None:
+def test_wiped_member_must_catch_up_before_it_may_vote() -> None:
     async def main() -> None:
         world = cluster(snapshot_count=20)
         leader = await world.leader()
@@ -215,7 +215,7 @@ def test_an_empty_member_gets_a_snapshot_and_the_log_behind_it() -> None:
     run(main())
 
 
-def test_a_damaged_newest_snapshot_costs_nothing() -> None:
+def test_member_recovers_from_a_corrupt_newest_snapshot() -> None:
     async def main() -> None:
         world = cluster("a", snapshot_count=10)
         leader = await world.leader()
@@ -231,7 +231,7 @@ def test_a_damaged_newest_snapshot_costs_nothing() -> None:
     run(main())
 
 
-def test_nobody_is_sent_a_damaged_snapshot_for_ever() -> None:
+def test_follower_catches_up_despite_a_corrupt_leader_snapshot() -> None:
     async def main() -> None:
         world, leader, late = await one_is_late()
         damaged = list_snapshots(leader.disk)[-1]
@@ -333,12 +333,12 @@ def test_an_exception_in_apply_stops_the_member() -> None:
         (RaftConfig("a", ("a",), "c", heartbeat_s=0.2), "3 heartbeats"),
     ],
 )
-def test_a_configuration_that_cannot_work(config: RaftConfig, why: str) -> None:
+def test_invalid_raft_configuration_is_rejected(config: RaftConfig, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         config.check()
 
 
-def test_pysyncobj_is_the_one_that_was_audited() -> None:
+def test_installed_pysyncobj_is_the_audited_version() -> None:
     check: Callable[[], None] = syncobj._check_audited_version
     check()
     assert SyncObj._SyncObj__applyLogEntries is not core.RaftCore._SyncObj__applyLogEntries

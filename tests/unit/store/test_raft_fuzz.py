@@ -31,12 +31,12 @@ def test_nothing_acknowledged_is_lost_with_three_members(first: int) -> None:
     assert sum(total.faults.values()) > 5 * SEEDS
 
 
-def test_with_five_members() -> None:
+def test_nothing_acknowledged_is_lost_with_five_members() -> None:
     seeds = sized(1, release=10)
     assert run_range(0, 5, seeds).acknowledged > 30 * seeds
 
 
-def test_with_one_member() -> None:
+def test_nothing_acknowledged_is_lost_with_one_member() -> None:
     total = run_range(0, 1, deeds=False)
     assert total.acknowledged > 50 * SEEDS
     assert total.shown > 50 * SEEDS
@@ -44,11 +44,11 @@ def test_with_one_member() -> None:
 
 @pytest.mark.release
 @pytest.mark.parametrize(("members", "first"), [(3, 1000), (3, 1010), (3, 1020), (1, 1000)])
-def test_more_seeds(members: int, first: int) -> None:
+def test_nothing_acknowledged_is_lost_over_additional_seeds(members: int, first: int) -> None:
     assert run_range(first, members).acknowledged > 10 * SEEDS
 
 
-def test_members_are_changed_by_hand_written_faults() -> None:
+def test_scripted_membership_changes_run_under_the_fuzzer() -> None:
     text = "0.5 add f for 0.1; 1.5 replace b g for 0.1; 3.0 remove c for 0; 4.0 voter h for 0.1"
     total = fuzz(Plan(1, faults=tuple(parse(text))))
     assert total.faults.keys() >= {"add", "replace", "remove", "voter"}
@@ -62,13 +62,13 @@ def test_the_same_seed_is_the_same_history() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_schedule_is_its_text(seed: int) -> None:
+def test_fault_schedule_round_trips_through_text(seed: int) -> None:
     plan = Plan(seed, members=5)
     faults = plan.schedule()
     assert parse(render(faults)) == list(faults)
 
 
-def test_every_fault_is_drawn() -> None:
+def test_random_schedules_cover_every_fault_kind() -> None:
     drawn = {fault.kind for seed in range(60) for fault in Plan(seed).schedule()}
     assert drawn >= {"crash", "kill", "blackout", "tear", "full", "broken", "slowdisk", "flip"}
     assert drawn >= {"segment", "wipe", "partition", "oneway", "slowlink", "drop", "repeat"}
@@ -76,7 +76,7 @@ def test_every_fault_is_drawn() -> None:
     assert drawn >= {"add", "voter", "remove", "replace", "rollback", "empty", "restore"}
 
 
-def test_the_owners_deeds_are_done_to_a_cluster_that_grew_from_one() -> None:
+def test_rollback_wipe_and_restore_are_safe_in_a_cluster_grown_from_one() -> None:
     text = "0.5 add f for 0; 1.0 add g for 0; 2.5 rollback a 0 for 0.3; 4.0 empty a 0 for 0.3"
     total = fuzz(Plan(1, 1, faults=tuple(parse(f"{text}; 5.5 restore f 0.5 for 0.3"))))
     assert total.faults["stopped by fellows"] == 2
@@ -84,7 +84,7 @@ def test_the_owners_deeds_are_done_to_a_cluster_that_grew_from_one() -> None:
 
 
 @pytest.mark.parametrize("text", ["1.0 crash", "x crash a for 1", "1 explode a for 1", "1 for 2"])
-def test_what_is_no_schedule(text: str) -> None:
+def test_malformed_fault_schedule_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"not a fault|could not convert"):
         parse(text)
 
@@ -101,6 +101,6 @@ def test_a_schedule_may_be_written_by_hand() -> None:
 
 
 @pytest.mark.parametrize("damage", ["flip c 1.000 1.00000 2", "segment c 1.000"])
-def test_a_share_that_was_rounded_up_is_the_last_one(damage: str) -> None:
+def test_damage_position_rounded_up_to_the_end_is_still_injected(damage: str) -> None:
     total = fuzz(Plan(1, faults=tuple(parse(f"4.0 {damage} for 0.1"))))
     assert total.faults["detected"] + total.faults["harmless"] == 1

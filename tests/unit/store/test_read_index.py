@@ -45,7 +45,7 @@ def vouch_of(member: Member) -> FollowerTerm:
     return FollowerTerm(member.name, node(member).forwarded_read_term)
 
 
-def test_two_of_three_need_no_round() -> None:
+def test_follower_read_in_a_three_member_cluster_needs_no_heartbeat_round() -> None:
     async def main() -> None:
         world, leader, follower = await three()
         assert read(leader, vouch_of(follower)) == [node(leader).commit_index]
@@ -66,7 +66,7 @@ def test_two_of_three_need_no_round() -> None:
     ],
     ids=["it does not", "an older term", "a newer term", "of itself", "a stranger"],
 )
-def test_what_does_not_vouch_for_this_term_needs_a_round(
+def test_read_without_current_term_confirmation_needs_a_heartbeat_round(
     vouch: Callable[[Member, Member], FollowerTerm],
 ) -> None:
     async def main() -> None:
@@ -79,7 +79,7 @@ def test_what_does_not_vouch_for_this_term_needs_a_round(
     run(main())
 
 
-def test_a_learner_vouches_for_nothing() -> None:
+def test_learner_cannot_confirm_leadership_for_a_read() -> None:
     async def main() -> None:
         world, leader, _ = await three()
         learner = await learn(world, "d")
@@ -90,7 +90,7 @@ def test_a_learner_vouches_for_nothing() -> None:
     run(main())
 
 
-def test_before_the_first_entry_of_the_term_is_committed_a_vouch_is_not_enough() -> None:
+def test_read_waits_until_the_terms_first_entry_is_committed() -> None:
     async def main() -> None:
         world, leader, follower = await three()
         vouch = vouch_of(follower)
@@ -101,7 +101,7 @@ def test_before_the_first_entry_of_the_term_is_committed_a_vouch_is_not_enough()
     run(main())
 
 
-def test_a_new_disk_does_not_vouch_nor_confirm() -> None:
+def test_member_with_a_new_disk_cannot_confirm_reads() -> None:
     """It may have voted for another leader, and forgotten that."""
 
     async def main() -> None:
@@ -126,7 +126,7 @@ def test_a_new_disk_does_not_vouch_nor_confirm() -> None:
 
 
 @pytest.mark.parametrize("fresh", [True, False])
-def test_who_is_sent_a_snapshot_confirms_reads_unless_its_disk_is_new(fresh: bool) -> None:
+def test_follower_receiving_a_snapshot_confirms_reads_unless_disk_is_new(fresh: bool) -> None:
     async def main() -> None:
         world, leader, follower = await three()
         for other in others(world, leader):

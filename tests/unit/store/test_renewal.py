@@ -93,7 +93,7 @@ def test_both_sides_show_the_renewed_certificate(files: TlsFiles) -> None:
     run(main())
 
 
-def test_another_authority_is_trusted_beside_the_old_one(files: TlsFiles) -> None:
+def test_new_ca_is_trusted_alongside_the_old_one(files: TlsFiles) -> None:
     """As it is changed in a cluster: both, then new certificates, one member after the other."""
     other = create_ca("another", now_s=NOW_S)
     context, client = server_context(files), client_context(files)
@@ -128,7 +128,7 @@ class Ends:
         self.closed = True
 
 
-def test_an_authority_that_is_taken_out_is_not_trusted_any_more(files: TlsFiles) -> None:
+def test_removed_ca_is_no_longer_trusted(files: TlsFiles) -> None:
     other = create_ca("another", now_s=NOW_S)
     renew(files.ca, CA.certificate + other.certificate)
     server, old_client = server_context(files), client_context(files)
@@ -159,7 +159,7 @@ def server_client(network: SocketNetwork) -> ssl.SSLContext:
     return network.client_tls
 
 
-def test_grpc_is_told_once_and_only_of_what_fits(
+def test_grpc_reloads_once_and_only_a_matching_key_pair(
     files: TlsFiles, caplog: pytest.LogCaptureFixture
 ) -> None:
     renewed = CertificateReloader(files)

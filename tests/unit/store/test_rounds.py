@@ -10,7 +10,7 @@ from wherry.store.raft.node import TickScheduler
 pytestmark = pytest.mark.usefixtures("real_loop")
 
 
-def test_rounds_come_when_they_are_due_and_may_be_arranged_at_any_time() -> None:
+def test_raft_rounds_run_when_due_and_can_be_scheduled_at_any_time() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         had: list[float] = []

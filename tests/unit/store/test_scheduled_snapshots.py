@@ -39,7 +39,7 @@ def saved(directory: Path) -> list[SavedSnapshot]:
     return [one for one in found if one]
 
 
-def test_one_an_interval_and_five_are_kept(tmp_path: Path) -> None:
+def test_one_snapshot_is_saved_per_interval_and_five_are_kept(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
@@ -63,7 +63,7 @@ def test_one_an_interval_and_five_are_kept(tmp_path: Path) -> None:
     run(main())
 
 
-def test_the_name_tells_the_revision_although_writes_go_on(tmp_path: Path) -> None:
+def test_snapshot_name_has_its_revision_despite_concurrent_writes(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
@@ -118,7 +118,7 @@ def test_a_failure_is_reported_tried_again_and_deletes_nothing(
     run(main())
 
 
-def test_a_disk_that_would_be_too_full_is_spared(tmp_path: Path) -> None:
+def test_snapshot_is_skipped_if_it_would_fill_the_disk(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
@@ -132,7 +132,7 @@ def test_a_disk_that_would_be_too_full_is_spared(tmp_path: Path) -> None:
     run(main())
 
 
-def test_what_another_member_is_writing_stays(tmp_path: Path) -> None:
+def test_partial_snapshot_of_another_member_is_not_deleted(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()
@@ -146,7 +146,7 @@ def test_what_another_member_is_writing_stays(tmp_path: Path) -> None:
     assert others.exists()
 
 
-def test_a_directory_that_cannot_be_written_is_a_problem_until_it_can(tmp_path: Path) -> None:
+def test_unwritable_snapshot_dir_is_reported_until_it_is_writable(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()

@@ -34,7 +34,9 @@ def given(*arguments: str) -> SnapshotFlags | str:
         ),
     ],
 )
-def test_they_are_passed_on(arguments: tuple[str, ...], flags: SnapshotFlags) -> None:
+def test_snapshot_flags_are_passed_to_the_store(
+    arguments: tuple[str, ...], flags: SnapshotFlags
+) -> None:
     assert given(*arguments) == flags
     assert given(*flags.arguments()) == flags
 
@@ -48,7 +50,7 @@ def test_they_are_passed_on(arguments: tuple[str, ...], flags: SnapshotFlags) ->
         (("--snapshot-retention", "0"), "0 is not in the range"),
     ],
 )
-def test_refused(arguments: tuple[str, ...], message: str) -> None:
+def test_invalid_snapshot_flags_are_rejected(arguments: tuple[str, ...], message: str) -> None:
     said = given(*arguments)
     assert isinstance(said, str)
     assert message in said

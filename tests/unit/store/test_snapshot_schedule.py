@@ -35,26 +35,28 @@ def at(*times: int) -> list[SavedSnapshot]:
         (at(NOON + 9999 * HOUR), 0, NOON, True),  # the clock was wrong
     ],
 )
-def test_due(saved: list[SavedSnapshot], offset: int, now: float, due: bool) -> None:
+def test_snapshot_is_due_by_interval_and_member_offset(
+    saved: list[SavedSnapshot], offset: int, now: float, due: bool
+) -> None:
     assert is_due(saved, 12 * HOUR, offset, now) is due
 
 
 @pytest.mark.parametrize(
     ("interval_s", "offsets"), [(12 * HOUR, [0, 600, 1200]), (60, [0, 20, 40]), (1, [0, 0, 0])]
 )
-def test_members_take_turns(interval_s: int, offsets: list[int]) -> None:
+def test_members_snapshot_at_staggered_offsets(interval_s: int, offsets: list[int]) -> None:
     assert [stagger_offset_s(name, MASTERS, interval_s) for name in MASTERS] == offsets
     assert stagger_offset_s("m9", MASTERS, interval_s) <= interval_s, "it is not known yet"
 
 
-def test_the_oldest_go_and_before_them_those_from_the_future() -> None:
+def test_future_dated_snapshots_are_pruned_first_then_the_oldest() -> None:
     found = at(*range(NOON - 6, NOON + 1), NOON + HOUR)
     assert snapshots_to_delete(found, 5, *at(NOON)) == at(NOON - 5, NOON - 6, NOON + HOUR)
     assert snapshots_to_delete(found[:5], 5, *at(NOON)) == []
 
 
 @pytest.mark.parametrize("begins_s", [NOON + HOUR, 0], ids=["right clock", "clock of 1970"])
-def test_snapshots_of_a_store_that_began_empty_replace_none_of_the_lost_one(begins_s: int) -> None:
+def test_snapshots_of_an_emptied_store_do_not_prune_the_earlier_ones(begins_s: int) -> None:
     good = [SavedSnapshot("m1", NOON - number, 900 - number) for number in range(5)]
     found = list(good)
     for number in range(20 if begins_s else 9):  # with the right clock, beyond the old revisions
@@ -67,12 +69,12 @@ def test_snapshots_of_a_store_that_began_empty_replace_none_of_the_lost_one(begi
 
 @given(st.from_regex(r"[a-z0-9]([-a-z0-9]{0,20}[a-z0-9])?", fullmatch=True),
        st.integers(0, 4_000_000_000), st.integers(0, 2**63))  # fmt: skip
-def test_names_are_read_back(member: str, time: int, revision: int) -> None:
+def test_snapshot_names_round_trip(member: str, time: int, revision: int) -> None:
     one = SavedSnapshot(member, time, revision)
     assert parse_name(format_name(one)) == one
 
 
-def test_names_sort_by_time_and_others_are_left_alone() -> None:
+def test_snapshot_names_sort_by_time_and_foreign_files_are_ignored() -> None:
     assert format_name(SavedSnapshot("m1", 0, 4711)) == "m1-19700101T000000Z-4711.snap"
     for name in ("backup.snap", "m1-20261399T000000Z-1.snap", ".m1-19700101T000000Z-1.snap.7.part"):
         assert parse_name(name) is None

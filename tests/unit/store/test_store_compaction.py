@@ -29,11 +29,13 @@ class State:
         (State(501, 400), 1000, 401),
     ],
 )
-def test_by_time_and_by_revisions(state: State, now: float, revision: int | None) -> None:
+def test_compaction_is_triggered_by_time_or_revision_count(
+    state: State, now: float, revision: int | None
+) -> None:
     assert Compactor(POLICY, 0).due_revision(state, now) == revision
 
 
-def test_once_in_an_interval() -> None:
+def test_compaction_runs_once_per_interval() -> None:
     compactor = Compactor(POLICY, 0)
     assert compactor.due_revision(State(200), 300) == 100
     assert compactor.due_revision(State(300, 100), 599) is None
@@ -48,14 +50,16 @@ def test_a_new_leader_waits_for_a_whole_interval() -> None:
 
 
 @pytest.mark.parametrize(("size", "grown"), [(1000, 250), (100, 50)])
-def test_when_it_grew_by_a_quarter_but_not_by_little(size: int, grown: int) -> None:
+def test_compaction_is_triggered_by_25_percent_growth_above_a_minimum(
+    size: int, grown: int
+) -> None:
     compactor = Compactor(POLICY, 0)
     assert compactor.due_revision(State(200, 150, size), 1) is None
     assert compactor.due_revision(State(300, 150, size + grown), 2) is None
     assert compactor.due_revision(State(300, 150, size + grown + 1), 3) == 200
 
 
-def test_growth_counts_from_when_all_is_freed() -> None:
+def test_growth_is_measured_from_the_end_of_the_last_sweep() -> None:
     compactor = Compactor(POLICY, 0)
     assert compactor.due_revision(State(200, 150, 1000), 1) is None
     assert compactor.due_revision(State(300, 150, 1251), 2) == 200

@@ -78,7 +78,7 @@ def test_a_member_that_loses_its_disk_again_while_it_returns_still_returns() -> 
     run(main())
 
 
-def test_who_began_alone_and_lost_its_disk_does_not_lead_by_its_old_log() -> None:
+def test_wiped_founding_member_does_not_lead_by_its_old_configuration() -> None:
     """It is told who belongs, and given a log in which it was once the only voter (seed 1014)."""
 
     async def main() -> None:
@@ -118,7 +118,7 @@ def test_who_began_alone_and_lost_its_disk_does_not_lead_by_its_old_log() -> Non
     run(main())
 
 
-def test_everybody_in_a_configuration_of_the_past_is_not_everybody() -> None:
+def test_quorum_of_an_outdated_configuration_cannot_lose_committed_writes() -> None:
     """b still thinks that a and it are all; what a and c acknowledged is on c's disk only."""
 
     async def main() -> None:

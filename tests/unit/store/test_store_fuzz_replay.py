@@ -35,7 +35,7 @@ def elsewhere(hash_seed: str, gc_threshold: int, *seeds: int) -> list[tuple[str,
     return [tuple(trace) for trace in json.loads(done.stdout)]
 
 
-def test_a_seed_is_one_run_wherever_and_after_whatever_it_runs() -> None:
+def test_seed_gives_the_same_trace_across_processes_and_run_order() -> None:
     alone = elsewhere("1", 700, _SEEDS[-1])
     (*_, after_others) = elsewhere("2", 50, *_SEEDS)
     here = fuzz(Plan(_SEEDS[-1])).trace
@@ -43,5 +43,5 @@ def test_a_seed_is_one_run_wherever_and_after_whatever_it_runs() -> None:
     assert alone == [after_others] == [here]
 
 
-def test_another_seed_is_another_run() -> None:
+def test_different_seeds_give_different_traces() -> None:
     assert fuzz(Plan(1, faults=())).trace != fuzz(Plan(2, faults=())).trace

@@ -23,7 +23,7 @@ def needs(*kinds: str, clients: int = 1, for_s: float = 0.0) -> Minimiser:
     return Minimiser(fails)
 
 
-def test_only_what_is_needed_is_left() -> None:
+def test_minimiser_keeps_only_the_faults_needed_to_fail() -> None:
     plan = Plan(1, clients=5, faults=Plan(3).schedule())
     kinds = [fault.kind for fault in plan.schedule()]
     first, last = kinds[len(kinds) // 3], kinds[-1]
@@ -40,12 +40,12 @@ def test_a_plan_that_fails_by_itself_needs_no_fault() -> None:
     assert "nothing goes wrong" in describe(())
 
 
-def test_what_does_not_fail_is_not_minimised() -> None:
+def test_passing_plan_cannot_be_minimised() -> None:
     with pytest.raises(ValueError, match="does not fail"):
         needs("no such fault").run(Plan(1))
 
 
-def test_it_gives_up_after_so_many_runs() -> None:
+def test_minimiser_stops_after_max_runs() -> None:
     runs: list[Plan] = []
 
     def fails(plan: Plan) -> str:
@@ -60,7 +60,7 @@ def test_a_good_plan_does_not_fail() -> None:
     assert why_it_fails(Plan(1, faults=())) is None
 
 
-def test_the_command_says_everything() -> None:
+def test_replay_command_contains_seed_members_and_faults() -> None:
     faults = (Fault(1.0, "crash", ("a",), 0.5), Fault(2.0, "partition", ("a|bc",), 1.0))
     plan = Plan(7, 3, faults=faults)
     assert command(replace(plan, faults=None)).endswith(
@@ -73,12 +73,12 @@ def test_the_command_says_everything() -> None:
     assert parse(text.split("'")[1]) == list(faults)
 
 
-def test_a_soak_counts(capsys: pytest.CaptureFixture[str]) -> None:
+def test_soak_prints_the_number_of_seeds_and_failures(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "2", "--start", "5", "--members", "1"]) == 0
     assert "2 seeds: 0 failed" in capsys.readouterr().out
 
 
-def test_a_trace_tells_what_happened(capsys: pytest.CaptureFixture[str]) -> None:
+def test_trace_flag_prints_faults_and_restarts(capsys: pytest.CaptureFixture[str]) -> None:
     schedule = "1.0 crash a for 0.2"
     assert main(["--start", "5", "--members", "1", "--faults", schedule, "--trace"]) == 0
     out = capsys.readouterr().out

@@ -15,17 +15,17 @@ PAGE = ROOT / "tests" / "store.md"
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda one: one.__name__)
-def test_the_store_as_it_is_passes(scenario: Callable[[], None]) -> None:
+def test_unmutated_store_passes_every_scenario(scenario: Callable[[], None]) -> None:
     scenario()
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda one: one.name)
-def test_a_mutation_does_not_survive(mutation: Mutation) -> None:
+def test_every_mutation_is_caught_by_a_scenario_or_the_simulator(mutation: Mutation) -> None:
     caught = mutation.caught()
     assert caught is not None, f"nobody noticed in {SEEDS} seeds: {mutation.name}"
 
 
-def test_every_scenario_guards_something() -> None:
+def test_every_scenario_is_used_by_a_mutation() -> None:
     written = {
         one
         for module in (scenarios, scenarios_disks, scenarios_rollback)

@@ -75,11 +75,13 @@ SHORTAGES = {
 
 
 @pytest.mark.parametrize(("space", "before", "want"), SHORTAGES.values(), ids=SHORTAGES)
-def test_shortage(space: SpaceUsage, before: SpaceShortage, want: SpaceShortage) -> None:
+def test_space_shortage_is_computed_from_quota_and_disk_usage(
+    space: SpaceUsage, before: SpaceShortage, want: SpaceShortage
+) -> None:
     assert assess_shortage(QUOTA, space, before) == want
 
 
-def test_a_negative_quota_is_no_bound() -> None:
+def test_negative_quota_means_unlimited() -> None:
     assert assess_shortage(Quota(-1), held(1 << 40), NONE) == NONE
 
 
@@ -92,7 +94,9 @@ def test_a_negative_quota_is_no_bound() -> None:
         (DeleteRange(b"k"), False, []),
     ],
 )
-def test_what_is_refused(op: Op, essential: bool, refused_in: list[SpaceShortage]) -> None:
+def test_each_shortage_level_rejects_the_expected_writes(
+    op: Op, essential: bool, refused_in: list[SpaceShortage]
+) -> None:
     command = transaction_command(NOBODY, [ESSENTIAL] if essential else [], [op], [])
     states = (NONE, NEAR, OVER, DISK, LOG_FULL)
     assert [each for each in states if each.refuses_command(command)] == refused_in
@@ -102,7 +106,9 @@ def test_what_is_refused(op: Op, essential: bool, refused_in: list[SpaceShortage
     ("memory", "found", "want"),
     [(1500, 0, 300), (100, 0, 64), (100_000, 0, 8192), (1500, 100, 300), (1500, 400, 800)],
 )
-def test_the_default_quota_in_mib(memory: int, found: int, want: int) -> None:
+def test_default_quota_is_derived_from_memory_and_existing_data(
+    memory: int, found: int, want: int
+) -> None:
     assert default_quota(memory * MB, found * MB) == Quota(want * MB)
 
 
@@ -174,7 +180,7 @@ def test_above_the_quota_writes_are_refused_until_the_data_has_shrunk(
     run(main())
 
 
-def test_a_repeated_command_that_was_applied_is_not_called_refused() -> None:
+def test_retry_of_an_applied_command_is_not_rejected_for_space() -> None:
     async def main() -> None:
         world, leader = await started(ONE)
         replica, answers = world.replicas[leader], asyncio.Queue[Outcome | NoResult]()
@@ -215,7 +221,7 @@ def snapshots(world: StoreWorld) -> list[str]:
     return [name for name in world.disks["m1"].file_names() if name.endswith(".snap")]
 
 
-def test_the_last_two_of_three_cannot_be_spared() -> None:
+def test_low_disk_follower_rejects_writes_once_it_is_needed_for_quorum() -> None:
     async def main() -> None:
         world, leader = await started(THREE)
         down, last = (name for name in world.names if name != leader)
@@ -262,7 +268,7 @@ def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: s
     run(main())
 
 
-def test_essential_puts_end_before_the_log_of_a_needed_follower_does() -> None:
+def test_essential_writes_stop_before_a_needed_followers_log_fills_up() -> None:
     async def main() -> None:
         world = StoreWorld(THREE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
         world.start_all()
@@ -287,7 +293,7 @@ def test_essential_puts_end_before_the_log_of_a_needed_follower_does() -> None:
 
 
 @pytest.mark.parametrize("names", [ONE, THREE], ids=["one", "three"])
-def test_a_leader_ends_the_alarm_that_it_finds(names: tuple[str, ...]) -> None:
+def test_leader_clears_a_leftover_nospace_alarm(names: tuple[str, ...]) -> None:
     """As the leader of an older release leaves it."""
 
     async def main() -> None:

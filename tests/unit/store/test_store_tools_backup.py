@@ -31,7 +31,7 @@ async def filled(count: int = 1) -> StoreWorld:
     return world
 
 
-def test_it_is_a_snapshot_file_of_one_moment_although_writes_go_on() -> None:
+def test_snapshot_stream_is_consistent_despite_concurrent_writes() -> None:
     async def main() -> None:
         world = await filled()
         replica = world.replicas["a"]
@@ -59,7 +59,7 @@ def test_it_is_a_snapshot_file_of_one_moment_although_writes_go_on() -> None:
     run(main())
 
 
-def test_a_state_that_is_replaced_meanwhile_ends_it() -> None:
+def test_snapshot_stream_fails_if_the_state_is_replaced() -> None:
     async def main() -> None:
         world = await filled()
         state = world.replicas["a"].state
@@ -75,7 +75,7 @@ def test_a_state_that_is_replaced_meanwhile_ends_it() -> None:
     run(main())
 
 
-def test_a_member_that_has_not_recovered_has_none() -> None:
+def test_member_that_has_not_recovered_serves_no_snapshot() -> None:
     async def main() -> None:
         world = StoreWorld(("a",), Random(1))
         replica = Replica(
@@ -91,7 +91,7 @@ def test_a_member_that_has_not_recovered_has_none() -> None:
     run(main())
 
 
-def test_it_is_fetched_over_the_socket_and_saved_whole_or_not_at_all(tmp_path: Path) -> None:
+def test_snapshot_is_fetched_over_the_socket_and_saved_atomically(tmp_path: Path) -> None:
     async def main() -> None:
         world = await filled()
         network = world.streams.host("a")
@@ -123,7 +123,7 @@ def test_a_file_that_is_too_short_for_a_checksum_is_damaged(tmp_path: Path) -> N
             snapshot.verify_snapshot(*snapshot_file.open_parent_directory(file))
 
 
-def test_an_fsync_error_ends_the_member_before_it_says_anything_more() -> None:
+def test_fsync_error_stops_the_member_before_it_sends_anything_more() -> None:
     async def main() -> None:
         world = await filled(3)
         leader = next(name for name, one in world.replicas.items() if one.node.is_leader)

@@ -39,7 +39,7 @@ def test_the_process_reads_its_config_file(tmp_path: Path) -> None:
     assert not isinstance(result.exception, ConfigError), "it ran, and said so itself"
 
 
-def test_verify_says_what_is_good_and_what_is_not(tmp_path: Path) -> None:
+def test_verify_reports_intact_and_damaged_data_directories(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9, snapshot_at=5)
     good = run("verify", tmp_path / "d")
     assert good.exit_code == 0
@@ -75,7 +75,7 @@ def test_dump_explains_every_record(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("span", "indexes"), [("3", [3]), ("3:5", [3, 4, 5]), (":2", [1, 2]), ("5:", [5, 6])]
 )
-def test_dump_of_a_span_as_json(tmp_path: Path, span: str, indexes: list[int]) -> None:
+def test_dump_prints_an_entry_range_as_json(tmp_path: Path, span: str, indexes: list[int]) -> None:
     write_member(tmp_path / "d", count=6)
     said = run("dump", tmp_path / "d", "--entries", span, "-o", "json").output
     lines = [json.loads(line) for line in said.splitlines()]
@@ -83,7 +83,7 @@ def test_dump_of_a_span_as_json(tmp_path: Path, span: str, indexes: list[int]) -
     assert {line["kind"] for line in lines} == {"ENTRY"}
 
 
-def test_recover_asks_first(tmp_path: Path) -> None:
+def test_recover_asks_for_confirmation(tmp_path: Path) -> None:
     write_member(tmp_path / "d")
     flags = ("--data-dir", tmp_path / "d", "--initial-cluster", "m=127.0.0.1:1,n=127.0.0.1:2")
     declined = run("recover", *flags, answer="n\n")
@@ -96,7 +96,7 @@ def test_recover_asks_first(tmp_path: Path) -> None:
     assert "a quorum: start them" in run("recover", "--data-dir", tmp_path / "d").output
 
 
-def test_recover_finishes_what_was_killed(tmp_path: Path) -> None:
+def test_recover_completes_an_interrupted_recovery(tmp_path: Path) -> None:
     write_member(tmp_path / "d")
     flags = ("--data-dir", tmp_path / "d", "--initial-cluster", "m=127.0.0.1:1", "--yes")
     assert run("recover", *flags).exit_code == 0
@@ -136,7 +136,7 @@ def test_a_damaged_survivor_is_not_used_but_its_snapshot_may_be(tmp_path: Path) 
     assert "what it held at entry 5 can be restored" in said
 
 
-def test_a_restore_never_has_the_id_of_its_snapshot_and_renews_that_of_the_clients(
+def test_restore_generates_a_new_cluster_id_and_updates_the_client_pin(
     tmp_path: Path,
 ) -> None:
     def restore(source: str, target: str, members: str) -> str:

@@ -28,7 +28,7 @@ def opened(path: Path) -> list[int]:
         disk.close()
 
 
-def test_any_flipped_byte_of_a_log_is_named_or_was_the_newest_record(tmp_path: Path) -> None:
+def test_flipped_wal_byte_is_reported_unless_in_the_newest_record(tmp_path: Path) -> None:
     """A flip in the newest record looks like a write that was torn: the one case of its kind."""
     write_member(tmp_path / "d", count=6)
     (path,) = (tmp_path / "d").glob("*.wal")
@@ -77,7 +77,7 @@ def test_a_missing_segment_is_named(tmp_path: Path, which: int) -> None:
     assert segments[which].name in inspect(tmp_path / "d").damage[0]
 
 
-def test_the_oldest_segment_is_missed_unless_a_snapshot_reaches_over_it(tmp_path: Path) -> None:
+def test_missing_oldest_segment_is_damage_unless_a_snapshot_covers_it(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=20, segment_bytes=300)
     sorted((tmp_path / "d").glob("*.wal"))[0].unlink()
     assert "the log begins at entry" in inspect(tmp_path / "d").damage[0]
@@ -86,7 +86,7 @@ def test_the_oldest_segment_is_missed_unless_a_snapshot_reaches_over_it(tmp_path
     assert inspect(tmp_path / "e").damage == []
 
 
-def test_a_snapshot_without_a_log_is_no_new_disk(tmp_path: Path) -> None:
+def test_snapshot_without_a_log_is_damage_not_a_fresh_disk(tmp_path: Path) -> None:
     """Taken for one, a member of one would begin again with nothing."""
     write_member(tmp_path / "d", count=6, snapshot_at=5)
     (segment,) = (tmp_path / "d").glob("*.wal")
@@ -123,7 +123,7 @@ def test_any_flipped_byte_of_a_snapshot_is_named(tmp_path: Path) -> None:
     assert any(path.name in why for why in inspect(tmp_path / "d").damage)
 
 
-def test_looking_changes_nothing(tmp_path: Path) -> None:
+def test_inspect_does_not_modify_the_data_directory(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9, snapshot_at=5)
     (path,) = (tmp_path / "d").glob("*.wal")
     with path.open("r+b") as file:  # a torn write

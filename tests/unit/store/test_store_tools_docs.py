@@ -18,7 +18,7 @@ def test_a_test_that_is_named_exists(reference: str) -> None:
     assert not name or f"def {name}(" in (ROOT / path).read_text()
 
 
-def test_places_of_rules_exist() -> None:
+def test_functions_cited_for_raft_rules_exist() -> None:
     rules = TEXT.partition("## Raft's rules")[2].partition("## Where we differ")[0]
     places = re.findall(r"`([\w/]+\.py): ([\w, ]+)`", rules)
     assert len(places) > 15

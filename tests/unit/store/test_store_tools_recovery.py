@@ -63,7 +63,7 @@ def test_the_best_survivor_would_win_an_election(survivors: list[Survivor], best
     assert choose_survivor(survivors).best.member == best
 
 
-def test_what_is_lost_is_said() -> None:
+def test_recovery_warns_about_lost_committed_entries() -> None:
     said = choose_survivor(
         [survivor("a", (3, 10), committed=8), survivor("b", (2, 20), committed=15)]
     )
@@ -88,12 +88,12 @@ def test_what_is_lost_is_said() -> None:
         ([survivor("a", (1, 1)), survivor("a", (1, 2))], "given twice"),
     ],
 )
-def test_what_cannot_be_recovered_from(survivors: list[Survivor], why: str) -> None:
+def test_unusable_survivors_are_rejected(survivors: list[Survivor], why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         choose_survivor(survivors)
 
 
-def test_a_majority_has_nothing_to_recover_from() -> None:
+def test_surviving_quorum_is_detected() -> None:
     peers = dict.fromkeys("abc", "127.0.0.1:2380")
     one, two = (survivor(name, (1, 1), peers=peers) for name in "ab")
     assert not choose_survivor([one]).majority
@@ -109,7 +109,7 @@ def test_a_survivor_is_described_from_its_files(tmp_path: Path) -> None:
     assert found.written_at > 0
 
 
-def test_the_last_write_is_that_of_an_entry_and_not_of_a_start_since(tmp_path: Path) -> None:
+def test_last_write_time_is_that_of_an_entry_not_of_a_later_start(tmp_path: Path) -> None:
     now = 1_700_000_000.0
     disk = DirectoryDisk(tmp_path / "d")
     log = Wal(disk, cluster="c", member="m", segment_bytes=300, now=lambda: now)
@@ -141,7 +141,7 @@ def test_members_that_changed_are_known_from_the_log(tmp_path: Path) -> None:
     assert summarize_survivor(tmp_path / "d").peers == PEERS
 
 
-def test_what_cannot_be_renamed_stays_where_it_was(tmp_path: Path) -> None:
+def test_failed_rename_leaves_the_data_directory_in_place(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=5)
     (tmp_path / f"d.before-recovery-{NEW.cluster}" / "taken").mkdir(parents=True)
     with pytest.raises(ConfigError, match=r"cannot put .* in the place of .*: Directory not empty"):
@@ -156,7 +156,7 @@ def test_an_exchange_that_fails_halfway_says_where_the_old_data_is(tmp_path: Pat
     assert replay_to_state(inspect(tmp_path / "old"))[0] == 5
 
 
-def test_what_is_not_complete_is_not_put_in_place(tmp_path: Path) -> None:
+def test_incomplete_recovery_directory_is_not_installed(tmp_path: Path) -> None:
     write_member(tmp_path / "d.before-recovery-1")
     write_member(tmp_path / "d.recovering")
     (path,) = (tmp_path / "d.recovering").glob("*.wal")
@@ -178,7 +178,7 @@ def test_a_running_members_directory_is_refused(tmp_path: Path) -> None:
 # ---- a new cluster out of it
 
 
-def test_a_cluster_of_one_goes_on_with_everything(tmp_path: Path) -> None:
+def test_recovery_creates_a_single_member_cluster_with_all_data(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9)
     aside = recovery.recover(tmp_path / "d", NEW, bump=1000)
     new = inspect(tmp_path / "d")
@@ -276,7 +276,7 @@ def test_a_recovery_killed_at_any_line_is_finished_by_running_it_again(tmp_path:
     assert lines > 30
 
 
-def test_who_rejoins_begins_with_an_empty_log_and_keeps_what_it_had(tmp_path: Path) -> None:
+def test_rejoining_member_starts_with_an_empty_log_and_keeps_its_old_data(tmp_path: Path) -> None:
     founded = recovery.recovered_cluster_config("aa00000000000000", "m1", PEERS)
     place = founded.configuration.find_by_name("m2")
     assert place is not None
@@ -303,7 +303,7 @@ def test_who_rejoins_begins_with_an_empty_log_and_keeps_what_it_had(tmp_path: Pa
 # ---- a snapshot restored
 
 
-def test_restored_members_begin_alike_and_as_new_disks(tmp_path: Path) -> None:
+def test_restored_members_have_identical_state_and_count_as_new_disks(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9, snapshot_at=9)
     (file,) = (tmp_path / "d").glob("*.snap")
     digests = set()
@@ -320,7 +320,7 @@ def test_restored_members_begin_alike_and_as_new_disks(tmp_path: Path) -> None:
     assert len(digests) == 1
 
 
-def test_what_restore_refuses(tmp_path: Path) -> None:
+def test_restore_rejects_a_non_empty_data_dir_and_invalid_input(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9, snapshot_at=9)
     (file,) = (tmp_path / "d").glob("*.snap")
     with pytest.raises(ConfigError, match=r"data-dir .* not empty or could not be read"):

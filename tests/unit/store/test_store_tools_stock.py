@@ -37,11 +37,11 @@ def test_every_private_name_that_is_used_is_checked_at_start() -> None:
     assert names - checked == set(), "add it to the lists in raft/syncobj.py"
 
 
-def test_what_is_checked_is_there() -> None:
+def test_checked_private_pysyncobj_methods_exist() -> None:
     syncobj._check_audited_version()
     methods = [f"{PREFIX}{name}" for name in syncobj._PRIVATE_METHODS]
     assert all(callable(getattr(SyncObj, name)) for name in methods)
 
 
-def test_addresses_can_be_printed_after_pysyncobj_was_imported() -> None:
+def test_importing_pysyncobj_does_not_break_inet_ntop() -> None:
     assert socket.inet_ntop(socket.AF_INET, bytes((10, 0, 0, 1))) == "10.0.0.1"

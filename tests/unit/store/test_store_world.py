@@ -107,7 +107,7 @@ class Load:
 
 
 @pytest.mark.parametrize("seed", range(sized(3, release=8)))
-def test_writes_reads_and_watches_through_crashes_and_cuts(seed: int) -> None:
+def test_writes_reads_and_watches_stay_correct_under_crashes_and_partitions(seed: int) -> None:
     async def main() -> None:
         rng = Random(seed)
         world = StoreWorld(NAMES, rng)
@@ -121,7 +121,7 @@ def test_writes_reads_and_watches_through_crashes_and_cuts(seed: int) -> None:
     run(main())
 
 
-def test_a_follower_serves_everything() -> None:
+def test_follower_serves_reads_writes_and_leases() -> None:
     async def main() -> None:
         world = StoreWorld(NAMES, Random(1))
         world.start_all()
@@ -193,7 +193,7 @@ def test_a_new_leader_gives_leases_their_full_time_again() -> None:
     run(main())
 
 
-def test_the_leader_compacts_and_a_watcher_that_is_too_late_is_told() -> None:
+def test_leader_compacts_and_a_late_watcher_gets_a_compacted_error() -> None:
     async def main() -> None:
         policy = CompactionPolicy(interval_s=10, retain=5, burst=1000)
         world = StoreWorld(("m1",), Random(1), compaction=policy)
@@ -211,7 +211,7 @@ def test_the_leader_compacts_and_a_watcher_that_is_too_late_is_told() -> None:
     run(main())
 
 
-def test_without_a_majority_everything_is_unavailable_in_time() -> None:
+def test_requests_fail_promptly_as_unavailable_without_quorum() -> None:
     async def main() -> None:
         world = StoreWorld(NAMES, Random(1))
         world.start_all()
@@ -234,7 +234,7 @@ def test_without_a_majority_everything_is_unavailable_in_time() -> None:
     run(main())
 
 
-def test_a_member_of_one_has_nobody_to_hand_over_to() -> None:
+def test_leadership_transfer_in_a_single_member_cluster_returns_at_once() -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))
         world.start_all()

@@ -38,7 +38,7 @@ def ack(sent: SnapshotChunk | None, offset: int) -> SnapshotAck:
     return SnapshotAck(sent.term, 0, sent.index, sent.snapshot_term, offset)
 
 
-def test_one_piece_after_the_other_and_again_when_one_gets_lost() -> None:
+def test_snapshot_chunks_are_sent_in_order_and_resent_when_lost() -> None:
     transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
     first = chunk(transfers, now=0)
     assert first is not None
@@ -55,7 +55,7 @@ def test_one_piece_after_the_other_and_again_when_one_gets_lost() -> None:
     assert chunk(transfers, now=1.3 + INSTALL_S) == first
 
 
-def test_a_snapshot_that_was_overtaken_meanwhile_is_followed_by_the_next_at_once() -> None:
+def test_outdated_snapshot_is_immediately_followed_by_the_newer_one() -> None:
     """The log began behind the snapshot by the time it was installed: seed 22458."""
     disk = disk_with((10, 5))
     transfers = SnapshotTransfers(disk)
@@ -104,7 +104,7 @@ def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
     run(main())
 
 
-def test_snapshots_that_are_all_damaged_do_not_count_as_none() -> None:
+def test_all_snapshots_corrupt_is_an_error_not_an_empty_store() -> None:
     disk = disk_with((10, 100), (20, 100))
     assert newest_valid_snapshot(disk, []) is None
     with pytest.raises(CorruptError, match=SnapshotId(20, 1).name):

@@ -53,7 +53,7 @@ def test_everything_synced_is_read_back(disk: Disk) -> None:
     again.close()
 
 
-def test_a_lone_voters_commit_index_costs_a_sync_only_at_rest(disk: Disk) -> None:
+def test_single_voter_syncs_its_commit_index_only_when_idle(disk: Disk) -> None:
     log = wal(disk)
     log.alone = True
     before = log.syncs
@@ -75,7 +75,7 @@ def test_a_lone_voters_commit_index_costs_a_sync_only_at_rest(disk: Disk) -> Non
     again.close()
 
 
-def test_segments_roll_and_obsolete_ones_go(disk: Disk) -> None:
+def test_segments_roll_over_and_obsolete_ones_are_deleted(disk: Disk) -> None:
     log = wal(disk, segment_bytes=500)
     for index in range(1, 60):
         fill(log, index, index)
@@ -138,7 +138,9 @@ DAMAGE = (
 
 
 @pytest.mark.parametrize("damage", DAMAGE, ids=lambda damage: damage.id)
-def test_damage(damage: Damage, tmp_path: Path) -> None:
+def test_torn_tail_is_truncated_and_other_damage_is_corruption(
+    damage: Damage, tmp_path: Path
+) -> None:
     directory = DirectoryDisk(tmp_path / "wal")
     log = wal(directory, segment_bytes=0)
     log.sync()
@@ -187,7 +189,7 @@ def test_a_torn_record_in_an_older_segment_is_corruption(tmp_path: Path) -> None
         wal(directory, segment_bytes=300)
 
 
-def test_the_last_segment_may_not_be_missing_either(tmp_path: Path) -> None:
+def test_missing_last_segment_is_corruption(tmp_path: Path) -> None:
     directory = many_segments(tmp_path)
     lost = directory.file_names()[-1]
     directory.delete(lost)
@@ -195,7 +197,7 @@ def test_the_last_segment_may_not_be_missing_either(tmp_path: Path) -> None:
         wal(directory, segment_bytes=300)
 
 
-def test_the_word_that_there_is_another_segment_may_be_torn(tmp_path: Path) -> None:
+def test_torn_next_segment_marker_is_tolerated(tmp_path: Path) -> None:
     """It is the only write behind which another file may already stand."""
     directory = many_segments(tmp_path)
     full = tmp_path / "wal" / directory.file_names()[-2]
@@ -233,7 +235,7 @@ step = st.one_of(
 
 @settings(max_examples=sized(50, release=200))
 @given(st.integers(0, 10_000), st.lists(step, max_size=40))
-def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
+def test_log_after_a_crash_is_a_past_state_no_older_than_the_last_sync(
     seed: int, steps: list[tuple[str, int]]
 ) -> None:
     rng = Random(seed)
@@ -275,6 +277,6 @@ def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
 
 @pytest.mark.parametrize("written", [0, 1, 65_535, 65_536, 65_537, 200_000])
 @pytest.mark.parametrize("zeros", [0, 1, 65_535, 65_536, 65_537, 200_000])
-def test_the_written_end_lies_behind_the_last_byte_that_is_not_zero(written, zeros) -> None:
+def test_written_end_is_just_after_the_last_non_zero_byte(written, zeros) -> None:
     data = (b"\x01" + bytes(written))[: max(written - 1, 0)] + b"\x01"[:written] + bytes(zeros)
     assert length_without_padding(data) == written

@@ -85,7 +85,7 @@ WHOLE: dict[str, tuple[Harm, int | None]] = {
 
 
 @pytest.mark.parametrize(("harm", "served"), WHOLE.values(), ids=WHOLE)
-def test_what_a_crash_leaves_opens(tmp_path: Path, harm: Harm, served: int | None) -> None:
+def test_log_left_by_a_crash_opens(tmp_path: Path, harm: Harm, served: int | None) -> None:
     harm(member(tmp_path, 10, served=served))
     assert opened(tmp_path) == 10
     (tmp_path / "SERVED").write_text('{"index": 9}')
@@ -93,7 +93,7 @@ def test_what_a_crash_leaves_opens(tmp_path: Path, harm: Harm, served: int | Non
     assert opened(tmp_path, 40) == opened(tmp_path) == 50
 
 
-def test_a_first_start_that_fails_leaves_a_new_disk(tmp_path: Path) -> None:
+def test_failed_first_start_leaves_the_data_directory_empty(tmp_path: Path) -> None:
     with closing(DirectoryDisk(tmp_path)) as disk:
         with pytest.raises(DiskError, match="cannot create"):
             disk.create(segment_name(1), -1)  # cannot be reserved

@@ -19,7 +19,7 @@ def put(state: MvccState, *keys: bytes) -> None:
     )
 
 
-def test_a_watcher_sleeps_through_what_does_not_concern_it() -> None:
+def test_watcher_is_not_woken_by_keys_outside_its_range() -> None:
     async def main() -> None:
         state = MvccState()
         hub = WatchHub(state)
@@ -52,7 +52,7 @@ def test_batches_are_bounded_and_of_whole_revisions() -> None:
     assert sizes == [MAX_BATCH_EVENTS, MAX_BATCH_EVENTS]
 
 
-def test_a_watcher_that_is_too_slow_is_told() -> None:
+def test_too_slow_watcher_gets_a_compacted_error() -> None:
     state = MvccState()
     hub = WatchHub(state, max_lag=5)
     watcher = hub.watch(b"/", b"0", 1)
@@ -74,7 +74,7 @@ def test_a_watch_may_begin_in_the_future() -> None:
     assert [e.kv.mod_revision for e in batch.events] == [4]
 
 
-def test_deadlines_of_leases() -> None:
+def test_lessor_tracks_lease_deadlines_and_renewals() -> None:
     lessor = Lessor()
     leases = {1: GrantedLease(10, 1), 2: GrantedLease(20, 2)}
     lessor.sync(leases, 1, now=100.0)

@@ -23,7 +23,7 @@ REQUIRES = ("click", "nicegui<5,>=4.2; extra == 'dashboard'", "apprise; extra ==
         ("uv tool", " 'wherry[dashboard] @ git+https://git.test/wherry@v1'"),
     ],
 )
-def test_each_tool_has_its_own_command(tool: Tool, end: str) -> None:
+def test_install_command_for_an_extra_depends_on_the_install_tool(tool: Tool, end: str) -> None:
     found = Installation(tool, Path("/my venvs/wherry"), "git+https://git.test/wherry@v1", REQUIRES)
     assert install_command(found, "dashboard").endswith(end)
 
@@ -32,11 +32,11 @@ def test_a_checkout_is_recognised() -> None:
     assert install_command(detect_installation(), "dashboard").endswith("/scripts/env lab")
 
 
-def test_uv_is_told_to_keep_the_other_extras() -> None:
+def test_uv_install_command_keeps_already_installed_extras() -> None:
     found = Installation("uv tool", Path("/tools/wherry"), "file:///w", REQUIRES, ("dashboard",))
     assert install_command(found, "alerts").endswith(" 'wherry[alerts,dashboard] @ file:///w'")
 
 
-def test_the_copy_of_an_installed_machine_is_not_changed_by_hand() -> None:
+def test_system_installation_gets_advice_to_reinstall_for_an_extra() -> None:
     found = Installation("other", Path("/opt/wherry"), "file:///w", REQUIRES)
     assert install_advice(found, "alerts") == "install Wherry again with it"

@@ -65,7 +65,7 @@ def flip_a_byte(top: Path) -> None:
         lambda top: os.truncate(top / "sparse", 1 << 20),
     ],
 )
-def test_the_digest_notices(tmp_path, change: Callable[[Path], object]):
+def test_digest_changes_when_the_tree_changes(tmp_path, change: Callable[[Path], object]):
     before = digest(varied(tmp_path / "a"))
     change(tmp_path / "a")
     assert digest(tmp_path / "a") != before

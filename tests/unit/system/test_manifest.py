@@ -16,7 +16,7 @@ from wherry.system.manifest import parse_manifest
         ('\ufeff{\n\t"a": "\\ud83d\\ude80"}', [({"a": "\N{ROCKET}"}, 1)]),
     ],
 )
-def test_items_and_their_lines(text: str, items: list[object]) -> None:
+def test_manifest_items_are_parsed_with_their_line_numbers(text: str, items: list[object]) -> None:
     assert parse_manifest(text) == items
 
 

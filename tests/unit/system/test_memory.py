@@ -33,7 +33,7 @@ def faults(kept: int) -> int:
 
 
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="glibc's malloc")
-def test_memory_that_is_kept_is_not_faulted_in_again() -> None:
+def test_retained_heap_memory_avoids_repeated_page_faults() -> None:
     assert faults(kept=64 << 20) < faults(kept=0) / 10
 
 
@@ -42,7 +42,7 @@ class Circle:
         self.itself = self
 
 
-def test_what_was_let_go_is_given_back_once_it_is_much_circles_too() -> None:
+def test_reference_cycles_are_collected_once_the_release_threshold_is_hit() -> None:
     turnover = HeapTrimmer(100)
     gc.disable()
     try:
@@ -57,7 +57,7 @@ def test_what_was_let_go_is_given_back_once_it_is_much_circles_too() -> None:
         gc.enable()
 
 
-def test_what_ends_soon_after_much_is_given_back_later_and_nothing_after_that() -> None:
+def test_one_delayed_collection_follows_a_large_release() -> None:
     turnover = HeapTrimmer(100)
     gc.disable()
     try:

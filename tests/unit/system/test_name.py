@@ -15,7 +15,7 @@ def test_a_uid_is_a_random_uuid_in_its_usual_form(seed: int) -> None:
 
 
 @pytest.mark.parametrize(("base", "kept"), [("web-", "web-"), ("x" * 70, "x" * 58)])
-def test_a_generated_name_is_as_long_as_a_label_may_be(base: str, kept: str) -> None:
+def test_generated_name_is_truncated_to_63_characters(base: str, kept: str) -> None:
     name = generate_name(base, random.Random(1))
     assert name[:-5] == kept
     assert len(name) <= 63

@@ -24,7 +24,7 @@ TEXT = "# ワーカー\nname: büro\n"
         TEXT.replace("\n", "\r").encode(),
     ],
 )
-def test_the_same_text_in_all_its_forms(data: bytes) -> None:
+def test_text_is_decoded_alike_in_every_supported_encoding(data: bytes) -> None:
     assert decode(data) == TEXT
 
 
@@ -40,5 +40,5 @@ def test_other_encodings_are_refused_with_the_line(tmp_path: Path) -> None:
         read_text(tmp_path / "none")
 
 
-def test_an_empty_file() -> None:
+def test_empty_file_decodes_to_an_empty_string() -> None:
     assert decode(b"") == ""

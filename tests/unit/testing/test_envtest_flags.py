@@ -32,7 +32,7 @@ def test_flags_are_passed_on_after_the_defaults_or_dropped(given: str, added: st
     "flag",
     ["--feature-gates=A=true", "--allow-privileged=false", "--authorization-mode=AlwaysAllow"],
 )
-def test_a_flag_that_would_have_no_effect_is_refused_with_the_way_out(flag: str) -> None:
+def test_unimplemented_flag_is_rejected_with_an_ignore_flag_hint(flag: str) -> None:
     name = flag[2:].partition("=")[0]
     with pytest.raises(ConfigError, match=f"not implement {flag}; .* --ignore-flag {name}\\)"):
         translate([flag], KNOWN)
@@ -44,7 +44,7 @@ def test_node_restriction_is_off_unless_the_suite_asks_for_it() -> None:
     assert off not in translate(["--enable-admission-plugins=A,NodeRestriction"], KNOWN)
 
 
-def test_another_setting_has_another_path_so_that_go_runs_the_tests_again(tmp_path: Path) -> None:
+def test_different_flags_change_the_binary_path_to_bust_the_go_test_cache(tmp_path: Path) -> None:
     assert write_programs(tmp_path, ["--a"]) == write_programs(tmp_path, ["--a"])
     assert write_programs(tmp_path, ["--a"]) != write_programs(tmp_path, ["--b"])
 
@@ -54,7 +54,7 @@ def test_help_names_no_flag_that_envtest_would_then_pass(tmp_path: Path) -> None
         assert b"--" not in subprocess.check_output([program, "--help"])
 
 
-def test_the_users_assets_stay_and_our_earlier_ones_are_replaced(tmp_path: Path) -> None:
+def test_user_envtest_assets_are_kept_and_stale_wherry_ones_replaced(tmp_path: Path) -> None:
     ours, kubectl = tmp_path / "envtest" / "new", tmp_path / "kubectl"
     kubectl.touch(0o755)
     theirs = envtest_variables(ours, {"KUBEBUILDER_ASSETS": "/assets", "PATH": str(tmp_path)})

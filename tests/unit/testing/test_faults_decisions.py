@@ -36,7 +36,7 @@ UIDS = [f"{digit * 8}-0000-4000-8000-000000000000" for digit in "abc"]
         ("crash at * *", ("", "", "", "", 1)),
     ],
 )
-def test_the_replay_line_gives_the_fault_back(text, fields):
+def test_replay_command_round_trips_the_fault(text, fields):
     fault = Fault(Effect.CRASH, *fields)
     _, test, option = shlex.split(replay_command("a b.py::test[x]", fault))
     assert (test, option) == ("a b.py::test[x]", f"--wherry-fault={text}")
@@ -91,7 +91,7 @@ def hits(rule, calls, user="operator"):
         ("conflict at * *", 5, [3]),
     ],
 )
-def test_which_requests_are_hit(text, times, expected):
+def test_fault_rule_hits_only_matching_requests(text, times, expected):
     calls = [LEASE, ApiCall("list", "secrets"), CREATE, STATUS, CREATE]
     assert hits(FaultRule("", parse_fault(text), times), calls) == expected
 
@@ -100,7 +100,7 @@ def test_which_requests_are_hit(text, times, expected):
     ("chosen", "user", "expected"),
     [("", "admin", []), ("alice", "alice", [0]), ("alice", "operator", [])],
 )
-def test_only_the_chosen_user_is_hit(chosen, user, expected):
+def test_fault_hits_only_requests_of_the_chosen_user(chosen, user, expected):
     assert hits(FaultRule(chosen, Fault(Effect.TIMEOUT)), [CREATE], user) == expected
 
 
@@ -122,7 +122,7 @@ def test_a_sweep_records_the_operators_writes_without_events_and_renewals():
     assert schedule.record.calls == [taken, CREATE]
 
 
-def test_a_plan_has_only_possible_faults():
+def test_plan_contains_only_faults_applicable_to_each_verb():
     run = RunOutcome(calls=(CREATE, STATUS, ApiCall("watch", "apps.example.com")))
     faults = plan_faults([run, run], list(Effect))
     both = ["crash", "throttle", "timeout", "lost-reply", "expired-watch"]
@@ -178,14 +178,14 @@ def test_random_values_that_agree_in_clean_runs_must_agree(first, second, actual
 
 
 @pytest.mark.parametrize(("effect", "alarms"), [(Effect.CRASH, 1), (Effect.LATE_WATCH, 0)])
-def test_a_job_that_ran_twice_is_excused_only_by_old_data(effect, alarms):
+def test_job_run_twice_is_tolerated_only_under_stale_read_faults(effect, alarms):
     deletion = ApiCall("delete", "jobs.batch", "default", "migrate", change=WriteEffect.DELETED)
     once, twice = RunOutcome(calls=(deletion,)), RunOutcome(calls=(deletion, deletion))
     assert len(find_regressions([once, once], twice, effect)) == alarms
     assert find_regressions([once, twice], twice, effect) == []
 
 
-def test_a_new_date_is_a_change_unless_it_is_ignored():
+def test_changed_timestamp_counts_as_an_update_unless_ignored():
     (_, old), (_, new) = dated(UIDS[0], 1), dated(UIDS[0], 2)
     assert classify_change("configmaps", old, new, []) is WriteEffect.UPDATED
     assert classify_change("configmaps", old, new, ["configmaps data.at"]) is WriteEffect.NONE
@@ -270,7 +270,7 @@ END_STATES = {
 
 
 @pytest.mark.parametrize("case", END_STATES)
-def test_end_states(case):
+def test_end_state_is_compared_with_the_clean_runs(case):
     first, second, actual, expected = END_STATES[case]
     assert differences([end_state(first), end_state(second)], end_state(actual)) == expected
 
@@ -281,12 +281,12 @@ def test_ignored_fields_and_resources_are_left_out():
     assert state == {"configmaps ns/web": {("data", "c"): "2"}}
 
 
-def test_what_is_not_compared_is_told():
+def test_fields_that_vary_between_clean_runs_are_reported():
     runs = [end_state([thing(data={"a": name, "b": 1}), thing(name)]) for name in "xy"]
     assert nondeterministic_fields(runs) == ["configmaps ns/web: data.a", "configmaps ns/x"]
 
 
-def test_an_object_that_was_deleted_and_created_again_is_destroyed():
+def test_deleted_and_recreated_object_is_reported_as_destroyed():
     old, new = ([thing(meta={"uid": uid})] for uid in UIDS[:2])
     delete = [ApiCall("delete", "configmaps", "ns", "web")]
     assert deleted_object_keys(old, new, delete) == ["configmaps ns/web"]

@@ -28,12 +28,12 @@ def days_of_a_daily_timer(move):
     return run(main)
 
 
-def test_advance_fires_a_timer_each_time_and_jump_once():
+def test_advance_fires_every_timer_tick_and_jump_fires_only_one():
     assert days_of_a_daily_timer(lambda _: None) == [1, 2]
     assert days_of_a_daily_timer(lambda loop: loop.jump(30 * DAY_S)) == [30, 31, 32]
 
 
-def test_nothing_is_skipped_in_real_time():
+def test_clock_is_not_advanced_inside_a_real_time_block():
     async def main(loop):
         async with asyncio.TaskGroup() as tasks:
             with loop.real_time():
@@ -45,7 +45,7 @@ def test_nothing_is_skipped_in_real_time():
     assert run(main) == (0, DAY_S)
 
 
-def test_an_operator_that_is_never_quiet_does_not_hold_the_clock_for_ever(caplog):
+def test_constantly_busy_operator_does_not_block_the_clock_forever(caplog):
     async def main(loop):
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(loop.advance(DAY_S, settle_s=0.001))

@@ -42,12 +42,12 @@ def workload(*names, **spec):
         ("replicasets.apps", workload("B"), ""),
     ],
 )
-def test_which_writes_replace_pods(resource, new, rolls):
+def test_writes_that_trigger_a_rollout_are_detected(resource, new, rolls):
     assert rollout_cause(resource, workload("A", "B"), new) == rolls
 
 
 @pytest.mark.parametrize(("effect", "is_alarm"), [(Effect.CRASH, True), (Effect.STALE_READ, False)])
-def test_a_needless_rollout_is_an_alarm_unless_the_operator_got_old_data(effect, is_alarm):
+def test_needless_rollout_is_an_alarm_unless_the_operator_read_stale_data(effect, is_alarm):
     once, twice = RunOutcome(calls=(ROLL,)), RunOutcome(calls=(ROLL, ROLL))
     said = (find_regressions if is_alarm else find_warnings)([once, once], twice, effect)
     assert ["replaced the pods of statefulsets.apps default/db twice" in line for line in said] == [
@@ -57,7 +57,7 @@ def test_a_needless_rollout_is_an_alarm_unless_the_operator_got_old_data(effect,
     assert find_regressions([once, twice], twice, effect) == []
 
 
-def test_a_free_choice_is_no_alarm_once_a_further_clean_run_has_made_it():
+def test_difference_is_no_alarm_if_another_clean_run_also_produces_it():
     runs = series(SweepRun(CRASH, outcome=outcome("b")))
     assert runs.needs_clean_run
     runs.add(SweepRun(outcome=outcome("b")))
@@ -65,7 +65,7 @@ def test_a_free_choice_is_no_alarm_once_a_further_clean_run_has_made_it():
     assert runs.verdict(str).failure == ""
 
 
-def test_an_alarm_stands_after_eight_clean_runs():
+def test_alarm_is_confirmed_after_eight_clean_runs():
     runs = series(SweepRun(CRASH, outcome=outcome("b")))
     while runs.needs_clean_run:
         runs.add(SweepRun(outcome=outcome("a")))
@@ -95,7 +95,7 @@ def test_runs_with_the_same_differences_are_one_alarm():
     ],
     ids=["no fault", "none happened", "nobody wrote", "one fault"],
 )
-def test_a_sweep_knows_that_it_has_tested_nothing(runs, is_empty):
+def test_sweep_that_tested_nothing_is_marked_empty(runs, is_empty):
     assert runs.verdict(str).is_empty is is_empty
 
 
@@ -119,7 +119,7 @@ def test_a_long_value_is_shown_where_it_differs(end, other):
         ("\x1b[31mFAILED t.py - no pod\x1b[0m\n=== 1 failed in 2s ===\n", "FAILED t.py - no pod"),
     ],
 )
-def test_a_failed_test_is_quoted(output, words):
+def test_failure_summary_is_extracted_from_the_test_output(output, words):
     assert last_informative_line(output) == words
 
 

@@ -53,7 +53,7 @@ def reason(kind, old, new, *, is_isolated=True):
         (k.RESOURCE_QUOTA, {"spec": {"hard": {"cpu": "1"}}}, {"spec": {}}),
     ],
 )
-def test_only_the_wider_direction_needs_consent(kind, narrow, wide):
+def test_only_widening_access_needs_consent(kind, narrow, wide):
     assert reason(kind, narrow, wide)
     assert not reason(kind, wide, narrow)
     assert not reason(kind, wide, wide)
@@ -106,7 +106,9 @@ SAVED = {backup.UID: "u1", backup.LAST: "2026-11-20T03:00:00Z"}
         (SAVED | {backup.COPY: "dump"}, {}, True, LostData),
     ],
 )
-def test_source_of_a_claims_data(notes, found, has_backups, source):
+def test_pvc_data_comes_from_a_retained_pv_or_a_backup_or_is_lost(
+    notes, found, has_backups, source
+):
     meta = {"namespace": "shop", "name": "data", "uid": "u1", "annotations": notes}
     claim = {"metadata": meta, "status": {"phase": "Bound"}}
     ref = Ref(k.PERSISTENT_VOLUME_CLAIM, "data", "shop")

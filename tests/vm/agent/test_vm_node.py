@@ -25,11 +25,11 @@ def test_names_resolve_with_systemd_resolved(cluster: Cluster) -> None:
     checks.pods_resolve_outside_names(cluster, cluster.machines[0])
 
 
-def test_nfs_volumes(cluster: Cluster) -> None:
+def test_nfs_volume_is_mounted_and_its_data_outlives_the_pod(cluster: Cluster) -> None:
     storage.nfs_is_mounted_and_outlives_its_pod(cluster, cluster.machines[0])
 
 
-def test_a_firewall_with_the_documented_ports_open(cluster: Cluster) -> None:
+def test_cluster_works_behind_a_firewall_with_the_documented_ports_open(cluster: Cluster) -> None:
     checks.everything_works_behind_a_firewall(cluster, cluster.machines[0])
 
 

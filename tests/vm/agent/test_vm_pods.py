@@ -46,7 +46,7 @@ def test_an_apparmor_profile_is_enforced(cluster: Cluster) -> None:
     cluster.kubectl("delete", "pod", "confined", "--now")
 
 
-def test_root_in_a_user_namespace_is_not_the_nodes(cluster: Cluster) -> None:
+def test_user_namespace_root_maps_to_an_unprivileged_host_uid(cluster: Cluster) -> None:
     if re.search(r" v?1\.", cluster.machines[0].run("containerd", "--version")):
         pytest.skip("needs containerd 2: see WHERRY_VM_RUNTIME in CONTRIBUTING.md")
     # The token is on a tmpfs, whose ids Linux maps from 6.3 on.

@@ -26,7 +26,7 @@ def state(cluster: Cluster, name: str, field: str) -> str:
     )
 
 
-def test_a_child_without_memory_ends_its_whole_container(cluster: Cluster) -> None:
+def test_oom_in_a_child_process_kills_the_whole_container(cluster: Cluster) -> None:
     run(cluster, "oom", "tail /dev/zero; sleep 100000", {"memory": "32Mi"})
     assert state(cluster, "oom", "terminated.reason") == "OOMKilled"
 

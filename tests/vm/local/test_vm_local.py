@@ -45,7 +45,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         teardown.destroy(layout)
 
 
-def test_one_node_for_a_user_without_root(machine: Machine) -> None:
+def test_non_root_user_can_create_and_delete_a_one_node_cluster(machine: Machine) -> None:
     def ann(*command: str, stdin: str | None = None) -> str:
         line = ("runuser", "-u", "ann", "--", "env", "--chdir=/home/ann", *command)
         done = machine.attempt(*line, stdin=stdin, timeout_s=PROVISION_S)

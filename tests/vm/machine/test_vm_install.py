@@ -101,7 +101,7 @@ def run_database(on: Cluster) -> None:
     checks.inside(on, "db", "sh", "-c", "echo rows > /claim/file; echo scratch > /data/file")
 
 
-def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layout) -> None:
+def test_debian_12_serves_an_ingress_reboots_and_uninstalls_cleanly(layout: Layout) -> None:
     machine = bare.start(layout, MASTER, "bookworm")
     cluster.add_image(layout, ingress.RECIPE)
     before = traces.snapshot(machine)
@@ -142,7 +142,7 @@ def test_debian_13_joins_runs_a_pod_and_reboots(layout: Layout) -> None:
     assert not traces.snapshot(machine)["processes"]
 
 
-def test_a_node_of_a_release_without_installer_keeps_its_pods_and_volumes(
+def test_upgrade_from_a_pre_installer_release_keeps_pods_and_volumes(
     layout: Layout, tmp_path: Path
 ) -> None:
     # The slow steps of that release's provisioning; on the machine it finds them done.

@@ -4,7 +4,7 @@ from vmlib.checks import ANSWERS_S, Cluster
 from vmlib.layout import PROJECT
 
 
-def test_an_association_through_cluster_ip_and_node_port(cluster: Cluster) -> None:
+def test_sctp_works_through_cluster_ip_and_node_port(cluster: Cluster) -> None:
     cluster.machines[0].run("modprobe", "sctp")
     program = (
         "env",

@@ -11,7 +11,9 @@ from support.waiting import until
 
 
 @pytest.mark.release
-def test_a_lost_nodes_application_comes_back_on_another(lab: Lab, tmp_path: Path) -> None:
+def test_app_of_a_lost_node_is_restored_from_backup_on_another_node(
+    lab: Lab, tmp_path: Path
+) -> None:
     with switched_on(lab):
         volume = Backups.set_up(lab, tmp_path).namespace()
         kubectl = volume.kubectl

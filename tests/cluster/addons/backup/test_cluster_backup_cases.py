@@ -36,7 +36,7 @@ def volume(system: Backups) -> Iterator[Backups]:
     made.kubectl("delete", "namespace", made.kubectl.namespace, "--wait=false")
 
 
-def test_a_restore_keeps_what_it_replaces_and_goes_back_in_time(volume: Backups) -> None:
+def test_restore_of_an_older_backup_keeps_the_replaced_data(volume: Backups) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
     files, pod = volume.shell(SUMS), volume.pod()["metadata"]["uid"]
@@ -56,7 +56,7 @@ def test_a_restore_keeps_what_it_replaces_and_goes_back_in_time(volume: Backups)
     assert (volume.pod()["spec"]["nodeName"], volume.shell(SUMS)) == ("node-2", files)
 
 
-def test_a_deleted_claim_comes_back_and_a_new_namespace_inherits_nothing(volume: Backups) -> None:
+def test_deleted_pvc_is_restored_but_not_into_a_recreated_namespace(volume: Backups) -> None:
     kubectl, name = volume.kubectl, volume.kubectl.namespace
     volume.deploy("node-1")
     volume.shell(FILL)
@@ -83,7 +83,7 @@ def test_a_deleted_claim_comes_back_and_a_new_namespace_inherits_nothing(volume:
     assert volume.shell(SUMS) == files
 
 
-def test_a_new_disk_is_filled_and_an_emptied_volume_is_not_saved(volume: Backups) -> None:
+def test_new_disk_is_restored_and_an_emptied_volume_is_not_backed_up(volume: Backups) -> None:
     kubectl = volume.kubectl
     volume.deploy("node-1", script="[ -e /data/a ] || echo new > /data/fresh; sleep 3600 & wait")
     volume.shell(f"rm /data/fresh; {FILL}")
@@ -132,7 +132,7 @@ def test_a_host_path_is_restored_in_place(volume: Backups, tmp_path: Path) -> No
     assert volume.shell(SUMS) == files
 
 
-def test_dumps_are_saved_listed_and_fetched(volume: Backups, tmp_path: Path) -> None:
+def test_backup_command_dumps_are_saved_listed_and_fetched(volume: Backups, tmp_path: Path) -> None:
     notes = {
         "k8up.io/backupcommand": "sh -c 'cat /data/a; . /data/end'",
         "k8up.io/file-extension": ".sql",
@@ -153,7 +153,7 @@ def test_dumps_are_saved_listed_and_fetched(volume: Backups, tmp_path: Path) -> 
     until(lambda: len(volume.kubectl.json("pvc")["items"]) == 1, "the end of the scratch claim")
 
 
-def test_a_run_that_cannot_read_a_file_is_incomplete(volume: Backups) -> None:
+def test_backup_with_an_unreadable_file_is_marked_incomplete(volume: Backups) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
     # Linux opens no path this long, not even for root.
@@ -166,7 +166,7 @@ def test_a_run_that_cannot_read_a_file_is_incomplete(volume: Backups) -> None:
     assert "no complete backup" in volume.fails("restore", "data")
 
 
-def test_a_full_location_stops_no_pod(volume: Backups) -> None:
+def test_full_backup_location_fails_the_backup_without_stopping_pods(volume: Backups) -> None:
     volume.deploy("node-1", claim={"backup.wherry.io/stop": "true"})
     volume.shell("head -c 110000000 /dev/urandom > /data/big")
     pod = volume.pod()["metadata"]["uid"]
@@ -176,7 +176,7 @@ def test_a_full_location_stops_no_pod(volume: Backups) -> None:
     assert "were stopped" in volume("backup", "data")
 
 
-def test_the_night_saves_a_new_claim_prunes_and_checks(system: Backups, volume: Backups) -> None:
+def test_nightly_run_backs_up_new_pvcs_prunes_and_checks(system: Backups, volume: Backups) -> None:
     volume.deploy("node-1", claim={"backup.wherry.io/stop": "true"})
     volume.shell(FILL)
     night = (datetime.now(UTC) + timedelta(minutes=1)).replace(second=0, microsecond=0)

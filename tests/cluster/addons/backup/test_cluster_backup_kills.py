@@ -166,7 +166,7 @@ def outcome(work: Work, victim: str, command: Command) -> str:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3, 4])
-def test_five_kills(
+def test_backup_and_restore_survive_five_kinds_of_process_kill(
     works: tuple[Saving, Restoring], moments: Moments, seed: int, tmp_path: Path
 ) -> None:
     rng, saving = Random(seed), works[0]

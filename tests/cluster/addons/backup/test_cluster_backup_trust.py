@@ -39,7 +39,7 @@ def volume(system: Backups) -> Iterator[Backups]:
     made.kubectl("delete", "namespace", made.kubectl.namespace, "--wait=false")
 
 
-def test_a_set_is_saved_in_one_stop_and_restored_to_one_moment(volume: Backups) -> None:
+def test_pvcs_of_one_pod_are_backed_up_together_and_restored_together(volume: Backups) -> None:
     script = (
         "head -c 9 /dev/urandom | md5sum | tee -a /data/starts >> /second/starts; sleep 3600 & wait"
     )
@@ -73,7 +73,7 @@ def test_a_set_is_saved_in_one_stop_and_restored_to_one_moment(volume: Backups) 
     assert "had lost its directory" in volume.why("wal")
 
 
-def test_a_backup_without_set_and_sizes_is_restored_and_verified(volume: Backups) -> None:
+def test_backup_from_release_0_2_is_restored_and_verified(volume: Backups) -> None:
     """As release 0.2.0 made them."""
     volume.deploy("node-1", claim=STOP, second="wal")
     volume.shell(FILL)
@@ -95,7 +95,9 @@ def test_a_backup_without_set_and_sizes_is_restored_and_verified(volume: Backups
     assert volume.shell(SUMS) == files
 
 
-def test_a_claim_with_only_dumps_does_not_start_empty(volume: Backups, tmp_path: Path) -> None:
+def test_lost_pvc_with_only_dump_backups_does_not_start_empty(
+    volume: Backups, tmp_path: Path
+) -> None:
     script = "[ -e /data/rows ] || echo new database > /data/rows; sleep 3600 & wait"
     dump = {"k8up.io/backupcommand": "cat /data/rows"}
     volume.deploy("node-1", claim={"k8up.io/backup": "false"}, pod=dump, script=script)
@@ -116,7 +118,7 @@ def test_a_claim_with_only_dumps_does_not_start_empty(volume: Backups, tmp_path:
     assert "lost" not in volume.why()
 
 
-def test_a_disk_that_is_not_mounted_is_not_refilled(volume: Backups) -> None:
+def test_unmounted_disk_does_not_trigger_an_automatic_restore(volume: Backups) -> None:
     volume.deploy("node-2")
     volume.shell(FILL)
     volume("backup", "data")
@@ -144,7 +146,7 @@ def test_a_disk_that_is_not_mounted_is_not_refilled(volume: Backups) -> None:
     assert volume.shell("cat /data/a") == "newer\n"
 
 
-def test_verification_finds_what_a_restore_would_and_the_manual_repairs_it(
+def test_verify_finds_backup_damage_and_the_documented_repair_works(
     system: Backups, volume: Backups
 ) -> None:
     volume.deploy("node-1")
@@ -189,7 +191,7 @@ def test_verification_finds_what_a_restore_would_and_the_manual_repairs_it(
     assert "verification" not in volume.why()
 
 
-def test_a_live_database_is_named_until_its_owner_chooses(volume: Backups) -> None:
+def test_backup_warns_of_live_database_files_until_pvc_is_annotated(volume: Backups) -> None:
     volume.deploy("node-1")
     assert "holds no file" in volume.warns("backup", "data")
     volume.shell("echo 15 > /data/PG_VERSION")
@@ -198,7 +200,7 @@ def test_a_live_database_is_named_until_its_owner_chooses(volume: Backups) -> No
     assert "PostgreSQL" not in volume.why()
 
 
-def test_a_date_in_the_future_does_not_win(volume: Backups) -> None:
+def test_future_dated_snapshot_is_not_restored_as_the_latest(volume: Backups) -> None:
     volume.deploy("node-1")
     volume.shell("echo old > /data/a")
     volume("backup", "data")
@@ -259,7 +261,7 @@ def test_two_dumps_that_hang_hold_up_no_other_namespace(volume: Backups) -> None
     greedy.kubectl("delete", "namespace", greedy.kubectl.namespace)
 
 
-def test_ctrl_c_while_a_restore_lists_promises_nothing(volume: Backups) -> None:
+def test_ctrl_c_while_restore_lists_backups_changes_nothing(volume: Backups) -> None:
     volume.lab("stop", "master-1", "addon-backup")
     try:
         line = ["env", "--default-signal=INT", *volume.command("volume", "restore", "data")]
@@ -274,7 +276,9 @@ def test_ctrl_c_while_a_restore_lists_promises_nothing(volume: Backups) -> None:
 
 @pytest.mark.needs("ssh", "ssh-keygen")
 @pytest.mark.parametrize("protocol", ["s3", "sftp", "restic"])
-def test_pods_use_each_kind_of_location(volume: Backups, tmp_path: Path, protocol: str) -> None:
+def test_backup_and_restore_work_with_each_repository_type(
+    volume: Backups, tmp_path: Path, protocol: str
+) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
     files, layout = volume.shell(SUMS), state.running(volume.lab.name)

@@ -149,7 +149,7 @@ def volumes(kubectl):
         kubectl("create", "-f-", stdin=json.dumps({**body, "metadata": {"name": f"v{number}"}}))
 
 
-def test_no_claim_is_lost_and_no_release_stays_stuck(tmp_path, monkeypatch):
+def test_helm_release_lifecycle_loses_no_pvc_and_never_gets_stuck(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(helm.program("helm").parent), prepend=":")
     flags = ("--masters=3", "--nodes=1", "--runtime=hollow", "--no-demo", "--enable=helm")
     with running_lab(*flags) as (lab, _):

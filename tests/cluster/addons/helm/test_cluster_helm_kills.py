@@ -88,7 +88,7 @@ def masters(tmp_path, monkeypatch):
         print(made.kubectl.printed("get", "leases,helmcharts,all,events"))  # shown with a failure
 
 
-def test_thirty_upgrades_with_a_master_killed_in_each(masters):
+def test_helm_upgrades_succeed_while_a_master_is_killed_in_each(masters):
     kubectl, rng, victims = masters.kubectl, Random(0), Counter()
     for number in range(1, 31):
         # helm uses the first API server that is ready.
@@ -118,7 +118,7 @@ def test_thirty_upgrades_with_a_master_killed_in_each(masters):
     print(victims)
 
 
-def test_the_next_leader_chooses_the_api_server_of_a_dying_master(masters):
+def test_upgrade_survives_new_leader_using_a_dying_masters_api_server(masters):
     """A master's processes die one by one, and the Lease passes on between two of them."""
     lab, kubectl, (dying, *others) = masters.lab, masters.kubectl, MASTERS
     masters.avoid(dying)

@@ -30,7 +30,7 @@ def keep_asking(url: str, seen: Counter[str], done: threading.Event, *, session:
             seen[repr(error)] += 1
 
 
-def test_no_request_fails_and_no_session_moves(tmp_path):
+def test_documented_updates_fail_no_request_and_keep_sticky_sessions(tmp_path):
     apply, ready, *rest = steps((ROOT / "docs/updates.md").read_text())
     size = ("--masters", "1", "--nodes", "1", "--no-demo", "--enable", "ingress")
     with running_lab(*size) as (lab, printed), ThreadPoolExecutor(9) as pool:

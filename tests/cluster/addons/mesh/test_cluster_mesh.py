@@ -261,7 +261,7 @@ def test_weights_split_90_to_10(mesh: Mesh):
     assert 218 <= seen["200 reviews-v2"] <= 382  # five standard deviations
 
 
-def test_a_delay_and_a_retry_act(mesh: Mesh):
+def test_injected_delay_and_retry_policy_take_effect(mesh: Mesh):
     def took_s() -> float:
         began = time.perf_counter()
         assert mesh.ask(RATINGS) == {"200 ratings-v1": 1}
@@ -331,7 +331,7 @@ def test_the_ingress_reaches_strict_pods_and_the_mesh_reaches_the_ingress(mesh: 
         mesh.answers("http://wherry-ingress.kube-system/", "200 front")
 
 
-def test_first_requests_succeed_and_a_job_ends(mesh: Mesh):
+def test_first_requests_of_a_meshed_job_succeed_and_the_job_completes(mesh: Mesh):
     once = container("python3", "-c", ONCE, FRONT)
     spec = {
         "restartPolicy": "Never",
@@ -390,7 +390,7 @@ def test_probes_and_hooks_see_the_application_and_not_the_sidecar(mesh: Mesh):
         assert [(c["ready"], c["restartCount"]) for c in told] == [(True, 0), (True, 0), (False, 0)]
 
 
-def test_no_container_starts_without_the_rules_also_under_a_new_agent(mesh: Mesh):
+def test_no_container_starts_without_redirect_rules_even_after_agent_restart(mesh: Mesh):
     excluded = "traffic.sidecar.istio.io/excludeOutboundPorts"
     held = pod("held", container("python3", "-c", ONCE, FRONT), restartPolicy="Never")
     held["metadata"]["annotations"] = {excluded: "many"}
@@ -467,7 +467,7 @@ def server(name: str, port_name: str) -> tuple[dict[str, Any], ...]:
     return pod(name, main, "node-2"), service(name, name, {"name": port_name, "port": 8080})
 
 
-def test_no_request_fails_when_root_and_certificates_are_replaced(mesh: Mesh):
+def test_no_request_fails_when_root_ca_and_certificates_rotate(mesh: Mesh):
     def replace_root(*clients: str) -> None:
         old = serials(mesh, *clients)
         mesh.system("annotate", "secret", "wherry-mesh-ca", "wherry.io/replace-root=now")
@@ -492,7 +492,7 @@ def test_no_request_fails_when_root_and_certificates_are_replaced(mesh: Mesh):
     assert (seen[DETAILS_BY_TCP].keys(), seen[far].keys()) == ({"200 details-v1"}, {"200 ok"})
 
 
-def test_an_expired_root_is_replaced(mesh: Mesh):
+def test_expired_root_ca_is_replaced(mesh: Mesh):
     old, root = serials(mesh), create_root(SystemClock().now() - ROOT_S - 1)
     data = {"tls.crt": root.certificate.decode(), "tls.key": root.key.decode()}
     mesh.system("patch", "secret", "wherry-mesh-ca", "-p", json.dumps({"stringData": data}))

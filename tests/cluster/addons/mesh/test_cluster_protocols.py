@@ -158,28 +158,28 @@ def settled(kubectl: Kubectl, *target: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", ["declared", "named"])
-def test_between_sidecars(labs: Labs, name: str):
+def test_all_protocols_pass_between_sidecars(labs: Labs, name: str):
     assert settled(labs.mesh, name) == ALL
     assert "ok" not in ask(labs.plain, f"{name}.mesh").values(), "STRICT admits only sidecars"
 
 
-def test_between_sidecars_by_the_address_of_a_pod(labs: Labs):
+def test_all_protocols_pass_between_sidecars_by_pod_ip(labs: Labs):
     assert settled(labs.mesh, labs.mesh.json("pod/server")["status"]["podIP"]) == ALL
 
 
-def test_from_a_sidecar_to_a_pod_without_one(labs: Labs):
+def test_all_protocols_pass_from_a_sidecar_to_a_pod_without_one(labs: Labs):
     assert settled(labs.mesh, "declared.default") == ALL
 
 
 @pytest.mark.parametrize("namespace", ["default", "mesh"])
-def test_through_the_ingress(labs: Labs, namespace: str):
+def test_http_protocols_pass_through_the_ingress(labs: Labs, namespace: str):
     assert settled(labs.plain, labs.ingress, "80", namespace) == ALL_HTTP
 
 
-def test_over_a_link_in_both_directions(labs: Labs):
+def test_all_protocols_pass_over_a_cluster_link_in_both_directions(labs: Labs):
     assert settled(labs.west, "named.default.svc.clusterset.local") == ALL
     assert settled(labs.plain, "declared.default.svc.clusterset.local") == ALL
 
 
-def test_from_a_sidecar_over_a_link(labs: Labs):
+def test_all_protocols_pass_from_a_sidecar_over_a_cluster_link(labs: Labs):
     assert settled(labs.mesh, "declared.default.svc.clusterset.local") == ALL

@@ -199,7 +199,7 @@ def sides(linked) -> tuple[Side, Side]:
     return linked[:2]
 
 
-def test_both_call_each_other_and_five_megabytes_arrive_intact(sides):
+def test_linked_clusters_call_each_other_and_5_mb_arrive_intact(sides):
     east, west = sides
     ranges = [{n["spec"]["podCIDR"] for n in s.kubectl.json("nodes")["items"]} for s in sides]
     assert ranges[0] == ranges[1]
@@ -209,7 +209,7 @@ def test_both_call_each_other_and_five_megabytes_arrive_intact(sides):
         assert [side.ask(node, side.peer, "big") for node in NODES] == [f"{BIG} {BIG}"] * 2
 
 
-def test_why_agrees_with_the_egress_policy_of_a_client(sides):
+def test_why_command_agrees_with_the_clients_egress_network_policy(sides):
     _, west = sides
 
     def why(node: str) -> str:
@@ -240,7 +240,7 @@ def test_why_agrees_with_the_egress_policy_of_a_client(sides):
     west.gets("east", "east")
 
 
-def test_the_near_pods_come_first_and_the_far_ones_when_they_are_gone(sides):
+def test_local_endpoints_are_preferred_and_remote_ones_are_the_fallback(sides):
     for side in sides:
         side.gets("both", side.name)
         assert {side.ask(node, "both") for node in NODES * 4} == {side.name}
@@ -253,7 +253,7 @@ def test_the_near_pods_come_first_and_the_far_ones_when_they_are_gone(sides):
         side.gets("both", side.name, "udp")
 
 
-def test_nothing_but_exports_passes_even_if_the_peer_drops_its_own_rules(sides):
+def test_only_exported_services_are_reachable_even_if_peer_drops_its_rules(sides):
     for side, other in (sides, sides[::-1]):
         assert "not known" in side.ask("node-1", "private")
         spec, node = other.link["spec"], side.gateway
@@ -307,7 +307,7 @@ _UNTRACKED = """table ip untracked {
 }"""
 
 
-def test_a_link_outlives_its_masters_and_the_restart_of_its_gateways(sides):
+def test_cluster_link_survives_master_loss_and_gateway_restarts(sides):
     gateways = {side: side.gateway for side in sides}
     addresses = {s: s.kubectl.json("serviceimport", s.peer)["spec"]["ips"][0] for s in sides}
     for side, node in gateways.items():
@@ -343,7 +343,7 @@ def test_another_node_takes_over_from_a_dead_gateway(sides):
         side.gets(other.name, other.name)
 
 
-def test_a_dead_peer_is_refused_at_once_and_comes_back(sides):
+def test_connections_to_a_dead_peer_are_refused_until_it_recovers(sides):
     for side, other in (sides, sides[::-1]):
         for node in NODES:
             other.lab("cut", node)

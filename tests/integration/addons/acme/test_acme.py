@@ -126,7 +126,7 @@ def on_stage(story):
 
 
 @on_stage
-async def test_http01_passes_every_guard_for_its_path_alone(stage):
+async def test_only_the_http01_challenge_path_bypasses_ingress_access_rules(stage):
     rig = stage.rig
     await rig.secret("users", {"auth": b"ann:{SHA}" + base64.b64encode(bytes(20))})
     key = rsa.generate_private_key(65537, 2048)  # an account that cert-manager has made
@@ -171,7 +171,7 @@ async def test_http01_passes_every_guard_for_its_path_alone(stage):
 
 @on_stage
 @pytest.mark.release
-async def test_a_refused_order_waits_through_a_restart_and_a_renewal_fails_no_request(stage):
+async def test_failed_order_backoff_survives_restart_and_renewal_fails_no_request(stage):
     authority = stage.authority
     authority.zone.unknown.add("web.test")
     await stage.issuer()

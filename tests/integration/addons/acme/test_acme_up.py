@@ -39,7 +39,7 @@ def check_the_definition(kubectl, issuer):
 
 
 @pytest.mark.release
-def test_from_a_refused_order_to_a_certificate_and_to_the_real_cert_manager(tmp_path):
+def test_acme_recovers_from_a_failed_order_and_yields_to_cert_manager(tmp_path):
     (tmp_path / "up").mkdir()
     with pebble(tmp_path) as authority, hollow_cluster(tmp_path / "up", "--enable", "acme") as up:
         kubectl = Kubectl(helm.program("kubectl"), str(up.kubeconfig), "default")

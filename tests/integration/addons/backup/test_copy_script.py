@@ -92,7 +92,9 @@ def flip(pack: Path) -> None:
         ('Thumbs "1"\n2 3 .db', 4096, ""),
     ],
 )
-def test_databases_are_known_by_their_files(pod: Pod, name: str, size: int, database: str) -> None:
+def test_database_type_is_detected_from_file_names(
+    pod: Pod, name: str, size: int, database: str
+) -> None:
     (path := pod.data / name).parent.mkdir(parents=True, exist_ok=True)
     path.touch()
     os.truncate(path, size)
@@ -100,7 +102,7 @@ def test_databases_are_known_by_their_files(pod: Pod, name: str, size: int, data
     assert (outcome.code, outcome.report.database) == (0, database)
 
 
-def test_sqlite_is_known_by_its_content(pod: Pod) -> None:
+def test_sqlite_is_detected_by_file_content(pod: Pod) -> None:
     assert pod("look").report.state == "empty"
     with closing(sqlite3.connect(pod.data / "my notes")) as database:
         database.execute("create table t (a)")
@@ -111,7 +113,7 @@ def test_sqlite_is_known_by_its_content(pod: Pod) -> None:
 
 
 @as_root
-def test_an_attribute_that_cannot_be_written_is_named_and_all_else_is_restored(pod: Pod) -> None:
+def test_unwritable_xattr_is_reported_and_the_rest_is_restored(pod: Pod) -> None:
     with (pod.data / "disk").open("wb") as disk:
         disk.seek(50 << 20)
         disk.write(b"end")
@@ -128,7 +130,7 @@ def test_an_attribute_that_cannot_be_written_is_named_and_all_else_is_restored(p
     assert status.st_blocks * 512 < 10 << 20, "the hole is still one"
 
 
-def test_a_damaged_file_is_named_and_the_others_are_kept_until_that_is_accepted(pod: Pod) -> None:
+def test_restore_reports_a_damaged_file_and_waits_for_acceptance(pod: Pod) -> None:
     pack = pod.photos()
     flip(pack)
     outcome = pod("fill", NAME="new")
@@ -158,7 +160,7 @@ def test_verification_passes_a_good_backup_finds_each_fault_and_leaves_nothing(p
 
 @as_root
 @pytest.mark.release
-def test_without_room_a_verification_only_reads_and_a_restore_leaves_nothing(pod: Pod) -> None:
+def test_on_a_full_disk_verify_only_reads_and_restore_leaves_nothing(pod: Pod) -> None:
     pack = pod.photos()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=680k", "small", pod.data], check=True)
     try:

@@ -30,7 +30,7 @@ def _path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{image.program().parent}")
 
 
-def test_restic_saves_nothing_of_an_input_that_fails(tmp_path: Path) -> None:
+def test_restic_saves_no_snapshot_when_its_input_stream_fails(tmp_path: Path) -> None:
     restic = Restic({"RESTIC_REPOSITORY": bytes(tmp_path), "RESTIC_PASSWORD": b"p\r\n"})
 
     async def half() -> AsyncIterator[bytes]:
@@ -67,7 +67,9 @@ def wherry(*words: str | Path) -> str:
 
 
 @pytest.mark.release
-def test_status_and_why_follow_what_breaks(cluster: HollowCluster, tmp_path: Path) -> None:
+def test_status_and_why_commands_report_backup_failures(
+    cluster: HollowCluster, tmp_path: Path
+) -> None:
     share, config = tmp_path / "share", f"--kubeconfig={cluster.kubeconfig}"
 
     def status() -> str:

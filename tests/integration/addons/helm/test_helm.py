@@ -125,7 +125,7 @@ def test_hooks_run_before_the_pods_are_ready_and_a_slow_release_is_left_running(
 
 
 @pytest.mark.release
-def test_ready_follows_the_objects_after_the_release_is_done(team):
+def test_ready_condition_tracks_the_objects_after_the_release_is_deployed(team):
     allow(team)
     team("create", "-f-", stdin=helm.definition("Gadget", "spec"))
     schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
@@ -147,7 +147,7 @@ def test_ready_follows_the_objects_after_the_release_is_done(team):
 
 
 @pytest.mark.release
-def test_a_rollback_keeps_a_grown_claim_and_says_what_runs(team):
+def test_rollback_keeps_an_expanded_pvc_and_reports_the_running_release(team):
     allow(team)
     mounted = "      volumes: [{name: d, persistentVolumeClaim: {claimName: data}}]\n"
     files = {"templates/app.yaml": helm.WORKLOAD + mounted, "templates/claim.yaml": SIZED_CLAIM}
@@ -192,7 +192,7 @@ def test_a_slow_hook_is_neither_restarted_nor_rolled_back(team, when):
 
 
 @pytest.mark.release
-def test_after_a_failed_hook_only_the_owner_has_the_release_rolled_back(team):
+def test_failed_hook_is_rolled_back_only_with_an_explicit_failure_policy(team):
     allow(team)
     apply(team, "app", chartContent=inline(RUNNING))
     wait_for(team, "app", "Deployed")
@@ -206,7 +206,7 @@ def test_after_a_failed_hook_only_the_owner_has_the_release_rolled_back(team):
 
 
 @pytest.mark.release
-def test_values_in_the_order_of_k3s_from_the_manifests_folder(cluster, system):
+def test_helm_values_are_merged_in_k3s_precedence_order(cluster, system):
     names = ["content", "values", "secret", "config-content", "config-values", "set"]
 
     def level(name):
@@ -249,7 +249,7 @@ def test_values_in_the_order_of_k3s_from_the_manifests_folder(cluster, system):
 
 
 @pytest.mark.release
-def test_outside_kube_system_a_chart_has_the_rights_of_one_account(system, team):
+def test_chart_outside_kube_system_uses_one_service_accounts_permissions(system, team):
     apply(team, "app", chartContent=CONTENT)
     wait_for(team, "app", "ServiceAccountMissing")
     assert "create serviceaccount wherry-helm" in why(team, "app")
@@ -284,7 +284,7 @@ def test_outside_kube_system_a_chart_has_the_rights_of_one_account(system, team)
 
 @pytest.mark.release
 @pytest.mark.needs("docker-registry")
-def test_passwords_and_authorities(team, tmp_path):
+def test_chart_repository_credentials_and_custom_ca_are_used(team, tmp_path):
     allow(team)
     ca = create_ca("charts", now_s=SystemClock().now())
     pair = issue(
@@ -328,7 +328,7 @@ def test_passwords_and_authorities(team, tmp_path):
 
 
 @pytest.mark.release
-def test_definitions_of_a_subchart_that_is_off_are_not_applied(system):
+def test_crds_of_a_disabled_subchart_are_not_applied(system):
     files = {
         "crds/on.yaml": helm.definition("Used"),
         "charts/sub/Chart.yaml": "apiVersion: v2\nname: sub\nversion: 1.0.0\n",
@@ -341,7 +341,7 @@ def test_definitions_of_a_subchart_that_is_off_are_not_applied(system):
 
 
 @pytest.mark.release
-def test_a_failure_that_passes_by_itself_a_dead_helm_and_a_conflict(team, tmp_path):
+def test_release_handles_transient_failure_killed_helm_and_conflict(team, tmp_path):
     allow(team)
     hook = {
         "name": "late.a.test",
@@ -397,7 +397,7 @@ def test_a_failure_that_passes_by_itself_a_dead_helm_and_a_conflict(team, tmp_pa
 
 
 @pytest.mark.release
-def test_the_example_of_the_manual(system, tmp_path):
+def test_documented_helm_example_deploys_a_ready_app(system, tmp_path):
     script = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)[0]
     path = f"{system.program.parent}:{helm.program('helm').parent}:{os.environ['PATH']}"
     settings = [f"PATH={path}", f"KUBECONFIG={system.kubeconfig}", f"HOME={tmp_path}"]

@@ -80,7 +80,7 @@ def test_a_schema_cannot_read_a_file(public):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the other tests then run without root")
-def test_neither_on_a_master_without_root(public):
+def test_helm_cannot_read_host_files_when_run_without_root(public):
     shutil.copy(helm.program("helm"), public)
     (public / "helm").chmod(0o755)
     become = "import os, wherry.addons.helm.helm_cli; os.setgid(65534); os.setuid(65534)"
@@ -115,7 +115,7 @@ def test_a_credential_helper_cannot_be_run(public, monkeypatch):
         assert not ran.exists()
 
 
-def test_helm_has_no_privileges_and_ends_with_its_pass(public):
+def test_helm_runs_unprivileged_and_is_killed_when_its_reconcile_ends(public):
     async def story(jailed):
         with socket.create_server(("127.0.0.1", 0)) as server:
             server.setblocking(False)
@@ -149,7 +149,7 @@ def test_helm_has_no_privileges_and_ends_with_its_pass(public):
 @pytest.mark.parametrize(
     ("script", "reason"), [("", "HelmMissing"), ("#!/bin/sh\n", "CannotConfine")]
 )
-def test_no_helm_or_one_that_is_a_wrapper(tmp_path, monkeypatch, script, reason):
+def test_missing_or_wrapper_helm_binary_blocks_with_a_reason(tmp_path, monkeypatch, script, reason):
     monkeypatch.setenv("PATH", str(tmp_path))
     if script:
         (tmp_path / "helm").write_text(script)

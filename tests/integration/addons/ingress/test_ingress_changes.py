@@ -49,7 +49,7 @@ def processes(rig: Rig) -> list[Path]:
     return found
 
 
-def test_no_connection_is_dropped_and_none_keeps_the_old_rules():
+def test_config_reload_drops_no_connection_and_applies_new_rules_to_all():
     async def main():
         async with ingress_rig() as rig, rig.running():
             await rig.switch("c")
@@ -96,7 +96,7 @@ def test_haproxy_and_the_controller_restart_while_every_master_is_dead(capfd):
     asyncio.run(main())
 
 
-def test_the_last_rules_stay_while_the_archive_is_torn_or_refused(capfd):
+def test_last_good_rules_stay_while_the_config_is_truncated_or_invalid(capfd):
     async def main():
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("a")
@@ -135,7 +135,7 @@ def test_a_certificate_that_only_haproxy_refuses_holds_up_no_change(capfd):
     assert capfd.readouterr().err.count("gives way to the default certificate") == 1
 
 
-def test_only_trusted_proxies_name_the_client_and_the_scheme():
+def test_x_forwarded_headers_are_accepted_only_from_trusted_proxies():
     async def main():
         async with ingress_rig() as rig:
             data = {"trustedProxies": "127.0.0.1, 198.51.100.0/24\nnonsense"}
@@ -161,7 +161,7 @@ def test_only_trusted_proxies_name_the_client_and_the_scheme():
     asyncio.run(main())
 
 
-def test_many_slow_or_invalid_expressions_cost_others_neither_connections_nor_changes():
+def test_slow_or_invalid_path_regexes_do_not_disturb_other_ingresses():
     async def main():
         async with ingress_rig() as rig:
             texts = [f"/([a-z]+-?)+{n}$" for n in range(200)] + [f"/{n}/(" for n in range(50)]
@@ -180,7 +180,7 @@ def test_many_slow_or_invalid_expressions_cost_others_neither_connections_nor_ch
     asyncio.run(main())
 
 
-def test_a_controller_that_stops_answers_on_its_open_connections():
+def test_stopping_controller_still_answers_on_open_connections():
     async def main():
         async with ingress_rig() as rig, AsyncExitStack() as running:
             await rig.put("Ingress", "all", spec={"defaultBackend": to("a")})
@@ -196,7 +196,7 @@ def test_a_controller_that_stops_answers_on_its_open_connections():
     asyncio.run(main())
 
 
-def test_default_backends_serve_their_own_hosts_and_one_of_them_the_rest():
+def test_default_backends_serve_their_own_hosts_and_one_is_the_catch_all():
     async def main():
         async with ingress_rig() as rig:
             paths = [{"path": "/a", "pathType": "Prefix", "backend": to("a")}]
@@ -237,7 +237,7 @@ def test_grpc_passes_through():
         server.stop(None).wait()
 
 
-def test_a_deleted_gateway_leaves_nothing_and_what_others_wrote_stays():
+def test_deleted_gateway_is_cleaned_up_and_third_party_objects_are_kept():
     async def main():
         async with ingress_rig() as rig:
             service, crd = "kube-system/wherry-ingress", f"gateways.{GROUP}"

@@ -60,7 +60,7 @@ def location(port):
     return None
 
 
-def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
+def test_ingress_flag_enables_routing_end_to_end(cluster, tmp_path, capfd):
     def get(kind, name, namespace="default"):
         status, found = cluster.ask(kind.path(namespace, name))
         return found if status == 200 else {}

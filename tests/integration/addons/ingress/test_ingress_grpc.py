@@ -17,7 +17,7 @@ OPTIONS = [("grpc.enable_http_proxy", 0), ("grpc.ssl_target_name_override", HOST
 
 
 @pytest.mark.parametrize(("client_tls", "backend"), [(True, "GRPC"), (False, "GRPCS")])
-def test_every_kind_of_call_passes(client_tls: bool, backend: str):
+def test_unary_and_streaming_grpc_calls_pass_through_haproxy(client_tls: bool, backend: str):
     ca = create_ca("test", now_s=CLOCK.now())
     pair = issue(ca, Subject(HOST, hosts=(HOST,), server=True), now_s=CLOCK.now())
 

@@ -50,7 +50,7 @@ ANNOTATIONS = {
 ODD = [*"\"'\\%]$?#,{}-é \t\n", "%[", "$1", "${uri}", "$http_a", "if", "99999999", "", ""]
 
 
-def test_haproxy_compiles_what_is_accepted(tmp_path):
+def test_haproxy_compiles_every_regex_the_controller_accepts(tmp_path):
     rng, pieces = Random(1), PIECES.split()
     texts = {
         "".join(rng.choices(pieces, k=rng.randint(1, 7)))

@@ -148,7 +148,7 @@ def test_new_sessions_follow_the_weights_and_rules_share_none(run, rig):
     run(main())
 
 
-def test_the_cookie(run, rig):
+def test_session_cookie_follows_session_persistence_settings(run, rig):
     async def main():
         lasting = {"absoluteTimeout": "1h", "cookieConfig": {"lifetimeType": "Permanent"}}
         plain = rule({"blue": 1}, "/cart/", sessionName="s")
@@ -195,7 +195,7 @@ def test_a_session_that_has_expired_follows_the_weights(run, rig):
     run(main())
 
 
-def test_a_session_outlives_its_pod_in_its_version_and_its_version_in_another(run, rig):
+def test_session_fails_over_within_its_version_then_to_another_version(run, rig):
     async def main():
         await rig.backend("old-1", "old")
         await route(rig, "gone", rule({"old": 1}))

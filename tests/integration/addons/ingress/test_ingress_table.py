@@ -156,7 +156,7 @@ def problems(status: dict) -> set[str]:
 
 
 @pytest.mark.parametrize("name", INGRESSES)
-def test_ingress(run, rig, name):
+def test_ingress_cases_route_requests_and_report_status_and_events(run, rig, name):
     run(check_requests(rig, name, INGRESSES[name]))
     about = (e for e in rig.api.objects(kinds.EVENT) if e["involvedObject"]["name"] == name)
     events = {each["reason"]: each["message"] for each in about}
@@ -167,7 +167,7 @@ def test_ingress(run, rig, name):
 
 
 @pytest.mark.parametrize("name", ROUTES)
-def test_route(run, rig, name):
+def test_http_route_cases_route_requests_and_report_conditions(run, rig, name):
     run(check_requests(rig, name, ROUTES[name]))
     route = rig.get("HTTPRoute", name)
     parents = route["status"]["parents"]
@@ -176,7 +176,7 @@ def test_route(run, rig, name):
 
 
 @pytest.mark.parametrize("name", GATEWAYS)
-def test_gateway(rig, name):
+def test_gateway_cases_report_conditions_and_addresses(rig, name):
     status = rig.get("Gateway", name)["status"]
     of_listeners = {
         f"{each['name']} {why}" for each in status["listeners"] for why in problems(each)

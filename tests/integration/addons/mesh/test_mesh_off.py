@@ -26,7 +26,7 @@ POD = {
 }
 
 
-def test_up_status_and_why_tell_what_remains(tmp_path):
+def test_up_status_and_why_report_leftovers_after_mesh_is_disabled(tmp_path):
     port, log = first_port(random.Random()), tmp_path / "up.log"
 
     @contextmanager

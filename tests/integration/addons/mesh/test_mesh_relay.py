@@ -35,7 +35,7 @@ async def answer_to(rig, user, group) -> grpc.StatusCode:
         return await stream.open_xds_stream(channel).code()
 
 
-def test_a_node_serves_its_own_pods_and_goes_on_without_pilot(tmp_path_factory):
+def test_node_relay_serves_xds_to_its_own_pods_even_without_pilot(tmp_path_factory):
     async def story():
         async with AsyncExitStack() as stack:
             rig = Rig(tmp_path_factory.mktemp("m"), stack, [])

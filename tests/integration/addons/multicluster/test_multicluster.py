@@ -66,7 +66,7 @@ def said(client, what, type_, reason):
     return message(client.wait(what, message, timeout=180))[0]
 
 
-def test_what_cannot_be_exported_or_imported_says_why(client):
+def test_invalid_service_export_or_import_reports_a_reason(client):
     client.apply(
         make("v1", "Service", "db", spec={"clusterIP": "None"}),
         make("v1", "Service", "out", spec={"type": "ExternalName", "externalName": "a.test"}),
@@ -93,7 +93,7 @@ def test_what_cannot_be_exported_or_imported_says_why(client):
     client.delete("serviceexport/web", namespace="full")
 
 
-def test_the_commands_refuse_what_cannot_work(wherry, client):
+def test_cluster_link_commands_reject_invalid_input(wherry, client):
     text = wherry("link", "a", "--endpoint", "a.test", "--endpoint", "[2001:db8::1]:9").strip()
     assert parse(text).endpoints == ("a.test:51830", "[2001:db8::1]:9")
     foreign = InvitationToken("f" * 16, KEY, KEY, ("a.test:1",), 1 << 35)
@@ -134,7 +134,7 @@ def test_the_commands_refuse_what_cannot_work(wherry, client):
     client.wait("secret/wherry-multicluster", "delete", namespace="kube-system")
 
 
-def test_from_the_token_to_the_switch(cluster, wherry, client):
+def test_cluster_link_lifecycle_from_join_token_to_disabling_the_add_on(cluster, wherry, client):
     def report(**status):
         node = client.wait("clusterlink/west", lambda found: found["status"]["gateway"]["node"])
         status["report"] |= {"node": node["status"]["gateway"]["node"], "address": "10.244.9.1"}

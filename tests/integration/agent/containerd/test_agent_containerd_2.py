@@ -38,7 +38,7 @@ def mounts(*names: str, **more) -> list[dict]:
     return [{"name": name, "mountPath": f"/{name}", **more} for name in names]
 
 
-def test_a_user_namespace_with_volumes_and_unmasked_proc(play: Play) -> None:
+def test_user_namespace_pod_gets_volumes_and_unmasked_proc(play: Play) -> None:
     async def scenario(world: World) -> None:
         await world.put(SECRET, "s", data={"k": "dgo="})
         said = await output(
@@ -105,7 +105,7 @@ def test_recursive_read_only_covers_a_mount_below(play: Play) -> None:
     play(scenario)
 
 
-def test_strict_groups_a_cdi_device_and_the_pause_image(play: Play) -> None:
+def test_strict_groups_policy_cdi_device_and_pause_image_work(play: Play) -> None:
     class Device(PodPlugin):
         async def container_edits(self, *_) -> ContainerEdits:
             return ContainerEdits(cdi_devices=("example.test/gpu=a",))

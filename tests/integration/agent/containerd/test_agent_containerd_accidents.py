@@ -62,7 +62,7 @@ def full(disk: Path) -> Iterator[None]:
     (disk / "filler").unlink()
 
 
-def test_a_dead_share_holds_up_only_its_pods(play: Play, tmp_path: Path) -> None:
+def test_hung_network_share_blocks_only_the_pods_that_use_it(play: Play, tmp_path: Path) -> None:
     share = tmp_path / "nas"
     (share / "media").mkdir(parents=True)
 
@@ -97,7 +97,7 @@ def test_a_dead_share_holds_up_only_its_pods(play: Play, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(("fault", "remedy"), [(read_only, "remount"), (full, "free space")])
-def test_an_agent_says_that_its_disk_takes_no_writes(
+def test_agent_reports_a_read_only_disk_in_a_node_condition(
     play: Play, disk, fault, remedy, caplog
 ) -> None:
     caplog.set_level("INFO")

@@ -134,7 +134,7 @@ SPECS = {
 }
 
 
-def test_each_cause_has_its_event(play: Play) -> None:
+def test_each_pod_start_failure_emits_its_event(play: Play) -> None:
     assert [cause for cause, _, _ in ROWS] == list(SPECS)
 
     async def scenario(world: World) -> None:

@@ -14,7 +14,7 @@ from wherry.api.kinds import CONFIG_MAP, POD, SECRET, SERVICE
 END = "this is the end of the log"
 
 
-def test_environment(play: Play) -> None:
+def test_container_env_resolves_values_references_and_field_refs(play: Play) -> None:
     async def scenario(world: World) -> None:
         secret = base64.b64encode(b"s3cret").decode()
         await world.put(CONFIG_MAP, "cm", data={"k": "from-map", "OTHER": "o"})
@@ -73,7 +73,7 @@ def test_a_missing_config_map_is_waited_for(play: Play) -> None:
     play(scenario)
 
 
-def test_volumes(play: Play) -> None:
+def test_container_sees_the_contents_of_its_volumes(play: Play) -> None:
     async def scenario(world: World) -> None:
         await world.put(CONFIG_MAP, "files", data={"a": "1", "b": "2"})
         await world.put(CONFIG_MAP, "kube-root-ca.crt", data={"ca.crt": "CA"})
@@ -132,7 +132,7 @@ def test_volumes(play: Play) -> None:
     play(scenario)
 
 
-def test_limits_security_and_dns(play: Play) -> None:
+def test_container_gets_its_limits_security_context_and_dns_config(play: Play) -> None:
     async def scenario(world: World) -> None:
         script = (
             "id -u; cat /proc/self/status; "
@@ -185,7 +185,7 @@ def test_limits_security_and_dns(play: Play) -> None:
     play(scenario)
 
 
-def test_running_out_of_memory_is_said(play: Play) -> None:
+def test_oom_kill_is_reported_in_container_status(play: Play) -> None:
     async def scenario(world: World) -> None:
         limits = {"resources": {"limits": {"memory": "16Mi"}}}
         name = await world.run("tail /dev/zero", container=limits, restartPolicy="Never")
@@ -196,7 +196,7 @@ def test_running_out_of_memory_is_said(play: Play) -> None:
     play(scenario)
 
 
-def test_a_running_container_gets_other_limits(play: Play) -> None:
+def test_in_place_resize_changes_a_running_containers_limits(play: Play) -> None:
     async def scenario(world: World) -> None:
         small = {"limits": {"cpu": "200m", "memory": "64Mi"}}
         script = (

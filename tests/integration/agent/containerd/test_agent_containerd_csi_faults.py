@@ -126,7 +126,9 @@ def test_a_pod_ends_while_unstage_fails_and_the_node_finishes_later(with_driver,
 @pytest.mark.parametrize(
     ("code", "undone"), [(Code.INVALID_ARGUMENT, False), (Code.DEADLINE_EXCEEDED, True)]
 )
-def test_only_a_stage_that_may_have_worked_is_undone(with_driver, faults, code, undone):
+def test_failed_stage_is_unstaged_only_if_its_outcome_is_uncertain(
+    with_driver, faults, code, undone
+):
     async def story(world, m):
         faults.failing["NodeStageVolume"] = code
         await start(m)
@@ -138,7 +140,7 @@ def test_only_a_stage_that_may_have_worked_is_undone(with_driver, faults, code, 
     with_driver(story)
 
 
-def test_a_waiting_pod_follows_a_csi_driver_that_comes_late(with_driver, faults):
+def test_waiting_pod_picks_up_a_csi_driver_object_created_late(with_driver, faults):
     async def story(world, m):
         faults.failing["ControllerPublishVolume"] = Code.UNIMPLEMENTED
         await start(m)
@@ -157,7 +159,7 @@ def test_a_waiting_pod_follows_a_csi_driver_that_comes_late(with_driver, faults)
 
 @pytest.mark.release
 @pytest.mark.parametrize("code", [Code.INTERNAL, Code.DEADLINE_EXCEEDED])
-def test_a_volume_lives_its_life_although_every_call_fails_once(with_driver, faults, code):
+def test_csi_volume_lifecycle_completes_although_every_call_fails_once(with_driver, faults, code):
     async def story(world, m):
         await start(m)
         await running(m)
@@ -258,7 +260,7 @@ def resize_state(claims):
     ), "NodeResizeError" in conditions
 
 
-def test_a_claim_shows_how_the_expansion_on_the_node_fails(with_driver, faults):
+def test_pvc_status_reports_node_expansion_failures(with_driver, faults):
     async def story(world, m):
         await start(m)
         await running(m)
@@ -310,7 +312,7 @@ async def start_on_local(m, local):
     await running(m)
 
 
-def test_a_local_directory_has_the_size_that_its_owner_names(play, tmp_path):
+def test_local_directory_pvc_expands_to_the_capacity_set_on_its_pv(play, tmp_path):
     async def story(world, m):
         await start_on_local(m, {"path": str(tmp_path)})
         await m.patch(VOLUME, "disk", spec={"capacity": {"storage": "640Mi"}})
@@ -325,7 +327,7 @@ def test_a_local_directory_has_the_size_that_its_owner_names(play, tmp_path):
 
 
 @pytest.mark.needs("mkfs.xfs")
-def test_the_file_system_on_a_local_device_grows_once_the_device_has(play, tmp_path):
+def test_local_device_file_system_expands_after_the_device_grows(play, tmp_path):
     async def story(world, m):
         await start_on_local(m, {"path": device, "fsType": "xfs"})
         [mounted] = (world.host.directory / "agent/pods").glob("*/volumes/*local-volume/disk")

@@ -53,7 +53,7 @@ def test_exec_and_port_forward_are_tunnelled(play: Play) -> None:
     play(scenario)
 
 
-def test_a_container_for_debugging_sees_the_processes_of_its_target(play: Play) -> None:
+def test_ephemeral_debug_container_sees_its_targets_processes(play: Play) -> None:
     async def scenario(world: World) -> None:
         # A shell that forks would be seen twice, for the moment before its child is a program.
         name = await world.run("exec sleep 12345")
@@ -85,7 +85,7 @@ def test_a_container_for_debugging_sees_the_processes_of_its_target(play: Play) 
     play(scenario)
 
 
-def test_the_door_is_for_the_api_server_only(play: Play) -> None:
+def test_agent_server_admits_only_the_api_server(play: Play) -> None:
     async def scenario(world: World) -> None:
         name = await world.run("echo x; sleep 1000")
         await world.until(name, ready)

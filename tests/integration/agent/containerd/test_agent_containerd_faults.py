@@ -48,7 +48,7 @@ def test_a_killed_agent_readopts_everything(play: Play) -> None:
     play(scenario)
 
 
-def test_a_pod_restored_during_its_removal_starts_by_itself(play: Play) -> None:
+def test_pod_restored_during_its_removal_starts_again(play: Play) -> None:
     async def scenario(world: World) -> None:
         name = await world.run()
         saved = await world.until(name, ready)
@@ -60,7 +60,7 @@ def test_a_pod_restored_during_its_removal_starts_by_itself(play: Play) -> None:
     play(scenario)
 
 
-def test_with_all_masters_dead_a_fresh_agent_restarts_what_crashes(play: Play) -> None:
+def test_restarted_agent_restarts_crashed_containers_without_any_master(play: Play) -> None:
     async def scenario(world: World) -> None:
         await world.put(CONFIG_MAP, "needed", data={"k": "kept"})
         ref = {"configMapKeyRef": {"name": "needed", "key": "k"}}
@@ -89,7 +89,7 @@ def test_with_all_masters_dead_a_fresh_agent_restarts_what_crashes(play: Play) -
     play(scenario)
 
 
-def test_a_containerd_that_says_nothing_has_not_refused(containerd: ContainerdHost) -> None:
+def test_hung_containerd_counts_as_unavailable_not_as_a_refusal(containerd: ContainerdHost) -> None:
     async def main() -> None:
         async with CriRuntime(containerd.endpoint) as runtime:
             await runtime.version()
@@ -174,7 +174,7 @@ def test_pods_run_again_after_a_reboot_while_every_master_is_dead(play: Play) ->
     play(scenario)
 
 
-def test_containerd_may_die_and_return(play: Play) -> None:
+def test_pods_keep_running_across_a_containerd_restart(play: Play) -> None:
     async def scenario(world: World) -> None:
         stays = await world.run()
         ends = await world.run(

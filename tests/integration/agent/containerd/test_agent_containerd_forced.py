@@ -44,7 +44,7 @@ async def successor_waits(world, why, **spec):
     await world.until(name, runs)
 
 
-def test_a_host_port(play):
+def test_host_port_of_a_force_deleted_pod_is_held_until_its_sandbox_ends(play):
     ports = {"ports": [{"containerPort": 80, "hostPort": 8080}]}
 
     async def story(world):
@@ -54,7 +54,7 @@ def test_a_host_port(play):
     play(story)
 
 
-def test_a_device(play):
+def test_device_of_a_force_deleted_pod_is_held_until_its_sandbox_ends(play):
     limits = {"resources": {"limits": {RESOURCE: "1"}}}
 
     async def story(world):
@@ -73,7 +73,7 @@ def test_a_device(play):
     play(story)
 
 
-def test_an_address_a_volume_and_the_mesh(play):
+def test_force_deleted_pod_keeps_ip_volume_and_mesh_rules_while_it_runs(play):
     async def story(world):
         sidecar = {"name": mesh.SIDECAR, "image": BUSYBOX, "command": ["sh", "-c", FOREVER]}
         volumes = {
@@ -107,7 +107,7 @@ def test_an_address_a_volume_and_the_mesh(play):
     play(story)
 
 
-def test_runningpods_lists_what_the_runtime_runs_and_a_metric_counts_the_ends(play):
+def test_runningpods_lists_runtime_pods_and_metric_counts_terminations(play):
     async def story(world):
         ended = await world.run("exit 77", restartPolicy="Never")
         await world.until(ended, lambda pod: phase(pod) == "Failed")

@@ -13,7 +13,7 @@ LATE_S = 600
 """A grace period that no test waits for: whoever needs all of it fails."""
 
 
-def test_a_pod_runs_logs_and_goes(play: Play) -> None:
+def test_pod_runs_writes_logs_and_is_deleted(play: Play) -> None:
     async def scenario(world: World) -> None:
         name = await world.run(f"echo hello; echo there; {FOREVER}")
         pod = await world.until(name, ready)
@@ -70,7 +70,7 @@ def test_crashes_are_restarted_with_back_off_and_previous_logs(play: Play) -> No
     play(scenario)
 
 
-def test_ends_failures_and_last_words(play: Play) -> None:
+def test_exit_codes_start_errors_and_termination_messages_are_reported(play: Play) -> None:
     async def scenario(world: World) -> None:
         good = await world.run("echo done > /dev/termination-log", restartPolicy="Never")
         bad = await world.run("exit 4", restartPolicy="Never")
@@ -111,7 +111,7 @@ def test_init_containers_go_first_and_in_order(play: Play) -> None:
     play(scenario)
 
 
-def test_probes(play: Play) -> None:
+def test_probes_restart_containers_and_set_readiness(play: Play) -> None:
     async def scenario(world: World) -> None:
         serve = "mkdir -p /www; httpd -h /www -p 8080; "
         live = await world.run(
@@ -150,7 +150,7 @@ def test_probes(play: Play) -> None:
     play(scenario)
 
 
-def test_a_pod_is_told_to_end_after_its_hook(play: Play) -> None:
+def test_sigterm_is_sent_after_the_pre_stop_hook(play: Play) -> None:
     async def scenario(world: World) -> None:
         def write(text: str) -> Json:
             return {"exec": {"command": ["sh", "-c", f"echo {text} >> /v/log"]}}
@@ -168,7 +168,7 @@ def test_a_pod_is_told_to_end_after_its_hook(play: Play) -> None:
     play(scenario)
 
 
-def test_a_pod_that_will_not_end_is_killed_after_a_grace_that_may_be_shortened(play: Play) -> None:
+def test_pod_ignoring_sigterm_is_killed_after_a_shortened_grace_period(play: Play) -> None:
     async def scenario(world: World) -> None:
         name = await world.run("trap '' TERM; while :; do sleep 0.1; done")
         await world.until(name, ready)

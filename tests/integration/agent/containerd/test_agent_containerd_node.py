@@ -30,7 +30,7 @@ def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def test_a_static_pod_and_its_mirror(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_static_pod_runs_and_gets_a_mirror_pod(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wherry.agent.node.static.pods.POLL_S", 0.05)
     monkeypatch.setattr("wherry.agent.node.known_services.FIRST_ANSWER_S", 0.05)
 
@@ -88,7 +88,7 @@ def test_a_static_pod_and_its_mirror(play: Play, monkeypatch: pytest.MonkeyPatch
     play(scenario)
 
 
-def test_a_container_gets_profile_group_names_and_variables(play: Play) -> None:
+def test_container_gets_seccomp_profile_groups_host_names_and_env(play: Play) -> None:
     async def scenario(world: World) -> None:
         profile = world.host.directory / "agent/seccomp/profiles/no-mkdir.json"
         profile.parent.mkdir(parents=True)
@@ -128,7 +128,7 @@ def test_a_container_gets_profile_group_names_and_variables(play: Play) -> None:
 
 
 @pytest.mark.parametrize("tasks", [1, 2], ids=["sandbox", "container"])
-def test_a_pod_that_is_deleted_while_it_is_made_leaves_nothing(play: Play, tasks: int) -> None:
+def test_pod_deleted_during_sandbox_creation_leaves_nothing(play: Play, tasks: int) -> None:
     async def scenario(world: World) -> None:
         directory = world.host.directory
         name = await world.run()

@@ -12,7 +12,9 @@ from wherry.host.policy_request import CHECKPOINT, ENFORCED, PolicyRequest
 from wherry.proxy.policy.server import serve
 
 
-def test_a_new_pod_waits_for_the_proxy(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_pod_waits_until_the_proxy_enforces_its_network_policies(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(policy_gate, "CONNECT_S", 0.3)
 
     async def story(w: World) -> None:
@@ -42,7 +44,7 @@ def test_a_new_pod_waits_for_the_proxy(play: Play, monkeypatch: pytest.MonkeyPat
     play(story)
 
 
-def test_the_proxy_is_told_of_a_sandbox_whose_pod_is_gone(play: Play) -> None:
+def test_ip_of_a_deleted_pods_running_sandbox_is_reported_as_in_use(play: Play) -> None:
     async def story(w: World) -> None:
         directory, agent = w.host.directory / "forced", w.agent.agent
         agent.plugins.append(

@@ -46,7 +46,7 @@ async def evicted(world: World, name: str) -> str:
     return str(status["message"])
 
 
-def test_the_pod_that_takes_too_much_is_evicted_and_no_other(play: Play) -> None:
+def test_only_the_pod_that_overuses_resources_is_evicted(play: Play) -> None:
     async def scenario(world: World) -> None:
         root = world.host.directory / "small"
         root.mkdir()
@@ -117,7 +117,7 @@ def test_limits_shrink_but_not_below_what_is_used(play: Play) -> None:
     play(scenario)
 
 
-def test_a_container_gets_the_new_limits_of_its_pod(play: Play) -> None:
+def test_pod_level_resize_updates_container_limits(play: Play) -> None:
     async def scenario(world: World) -> None:
         async def resize(cpu: str, memory: str) -> Json:
             resources = {"limits": {"cpu": cpu, "memory": memory}}
@@ -150,7 +150,7 @@ def test_a_container_gets_the_new_limits_of_its_pod(play: Play) -> None:
     play(scenario)
 
 
-def test_a_pod_with_a_device_as_operators_see_it(play: Play) -> None:
+def test_pod_with_a_device_shows_up_in_agent_metrics(play: Play) -> None:
     async def sample(world: World, path: str, name: str, **labels: str) -> float:
         families = text_string_to_metric_families((await world.ask(path))[1])
         named = (s for family in families for s in family.samples if s.name == name)

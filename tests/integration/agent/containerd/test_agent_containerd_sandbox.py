@@ -36,7 +36,7 @@ def test_no_container_starts_without_its_volume(play: Play, volume: str, sandbox
     play(story)
 
 
-def test_only_a_network_namespace_of_no_sandbox_is_removed(play: Play, monkeypatch) -> None:
+def test_only_orphaned_network_namespaces_are_removed(play: Play, monkeypatch) -> None:
     async def story(w: World) -> None:
         await w.until(await w.run(), lambda pod: phase(pod) == "Running")
         runtime = w.agent.agent.runtime

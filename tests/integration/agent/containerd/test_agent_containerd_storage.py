@@ -37,7 +37,7 @@ from wherry.api.kinds import (
 OWNED = {"runAsUser": 1000, "fsGroup": 2000}
 
 
-def test_a_removal_never_crosses_a_mount(containerd: ContainerdHost) -> None:
+def test_directory_removal_never_crosses_a_mount_point(containerd: ContainerdHost) -> None:
     mounter, base = LinuxMounter(), containerd.directory
     host, volume = base / "host", base / "volume"
     for directory in (host, volume / "a b/mounted"):
@@ -78,7 +78,7 @@ def test_a_tmpfs_stays_out_of_swap_where_the_kernel_can(containerd: ContainerdHo
     assert ("noswap" in options) == can
 
 
-def test_nested_and_unused_volumes_under_a_strict_umask(play: Play) -> None:
+def test_nested_and_unused_volumes_work_under_a_strict_umask(play: Play) -> None:
     async def scenario(world: World) -> None:
         await world.kill()
         os.umask(0o077)
@@ -111,7 +111,7 @@ def test_nested_and_unused_volumes_under_a_strict_umask(play: Play) -> None:
         os.umask(before)
 
 
-def test_a_new_agent_shows_a_running_pods_data_at_the_kubelets_paths(play: Play) -> None:
+def test_restarted_agent_exposes_running_pods_volumes_at_kubelet_paths(play: Play) -> None:
     async def story(world: World, m: Masters) -> None:
         await m.create(CLAIM, "data", spec=claim_spec())
         script = f"echo a > /v/file; echo b > /scratch/file; {FOREVER}"
@@ -179,7 +179,7 @@ def test_local_path_data_outlives_a_reboot_without_masters(play: Play) -> None:
     with_masters(play, story)
 
 
-def test_static_volumes_on_a_host_path_and_a_device(play: Play, tmp_path: Path) -> None:
+def test_static_pvs_on_a_host_path_and_a_device_are_mounted(play: Play, tmp_path: Path) -> None:
     async def story(world: World, m: Masters) -> None:
         terms = [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]
         local = {
@@ -238,7 +238,7 @@ class Recorder(grpc.ServerInterceptor):
         return handler._replace(unary_unary=call)
 
 
-def test_the_life_of_a_csi_volume(play: Play, containerd: ContainerdHost) -> None:
+def test_csi_volume_lifecycle_works_end_to_end(play: Play, containerd: ContainerdHost) -> None:
     example, calls = runpy.run_path(str(EXAMPLE)), Recorder()
     name, data = example["NAME"], containerd.directory / "csi"
     socket = containerd.directory / "agent/plugins_registry/csi.sock"

@@ -72,7 +72,7 @@ async def ask_all() -> dict[str, tuple[str, str]]:
     return found
 
 
-def test_a_name_is_refused_by_its_address_and_a_circle_ends(tmp_path):
+def test_names_resolving_to_forbidden_addresses_and_loops_are_rejected(tmp_path):
     async def main():
         async with lab(tmp_path, 1) as made:
             (host,) = made.hosts

@@ -80,7 +80,7 @@ def run(tmp_path, caplog):
     ] == []
 
 
-def test_mutual_tls_and_its_modes(run):
+def test_peer_authentication_modes_control_mutual_tls(run):
     async def story(s):
         for to in ({}, {"to": s.v1.address, "port": 8080}):
             seen = await s.until({"status": "200"}, **to)
@@ -115,7 +115,7 @@ def test_mutual_tls_and_its_modes(run):
     run(story)
 
 
-def test_ipv6(run):
+def test_sidecars_route_to_an_ipv6_service(run):
     async def story(s):
         six = service("six", "fd96::1", ipFamilies=["IPv6"], selector={"app": "web"})
         at = endpoints(six, [s.v2.body]) | {"addressType": "IPv6"}
@@ -138,7 +138,7 @@ POLICIES = """
 """
 
 
-def test_policies(run):
+def test_authorization_policies_allow_and_deny_requests(run):
     async def story(s):
         deny, allow = yaml.safe_load(POLICIES)
         await s.rig.put(
@@ -221,7 +221,7 @@ rules:
 """
 
 
-def test_routes(run):
+def test_http_routes_rewrite_and_redirect_requests(run):
     async def story(s):
         await s.rig.put(obj("HTTPRoute", "web", HTTP_ROUTE))
         await s.until({"path": "/c?q", ">x": "y"}, "/a/c?q")
@@ -294,7 +294,7 @@ VARIABLES = [
 ]
 
 
-def test_paths_and_headers_mean_what_they_mean_to_istio(run):
+def test_virtual_service_paths_and_headers_behave_as_in_istio(run):
     async def story(s):
         spec = AS_IN_ISTIO.replace("VARIABLES", " ".join(f"%{each}%" for each in VARIABLES))
         await s.rig.put(obj("VirtualService", "web", spec))
@@ -351,7 +351,7 @@ def test_a_policy_closes_the_connections_of_its_port_only(run):
     run(story)
 
 
-def test_no_request_fails_while_things_change(run):
+def test_no_request_fails_during_mesh_configuration_changes(run):
     async def story(s):
         outcomes = Counter()
 

@@ -62,7 +62,7 @@ def as_envoy(address: str, source: str) -> str:
         return client.recv(100).decode()
 
 
-def test_where_each_connection_ends(tmp_path):
+def test_redirect_rules_send_each_connection_to_envoy_or_the_app(tmp_path):
     async def ends(answer) -> str:
         return (await answer).split()[0]
 

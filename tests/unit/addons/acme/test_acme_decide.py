@@ -87,14 +87,14 @@ OTHERS = {HostClaim("a.test", ("other",))}
         ({"served": OTHERS, "issuers": {"ca": issuer(trusted="m, n")}}, False, "Pending"),
     ],
 )
-def test_the_state_of_a_certificate(given, ready, reason):
+def test_ready_condition_and_reason_follow_from_certificate_state(given, ready, reason):
     decision = decided(**given)
     condition = decision.status["conditions"][0]
     assert (condition["status"], condition["reason"]) == (str(ready), reason)
     assert decision.due == (reason == "Pending")
 
 
-def test_orders_that_fail_get_rarer_and_a_changed_one_is_made_at_once():
+def test_failed_orders_back_off_and_a_changed_order_starts_at_once():
     old, minutes, issuers = NEW, [], {"ca": issuer()}
     for minute in range(0, 1500, 2):
         decision = decided(old, now_s=NOW + 60 * minute, issuers=issuers)
@@ -108,7 +108,7 @@ def test_orders_that_fail_get_rarer_and_a_changed_one_is_made_at_once():
     assert record_order_attempt(last, decision.order, NOW + 60 * DAY).attempts == 1
 
 
-def test_status_warns_of_a_failure_and_of_a_certificate_that_nobody_renews():
+def test_status_warns_of_a_failed_order_and_of_an_unrenewable_certificate():
     def said(days, **given):
         status = msgspec.convert(decided(secrets=held(), **given).status, CertificateStatus)
         return failing_certificate_line(
@@ -132,7 +132,7 @@ def test_status_warns_of_a_failure_and_of_a_certificate_that_nobody_renews():
         ("delegated.example", ""),
     ],
 )
-def test_whose_a_host_is(host, other):
+def test_host_ownership_follows_from_ingresses_and_routes(host, other):
     route = "{metadata: {namespace: b}, spec: {hostnames: [%s], parentRefs: [{namespace: %s}]}}"
     served = collect_host_claims(
         [view(Ingress, "{metadata: {namespace: a}, spec: {rules: [{host: a.test}, {}]}}")],
@@ -150,7 +150,7 @@ def test_whose_a_host_is(host, other):
     assert find_rival_namespace("n", host, served) == other
 
 
-def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
+def test_restricted_namespace_gets_certificates_only_for_hosts_it_routes():
     meta = "metadata: {namespace: a, annotations: {cert-manager.io/cluster-issuer: ca}}"
     tls = "[{hosts: [a.test], secretName: own}, {hosts: [shop.test], secretName: other}]"
     rules = "[{host: a.test}, {host: '*.test'}]"
@@ -169,7 +169,7 @@ def test_a_fenced_namespace_holds_and_orders_only_the_hosts_that_it_routes():
     assert "fenced, so shop.test must be" in warning.message
 
 
-def test_hosts_of_one_secret_are_merged_and_what_is_left_out_is_named():
+def test_hosts_of_one_secret_are_merged_and_skipped_entries_get_warnings():
     tls = "[{secretName: s, hosts: [a.test]}, {secretName: t}, {hosts: [c.test]}, {secretName: u, hosts: [-x]}]"
     listeners = "[{name: l, hostname: b.test, tls: {certificateRefs: [{name: s}, {name: v, namespace: m}]}}]"
     found, warnings = collect_desired_certificates(
@@ -230,6 +230,6 @@ WEBHOOK = (
         ({"solvers": WEBHOOK % ("ovh", "f")}, "A_FILE is not allowed"),
     ],
 )
-def test_an_issuer_is_refused(given, said):
+def test_invalid_issuer_is_rejected_with_a_reason(given, said):
     with pytest.raises(ValueError, match=said):
         issuer(**given)

@@ -26,7 +26,7 @@ POD = {"containers": [{"name": "c", "image": "quay.io/jetstack/cert-manager-cont
         ("cert-manager", "", True),
     ],
 )
-def test_only_an_administrator_makes_it_stand_back(namespace, role, stands_back):
+def test_add_on_yields_only_to_a_cert_manager_installed_by_an_admin(namespace, role, stands_back):
     async def main():
         clock = VirtualClock()
         api = FakeApi(clock)
@@ -66,7 +66,7 @@ def test_only_an_administrator_makes_it_stand_back(namespace, role, stands_back)
         (None, "install lego 4"),
     ],
 )
-def test_another_lego_is_named(tmp_path: Path, monkeypatch, script, said):
+def test_missing_or_unsupported_lego_binary_is_reported(tmp_path: Path, monkeypatch, script, said):
     if script:
         (tmp_path / "lego").write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / "lego").chmod(0o755)

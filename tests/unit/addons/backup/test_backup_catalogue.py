@@ -37,13 +37,13 @@ def kept(*runs: list[ResticSnapshot], retention: Retention | None = None) -> lis
     return [each.id for each in snapshots if each.id not in gone]
 
 
-def test_a_year_of_nights() -> None:
+def test_retention_keeps_daily_weekly_and_monthly_backups_of_a_year() -> None:
     ids = kept(*(run(day, *COMPLETE) for day in range(365)))
     days = [0, 1, 2, 3, 4, 5, 6, 7, 14, 21, 27, 57, 88, 118, 149]
     assert ids == [f"{day}-{part}" for day in days for part in COMPLETE]
 
 
-def test_neither_incomplete_runs_nor_dumps_nor_other_claims_push_files_out() -> None:
+def test_incomplete_runs_dumps_and_other_pvcs_do_not_evict_file_backups() -> None:
     good = [run(day, *COMPLETE) for day in range(400, 407)]
     for newer in (("live",), ("dump", "record")):
         assert set(kept(*good)) <= set(kept(*good, *(run(day, *newer) for day in range(300))))
@@ -58,7 +58,7 @@ def test_incomplete_runs_stay_until_a_newer_one_is_complete_and_are_bounded() ->
     assert len(kept(*(run(day, "live") for day in range(365)))) == 15
 
 
-def test_the_copy_before_the_stop_goes_and_a_users_snapshot_stays() -> None:
+def test_retention_drops_the_pre_stop_copy_and_keeps_user_snapshots() -> None:
     own = ResticSnapshot("own", "2020-01-01T00:00:00.123456789+01:00")
     parts = run(9, "dump", "live", "stopped", "record")
     assert kept([own], parts, retention=Retention(0, 0, 0)) == [
@@ -82,7 +82,7 @@ def test_a_restore_takes_the_last_complete_run_before_its_time() -> None:
     assert newest_run_snapshots(found, NOW - 2.5 * 86400, dump=True) == []
 
 
-def test_a_date_in_the_future_wins_nothing() -> None:
+def test_future_dated_backup_is_not_newest_and_evicts_nothing() -> None:
     ahead = [each for day in range(-400, -300) for each in run(day, *COMPLETE)]
     found = snapshot_status_entries([*run(1, *COMPLETE), *ahead], NOW)
     assert [each.id for each in newest_run_snapshots(found, float("inf"), dump=False)] == ["1-live"]
@@ -93,7 +93,7 @@ def test_a_date_in_the_future_wins_nothing() -> None:
     assert set(kept(*good)) <= set(kept(*good, ahead))
 
 
-def test_a_record_from_the_future_takes_the_date_of_its_files() -> None:
+def test_future_dated_completion_record_takes_the_date_of_its_files() -> None:
     files, record = run(2, *COMPLETE)
     wrong = replace(record, time=format_time(NOW + 365 * 86400))
     found = snapshot_status_entries([*run(3, *COMPLETE), files, wrong, *run(1, *COMPLETE)], NOW)
@@ -112,7 +112,7 @@ def test_an_archive_from_the_future_is_not_the_newest_and_pushes_none_out() -> N
     assert gone == ["5"]
 
 
-def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
+def test_multi_pvc_backup_spanning_midnight_is_kept_as_a_whole() -> None:
     def member(name: str, other: str, at: float, run_id: str) -> list[ResticSnapshot]:
         tags = [f"uid={name}", f"run={run_id}", f"with={other}"]
         return [
@@ -128,7 +128,7 @@ def test_a_set_whose_records_span_midnight_is_kept_as_a_whole() -> None:
     assert {"1-a-files", "1-b-files", "1-b-record"} <= set(ids)
 
 
-def test_of_two_copies_of_a_kind_the_later_one_counts() -> None:
+def test_later_of_two_snapshots_of_one_kind_in_a_run_is_used() -> None:
     first, second, record = run(1, "live", "live", "record")
     assert [
         each.id

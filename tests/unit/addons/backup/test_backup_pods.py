@@ -34,7 +34,9 @@ def rendered(name: str, secret: dict[str, bytes]) -> dict:
         ("look", {"data": True}),
     ],
 )
-def test_what_a_step_may_write(step: str, mounts: dict[str, bool]) -> None:
+def test_each_backup_step_gets_write_access_only_to_mounts_it_needs(
+    step: str, mounts: dict[str, bool]
+) -> None:
     (container,) = rendered(step, SECRET | {"RESTIC_REPOSITORY": b"/mnt/nas"})["containers"]
     assert {m["name"]: m["readOnly"] for m in container["volumeMounts"][3:]} == mounts
     assert (len(container["env"]) == 1) == (step in ("swap", "look"))
@@ -58,12 +60,12 @@ def test_the_container_that_reads_the_volume_cannot_read_the_password() -> None:
         ("sftp://me@[fd00::1]:2222//srv/v", "-p 2222 -l me fd00::1"),
     ],
 )
-def test_ssh_gets_the_host_of_either_form(repository: str, target: str) -> None:
+def test_ssh_target_is_parsed_from_both_sftp_url_forms(repository: str, target: str) -> None:
     (flag,) = repository_flags(repository, ["ssh-key", "known_hosts"], lambda name: f"/k/{name}")
     assert flag.endswith(f"-oUserKnownHostsFile=/k/known_hosts {target} -s sftp")
 
 
-def test_a_message_has_no_login() -> None:
+def test_error_message_omits_url_credentials() -> None:
     assert (
         summarize_output("at rest:https://me:pw@nas/v\n\nfailed\nfailed\n")
         == "at rest:https://nas/v; failed"

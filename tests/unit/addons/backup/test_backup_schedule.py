@@ -111,11 +111,11 @@ def changes(of: BackupClusterView) -> Json:
         (world(ownerReferences=[{"kind": "Pod", "controller": True}]), False),
     ],
 )
-def test_which_claims_are_due(of: BackupClusterView, due: bool) -> None:
+def test_nightly_backup_task_is_created_only_for_due_pvcs(of: BackupClusterView, due: bool) -> None:
     assert bool(made(of)) == due
 
 
-def test_the_back_off_is_in_the_tasks() -> None:
+def test_retry_backoff_is_derived_from_earlier_failed_tasks() -> None:
     tries: list[BackupTask] = []
     for pause_s in (60, 240, 960, 3840, 14400, 14400):
         (name,) = made(world(None, None, *tries), NIGHT + 20_000)
@@ -127,7 +127,7 @@ def test_the_back_off_is_in_the_tasks() -> None:
     assert [type(each) for each in old] == [Delete] * 6
 
 
-def test_what_starts() -> None:
+def test_startable_tasks_respect_running_tasks_and_concurrency_limits() -> None:
     def started(*tasks: BackupTask, running: str = "", blocked: tuple[str, ...] = ()) -> str:
         chosen = startable(world(None, None, *tasks), set(running), blocked)
         return "".join(each.metadata.name for each in chosen)
@@ -152,7 +152,7 @@ def test_the_restores_of_a_claim_run_in_the_order_of_their_creation() -> None:
     assert [each.metadata.name for each in startable(of, (), ())] == ["b"]
 
 
-def test_only_a_volumes_own_node_gets_it_refilled() -> None:
+def test_only_a_volumes_own_node_can_trigger_its_automatic_restore() -> None:
     def answer(name: str, uid: str = "u") -> Any:
         asking = node(name, notes={backup.MISSING + "pv": uid})
         *_, action = schedule.restore_lost_volumes(world(None, None, asking), NIGHT)
@@ -169,7 +169,7 @@ def test_only_a_volumes_own_node_gets_it_refilled() -> None:
     assert answer("n2") == answer("n1", "an earlier claim") == dropped
 
 
-def test_a_claim_that_is_not_covered_is_named_until_it_is_left_out() -> None:
+def test_pvc_without_backup_support_is_flagged_until_it_is_excluded() -> None:
     said = changes(world(None, CSI))
     assert "of the CSI driver disks.example.com" in said[backup.UNCOVERED]
     assert "not backed up" in backup.backup_warning(
@@ -196,7 +196,7 @@ def test_a_copied_manifest_inherits_no_backup() -> None:
         (world({backup.INCLUDE: "false"}), ""),
     ],
 )
-def test_what_status_says(of: BackupClusterView, said: str) -> None:
+def test_backup_concern_message_follows_from_pvc_state(of: BackupClusterView, said: str) -> None:
     assert backup.backup_warning(of.claims["ns/db"], NIGHT) == said
 
 
@@ -206,7 +206,7 @@ def test_a_host_path_is_saved_where_its_pod_has_run() -> None:
     assert changes(world(None, source, *nodes, pod("n2", "Succeeded"))) == {backup.USED_ON: "n2"}
 
 
-def test_where_a_restore_goes() -> None:
+def test_restore_node_is_chosen_from_volume_and_node_state() -> None:
     def chosen(*nodes: Node, asked: str = "") -> str:
         of = world(None, None, *nodes)
         return choose_node(of, of.volumes["pv"], asked)
@@ -219,7 +219,7 @@ def test_where_a_restore_goes() -> None:
         chosen(node("n1", "Unknown"), node("n2"), asked="n1")
 
 
-def test_the_jobs_follow_the_claims() -> None:
+def test_repository_jobs_become_due_after_the_pvc_backups() -> None:
     def due(hours_ago: float, of: BackupClusterView, *, busy: bool = False) -> list[str]:
         state = dict.fromkeys(jobs.JOBS, format_time(NIGHT - hours_ago * HOUR))
         return list(jobs.due_jobs(of, state, NIGHT, NIGHT + 2 * HOUR, busy=busy))
@@ -231,7 +231,7 @@ def test_the_jobs_follow_the_claims() -> None:
     assert due(30, world(), busy=True) == ["archive"], "a first backup may take days"
 
 
-def test_settings() -> None:
+def test_schedule_and_retention_settings_are_parsed() -> None:
     read = schedule.parse_settings({"time": b"\xef\xbb\xbf4:30\r\n", "keep-weekly": b"0"})
     assert format_time(read.last_nightly_time(NIGHT)) == "2026-12-26T04:30:00Z"
     assert (read.retention.daily, read.retention.weekly) == (7, 0)
@@ -240,7 +240,7 @@ def test_settings() -> None:
             schedule.parse_settings({key: value})
 
 
-def test_one_namespace_cannot_take_every_place_and_a_waiting_task_says_why() -> None:
+def test_one_namespace_cannot_take_all_task_slots_and_waiting_tasks_say_why() -> None:
     def waiting(*tasks: BackupTask, running: str) -> dict[str, str]:
         found = task_queue.schedule_tasks(world(None, None, *tasks), set(running), ())
         return {one.metadata.name: why for one, why in found}
@@ -275,7 +275,7 @@ def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) ->
 STOP = {backup.STOP: "true"}
 
 
-def test_the_claims_of_a_pod_that_ask_for_a_stop_are_one_task() -> None:
+def test_stop_annotated_pvcs_of_one_pod_share_one_backup_task() -> None:
     def nightly(of: BackupClusterView) -> str:
         return "".join(
             each.body["spec"]["claim"] for each in schedule.nightly_backup_tasks(of, NIGHT, NIGHT)
@@ -303,7 +303,7 @@ def refilled(of: BackupClusterView, *missing: str) -> tuple[list[str], list[str]
     )
 
 
-def test_a_refill_is_a_warning_and_never_takes_half_a_set_or_a_dump() -> None:
+def test_automatic_restore_warns_and_skips_partial_sets_and_dumps() -> None:
     assert refilled(claims("a", notes={}), "a") == (["a"], [backup.REFILLED])
     pair = claims(*"ab", notes=STOP, pods=("ab",))
     assert refilled(pair, "a") == ([], [])
@@ -326,7 +326,7 @@ def test_a_refill_is_a_warning_and_never_takes_half_a_set_or_a_dump() -> None:
         (saved(50) | {backup.INCLUDE: "false", backup.COPY: "dump"}, ["NoRecentBackup"]),
     ],
 )
-def test_what_the_owner_is_told(notes: Json, reasons: list[str]) -> None:
+def test_backup_findings_follow_from_pvc_annotations(notes: Json, reasons: list[str]) -> None:
     claim = world(saved(1) | notes).claims["ns/db"]
     assert [each.reason for each in backup.findings(claim, NIGHT)] == reasons
 
@@ -363,12 +363,12 @@ def test_each_claim_is_verified_in_turn_about_monthly() -> None:
     assert {(len(days), days[1] - days[0]) for days in turns.values()} == {(3, 30)}
 
 
-def test_an_existing_location_verifies_nothing() -> None:
+def test_verification_is_off_unless_the_setting_enables_it() -> None:
     assert not schedule.parse_settings({}).verify
     assert schedule.parse_settings({"verify": b"true\r\n"}).verify
 
 
-def test_a_job_that_has_failed_waits_also_under_a_new_leader() -> None:
+def test_failed_job_backoff_survives_a_leader_change() -> None:
     state = jobs.record_job_outcome("archive", {}, "no space", NIGHT, NIGHT)
     state = jobs.record_job_outcome("archive", state, "no space", NIGHT, NIGHT)
     assert jobs.due_jobs(world(), state, NIGHT, NIGHT + 239, busy=True) == []

@@ -158,7 +158,7 @@ def test_a_restore_stops_the_pods_unless_it_only_fills_what_is_missing(
     play(story)
 
 
-def test_a_deleted_claim_is_held_from_its_creation_until_it_has_its_files() -> None:
+def test_deleted_pvc_is_recreated_with_a_hold_until_its_files_are_restored() -> None:
     async def story(c: Cluster) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(restore(await c.work("Restore")))
@@ -186,7 +186,9 @@ def test_a_claim_that_is_being_deleted_is_not_restored() -> None:
 @pytest.mark.parametrize(
     ("exit_code", "problem"), [(0, ""), (UNREADABLE, "is incomplete"), (1, "exited with 1")]
 )
-def test_only_a_whole_copy_gets_the_record_of_a_complete_run(exit_code: int, problem: str) -> None:
+def test_only_a_successful_copy_is_recorded_as_a_complete_backup(
+    exit_code: int, problem: str
+) -> None:
     async def story(c: Cluster) -> None:
         await c.application()
         c.exit_code = exit_code
@@ -265,7 +267,7 @@ def dumping(monkeypatch: pytest.MonkeyPatch, output: list[bytes]) -> None:
         (ScriptReport(state="empty"), 100, True),
     ],
 )
-def test_the_dump_of_a_database_that_began_anew_is_no_backup_until_its_owner_knows(
+def test_dump_of_a_reinitialized_database_is_refused_until_acknowledged(
     monkeypatch: pytest.MonkeyPatch, then: ScriptReport, size: int, is_lost: bool
 ) -> None:
     dumping(monkeypatch, output := [bytes(100)])
@@ -344,7 +346,7 @@ def test_a_dump_that_has_shrunk_by_half_gets_a_warning(monkeypatch: pytest.Monke
     play(story)
 
 
-def test_the_successor_of_a_statefulsets_pod_is_not_taken_for_one_on_a_lost_node() -> None:
+def test_pending_stateful_set_replacement_is_not_taken_for_a_lost_node_pod() -> None:
     class Replacing(FakeApi):
         """The pod ends at once, and one of its name waits for a node."""
 

@@ -77,14 +77,14 @@ def step(history, status, policy="reinstall", limit=None, age_s=0):
         ),
     ],
 )
-def test_the_next_step(history, status, expected):
+def test_next_step_follows_from_release_history_and_status(history, status, expected):
     assert step(history, status) is expected
 
 
 @pytest.mark.parametrize(
     "status", ["pending-upgrade", "pending-rollback", "uninstalling", "unknown"]
 )
-def test_the_lock_of_another_helm_ends_with_the_timeout(status):
+def test_pending_release_of_another_helm_is_unlocked_after_the_timeout(status):
     assert step(f"{status}:", HelmChartStatus(), age_s=299) is ReleaseStep.WAIT_FOR_OTHER
     assert step(f"{status}:", HelmChartStatus(), age_s=300) is ReleaseStep.UNLOCK
 
@@ -100,7 +100,9 @@ def test_the_lock_of_another_helm_ends_with_the_timeout(status):
         ("deployed:old failed:new failed:old", "reinstall", 0, ReleaseStep.ROLLBACK),
     ],
 )
-def test_policy_and_limit(history, policy, limit, expected):
+def test_failure_policy_and_backoff_limit_decide_the_step_after_a_failure(
+    history, policy, limit, expected
+):
     assert step(history, FAILED, policy, limit) is expected
 
 
@@ -115,5 +117,7 @@ def test_policy_and_limit(history, policy, limit, expected):
         ("abort", "Job Failed", False, True, "abort"),
     ],
 )
-def test_only_the_owner_rolls_back_after_a_hook(chosen, error, waits, hooks_ran, expected):
+def test_after_a_hook_only_an_explicit_failure_policy_rolls_back(
+    chosen, error, waits, hooks_ran, expected
+):
     assert failure_policy_for(chosen, error, waits=waits, hooks_ran=hooks_ran) == expected

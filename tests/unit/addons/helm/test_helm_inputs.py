@@ -35,11 +35,11 @@ def gather(secrets=None, **spec):
         ("--post-renderer x", "--set-string=k=--post-renderer x"),
     ],
 )
-def test_set(value, flag):
+def test_spec_set_values_become_helm_flags(value, flag):
     assert gather(set={"k": value}).values == [flag]
 
 
-def test_only_a_secret_that_is_followed_changes_the_digest():
+def test_secret_with_ignore_updates_does_not_change_the_digest():
     def digests(entries):
         return {gather({"s": {"k": text}}, valuesSecrets=entries).digest for text in (b"1", b"2")}
 
@@ -64,7 +64,7 @@ def test_only_a_secret_that_is_followed_changes_the_digest():
         ({"dockerRegistrySecret": {"name": "empty"}}, ".dockerconfigjson"),
     ],
 )
-def test_refused(spec, said):
+def test_invalid_helm_chart_spec_is_blocked_with_a_reason(spec, said):
     def use():
         gather(**spec)
         inputs.plan_chart_download(chart(**spec).spec, {}, {}, [])
@@ -87,7 +87,7 @@ def annotated(wait, status=None):
         ("false", "6f9fee12eeef5927c44c4d41043a2b1b"),
     ],
 )
-def test_the_digest_is_that_of_earlier_versions(wait, digest):
+def test_input_digest_is_unchanged_from_earlier_versions(wait, digest):
     assert inputs.build_inputs(annotated(wait), HelmChartConfigSpec(), {}).digest == digest
 
 
@@ -103,13 +103,13 @@ def test_the_digest_is_that_of_earlier_versions(wait, digest):
         ("false", {**REPORTED, "waitByDefault": "true"}, False, "false"),
     ],
 )
-def test_who_waits(wait, status, waits, afterwards):
+def test_helm_wait_follows_from_annotation_and_status(wait, status, waits, afterwards):
     given = annotated(wait, status)
     assert inputs.uses_wait_flag(given) == waits
     assert inputs.wait_by_default(given) == afterwards
 
 
-def test_a_password_is_in_no_argument():
+def test_password_is_never_passed_on_the_command_line():
     spec = chart(chart="-app", repo="https://host", authSecret={"name": "s"}).spec
     download = inputs.plan_chart_download(spec, {"username": b"me", "password": b"hidden"}, {}, [])
     assert download.password == b"hidden"
@@ -117,7 +117,7 @@ def test_a_password_is_in_no_argument():
     assert download.pull[-2:] == ["--", "repo/-app"]
 
 
-def test_dockers_file_names_no_program():
+def test_credential_helpers_are_stripped_from_the_docker_config():
     given = {"auths": {"host": {"auth": "eDp5"}}, "credsStore": "x", "credHelpers": {"host": "x"}}
     spec = chart(dockerRegistrySecret={"name": "s"}).spec
     download = inputs.plan_chart_download(
@@ -132,7 +132,7 @@ def record(data):
     )
 
 
-def test_a_record_without_its_claims():
+def test_pvcs_are_stripped_from_the_stored_release_manifest():
     text = "---\napiVersion: v1\nkind: ConfigMap\ndata:\n  a: |\n    ---\n    kind: Namespace\n"
     claim = (
         '---\n{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c"}}\n'
@@ -153,7 +153,7 @@ def test_a_record_without_its_claims():
     assert stored.mark_failed_patch()["metadata"]["labels"] == {"status": "failed"}
 
 
-def test_only_hooks_that_have_begun_count():
+def test_only_started_hooks_are_listed_from_a_release_record():
     def with_hooks(*hooks):
         release = json.dumps({"info": {}, "hooks": hooks}).encode()
         return record(base64.b64encode(gzip.compress(release)).decode())
@@ -166,7 +166,7 @@ def test_only_hooks_that_have_begun_count():
         with_hooks("text").has_started_hooks()
 
 
-def test_a_claim_of_a_record_grows_and_never_shrinks():
+def test_pvc_size_in_a_release_record_grows_and_never_shrinks():
     claim = "---\napiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: %s}\n"
     claim += "spec: {resources: {requests: {storage: 1Gi}}}\n"
     release = {"info": {}, "manifest": claim % "a" + claim % "b"}
@@ -184,6 +184,6 @@ def test_a_claim_of_a_record_grows_and_never_shrinks():
 @pytest.mark.parametrize(
     "data", ["", "x", "eA==", base64.b64encode(gzip.compress(b"[]", mtime=0)).decode()]
 )
-def test_a_damaged_record(data):
+def test_corrupt_release_record_blocks_with_an_error(data):
     with pytest.raises(BlockedError, match="cannot be read"):
         record(data).objects_to_keep()

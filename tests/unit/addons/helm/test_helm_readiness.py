@@ -53,7 +53,7 @@ def has(**conditions):
         (WIDGET, {}, has(Ready="True", Stalled="True"), "Stalled=True"),
     ],
 )
-def test_problem(kind, spec, status, said):
+def test_readiness_problem_follows_from_kind_spec_and_status(kind, spec, status, said):
     found = readiness.why_not_ready(
         kind, {"metadata": {"generation": 2}, "spec": spec, "status": status}
     )
@@ -61,7 +61,7 @@ def test_problem(kind, spec, status, said):
     assert bool(found) == bool(said)
 
 
-def test_only_a_job_may_be_gone():
+def test_missing_object_counts_as_ready_only_for_a_job():
     assert readiness.why_not_ready(kinds.JOB, None) == ""
     assert readiness.why_not_ready(kinds.DEPLOYMENT, None) == "does not exist"
 
@@ -76,6 +76,6 @@ def test_only_a_job_may_be_gone():
         ("rbac.authorization.k8s.io/v1", "Role", False, False),
     ],
 )
-def test_which_kinds_are_read(api_version, kind, by_default, as_workload):
+def test_readiness_is_checked_only_for_selected_kinds(api_version, kind, by_default, as_workload):
     assert readiness.counts_for_readiness(api_version, kind, only_workloads=False) == by_default
     assert readiness.counts_for_readiness(api_version, kind, only_workloads=True) == as_workload

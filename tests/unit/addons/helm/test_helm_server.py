@@ -35,7 +35,7 @@ async def serving(*codes):
         yield ClientConfig(server=f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}")
 
 
-def test_a_server_that_only_listens_is_passed_over():
+def test_api_server_failing_readyz_is_skipped():
     async def main():
         async with serving(500) as starting, serving(200) as ready:
             assert await api_server_choice.first_ready_server([starting, ready]) is ready
@@ -53,13 +53,13 @@ def run_against(codes, run):
     asyncio.run(main())
 
 
-def test_a_run_that_waits_ends_with_its_server():
+def test_waiting_helm_run_is_aborted_when_its_api_server_turns_unready():
     with pytest.raises(api_server_choice.ServerLostError, match="/readyz answers 500"):
         run_against([500], lambda: asyncio.Event().wait())
 
 
 @pytest.mark.parametrize(("code", "reason"), [(200, "HelmFailed"), (500, "Interrupted")])
-def test_a_failure_counts_only_beside_a_ready_server(code, reason):
+def test_helm_failure_counts_only_if_the_api_server_is_ready(code, reason):
     async def fail():
         raise HelmError("no")
 
@@ -81,5 +81,5 @@ def test_a_failure_counts_only_beside_a_ready_server(code, reason):
         (f'Get "{URL}/api": no; webhook: Post "https://a.b.svc/": connection refused', False),
     ],
 )
-def test_errors_of_a_server_that_is_back_already(error, blamed):
+def test_connection_errors_in_helm_output_are_blamed_on_the_api_server(error, blamed):
     assert api_server_choice.is_server_outage_error(error, URL) == blamed

@@ -25,7 +25,7 @@ def certificates(namespace: str, count: int) -> list[Certificate]:
     return [Certificate(f"Ingress/{namespace}/a", 443, pem[:9], pem) for pem in pems]
 
 
-def test_an_archive_is_cut_into_parts_and_a_namespace_that_overfills_them_is_left_out() -> None:
+def test_config_is_split_over_secrets_and_an_oversized_namespace_is_dropped() -> None:
     secrets: dict[str, Secret] = {}
 
     async def main() -> None:
@@ -54,7 +54,7 @@ def test_an_archive_is_cut_into_parts_and_a_namespace_that_overfills_them_is_lef
     asyncio.run(main())
 
 
-def test_the_pods_mount_every_part() -> None:
+def test_haproxy_pods_mount_every_config_secret() -> None:
     manifest = (files("wherry.addons.ingress") / "manifests/haproxy.yaml").read_text()
     assert manifest.count("path: part-") == PARTS
     assert all(manifest.count(f"{NAME}-{n}") >= 2 for n in range(PARTS))

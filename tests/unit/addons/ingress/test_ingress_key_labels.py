@@ -10,7 +10,7 @@ from wherry.addons.ingress.views import SecretData
 
 
 @pytest.mark.parametrize("label", [b"RSA PRIVATE", b"EC PRIVATE", b"ECDSA PRIVATE"])
-def test_haproxy_gets_the_key_under_its_right_label(label):
+def test_mislabelled_pem_key_is_relabelled_for_haproxy(label):
     own = drafts.leaf(None)
     certificate, key = own.sign(), drafts.key_pem(own.key)
     mislabelled = b64encode(key.replace(b"PRIVATE", label)).decode()

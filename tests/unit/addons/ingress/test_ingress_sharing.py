@@ -119,7 +119,7 @@ def gate(key, **listener):
 @pytest.mark.parametrize(
     "guest", [ingress("ann/x", "bob.example", "/login"), route("ann/x", "bob.example")]
 )
-def test_a_path_of_anothers_host_is_told_to_the_owner_or_fenced_off(guest):
+def test_path_on_another_namespaces_host_warns_or_is_denied_if_restricted(guest):
     objects = ingress("bob/web", "bob.example"), gate("bob/g"), guest
     result = planned(world(*objects))
     assert served(result, "ann") == {"bob.example/login"}
@@ -131,7 +131,7 @@ def test_a_path_of_anothers_host_is_told_to_the_owner_or_fenced_off(guest):
 
 
 @pytest.mark.parametrize("host", ["", "*.example", "www.shop.example"])
-def test_a_fenced_namespace_gets_no_requests_that_others_leave_over(host):
+def test_restricted_namespace_cannot_catch_other_namespaces_requests(host):
     objects = world(
         ingress("bob/web", "*.shop.example", "/a"), ingress("ann/x", host), fenced=["ann"]
     )
@@ -140,7 +140,7 @@ def test_a_fenced_namespace_gets_no_requests_that_others_leave_over(host):
     assert (answer.state, "is fenced" in answer.cause) == ("broken", True)
 
 
-def test_a_fenced_namespace_keeps_its_own_host_and_default_backend():
+def test_restricted_namespace_keeps_its_own_host_and_default_backend():
     own = ingress("ann/x", "ann.example", "/a", defaultBackend=WEB)
     result = planned(world(own, ingress("bob/web", "ann.example", "/b"), fenced=["ann"]))
     assert served(result, "ann") == {"ann.example/a", "ann.example/"}
@@ -148,7 +148,7 @@ def test_a_fenced_namespace_keeps_its_own_host_and_default_backend():
 
 
 @pytest.mark.parametrize("name", ["web.bob.svc.cluster.local", "web.bob", "10.0.0.2", "web.test"])
-def test_a_fenced_namespace_publishes_no_other_backend(name):
+def test_restricted_namespace_cannot_expose_foreign_backends(name):
     other = obj(kinds.SERVICE, "ann/other", spec={"type": "ExternalName", "externalName": name})
     backend = {"service": {"name": "other", "port": {"number": 80}}}
     objects = [
@@ -183,7 +183,7 @@ def secured(key, rule, host):
         ),
     ],
 )
-def test_the_oldest_claim_keeps_its_certificate(older):
+def test_oldest_ingress_for_a_host_keeps_its_certificate(older):
     table = planned(world(older, secured("ann/x", "ann.example", "bob.example"))).table
     found = [each for each in table if isinstance(each, Certificate)]
     exact = [each for each in found if each.host == "bob.example"]
@@ -199,7 +199,7 @@ def with_passwords(key, users, cost):
     )
 
 
-def test_password_files_have_a_sum_for_each_namespace():
+def test_basic_auth_files_have_a_per_namespace_budget():
     files = [("ann/a", 1000, 5), ("ann/b", 1000, 5), ("ann/c", 10, 8), ("bob/a", 150, 8)]
     objects = world(*(each for file in files for each in with_passwords(*file)))
     result = planned(objects)
@@ -209,14 +209,14 @@ def test_password_files_have_a_sum_for_each_namespace():
     assert (answer.reason, "password files" in answer.cause) == ("Closed", True)
 
 
-def test_beyond_the_sum_of_all_the_largest_namespace_is_closed():
+def test_over_the_total_basic_auth_budget_the_largest_namespace_is_rejected():
     files = [with_passwords(f"n{number}/a", 150 + number, 8) for number in range(5)]
     result = planned(world(*(each for file in files for each in file)))
     closed = [n for n in range(5) if "Rejected" in warnings(result, f"n{n}/a")]
     assert closed == [4]
 
 
-def test_a_namespace_has_a_share_of_the_rules():
+def test_rules_per_namespace_are_limited():
     crowd = [ingress(f"ann/i{number}", f"h{number}.example") for number in range(7)]
     for each in crowd:
         each["spec"]["rules"][0]["http"]["paths"] = [
@@ -227,7 +227,7 @@ def test_a_namespace_has_a_share_of_the_rules():
     assert list(warnings(result, "ann/i6")) == ["TooLarge"]
 
 
-def test_a_fenced_namespace_opens_no_port_and_fixes_no_protocol():
+def test_restricted_namespace_cannot_open_a_port_or_set_its_protocol():
     result = planned(world(gate("ann/g", port=8443), gate("ann/usual"), fenced=["ann"]))
     reasons = [each.listeners[0].unaccepted for each in result.gateways]
     assert [each and each.reason for each in reasons] == ["PortUnavailable", None]
@@ -235,7 +235,7 @@ def test_a_fenced_namespace_opens_no_port_and_fixes_no_protocol():
 
 
 @pytest.mark.parametrize("host", ["bob.example", "free.example"])
-def test_an_old_fenced_route_gets_no_host_through_a_listener(host):
+def test_restricted_route_cannot_claim_a_host_through_a_listener(host):
     old = route("ann/x", "", parent="ann")
     old["spec"]["hostnames"] = []
     objects = gate("ann/g", hostname=host), old, ingress("bob/web", "bob.example")

@@ -134,12 +134,12 @@ OUTCOMES = {
 
 
 @pytest.mark.parametrize("wanted", OUTCOMES)
-def test_a_protection_closes_and_tuning_warns(wanted: str) -> None:
+def test_bad_security_annotation_fails_closed_and_bad_tuning_one_warns(wanted: str) -> None:
     assert [each for each in OUTCOMES[wanted] if outcome(each) != wanted] == []
 
 
 @pytest.mark.parametrize("host", ["", "*.example"])
-def test_no_request_chooses_the_server_that_authenticates_it(host: str) -> None:
+def test_auth_url_with_a_request_controlled_host_fails_closed(host: str) -> None:
     assert outcome({"auth-url": "https://$host/auth"}, host) == "closed"
 
 
@@ -158,7 +158,7 @@ def test_loopback_and_link_local_addresses_are_refused_in_every_spelling() -> No
     ] == usual
 
 
-def test_external_names_that_lead_to_each_other_end() -> None:
+def test_external_name_loop_is_rejected() -> None:
     with pytest.raises(ValueError, match="too many"):
         cluster({}, one="two.shop", two="one.shop.svc").resolve_backend("shop", "one", 80)
 
@@ -173,7 +173,7 @@ def test_an_ingress_that_is_too_large_is_left_out_or_closed(
     assert result.warnings[0][0] == "TooLarge"
 
 
-def test_a_client_cannot_tell_the_auth_server_another_request() -> None:
+def test_client_cannot_spoof_headers_sent_to_the_auth_server() -> None:
     forward = translated({"auth-url": "http://web/"}).rules[0].action.forward
     assert forward is not None
     assert dict(forward.headers) == {

@@ -38,7 +38,9 @@ def start(directory: Path, **secret: str) -> subprocess.CompletedProcess[str]:
         ({"url": "syslog+udp://[fd00::1]:514"}, "LOG_HOST=fd00::1\n", "omelasticsearch"),
     ],
 )
-def test_settings(tmp_path: Path, secret: dict, has: str, lacks: str):
+def test_rsyslog_configuration_is_rendered_from_the_secret(
+    tmp_path: Path, secret: dict, has: str, lacks: str
+):
     printed = start(tmp_path, **secret).stdout
     assert has in printed
     assert lacks not in printed
@@ -54,7 +56,9 @@ def test_settings(tmp_path: Path, secret: dict, has: str, lacks: str):
         ({"url": "syslog://logs.example:514", "username": "u"}, "without TLS and login"),
     ],
 )
-def test_refusals(tmp_path: Path, secret: dict, message: str):
+def test_invalid_secret_makes_the_start_script_fail_with_a_message(
+    tmp_path: Path, secret: dict, message: str
+):
     done = start(tmp_path, **secret)
     assert done.returncode == 1
     assert message in done.stderr

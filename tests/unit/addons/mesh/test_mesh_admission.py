@@ -205,7 +205,7 @@ async def an_object_from_before_can_be_changed_but_for_its_spec(w):
         assert await w.objects(kind) == []
 
 
-def test_admission():
+def test_admission_validates_istio_objects_and_warns_when_mesh_is_off():
     """One registry for all, because it takes seconds to compile the rules."""
 
     async def run(w):

@@ -45,7 +45,7 @@ async def create(w, kind, spec):
     await w.api.create(KINDS[kind], orjson.dumps(body), "shop")
 
 
-def test_what_is_not_served_is_refused_by_name_and_the_rest_gets_a_status():
+def test_unsupported_mesh_fields_are_rejected_and_the_rest_gets_a_status():
     async def run(w):
         await prepare(w)
         pilot = Pilot(w.api, w.clock, Random(1))
@@ -75,7 +75,7 @@ def test_what_is_not_served_is_refused_by_name_and_the_rest_gets_a_status():
     in_world(run)
 
 
-def test_the_add_on_stands_back_where_istio_is_applied_over_it(caplog):
+def test_mesh_add_on_yields_when_real_istio_crds_are_applied(caplog):
     async def run(w):
         await prepare(w)
         name = KINDS["VirtualService"].qualified

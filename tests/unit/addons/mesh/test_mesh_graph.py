@@ -28,7 +28,7 @@ def pair(before: int, after: int):
     )
 
 
-def test_the_pods_of_an_application_are_summed_also_if_one_has_restarted():
+def test_traffic_metrics_are_summed_per_app_across_counter_resets():
     assert service_graph.compute_traffic_edges([pair(100, 110), pair(500, 30)]) == [
         service_graph.TrafficEdge("front.shop", "db.shop", "", 0, 4, 0, None, None),
         service_graph.TrafficEdge("front.shop", "reviews.shop", "v2", 40, 0, 0.1, 16.25, 20),
@@ -41,6 +41,6 @@ def test_an_idle_edge_has_no_latency():
     ] == [(0, None)] * 2
 
 
-def test_garbage_is_refused():
+def test_malformed_envoy_metrics_are_rejected():
     with pytest.raises(ValueError, match=r"\w"):
         service_graph.parse_scrape(FRONT, "envoy_cluster_upstream_rq_xx{a=} b", 0)

@@ -105,7 +105,7 @@ def subjects(files) -> list[x509.Name]:
     return [each.subject for each in x509.load_pem_x509_certificates(files["ca.crt"])]
 
 
-def test_a_pod_gets_its_accounts_name_and_a_new_certificate_in_time(tmp_path):
+def test_pod_certificate_names_its_service_account_and_is_renewed_in_time(tmp_path):
     async def run(w):
         await prepare(w)
         cleaner = run_controllers(w.api, [PodCertificateCleaner()], clock=w.clock, rng=Random(1))
@@ -151,7 +151,7 @@ def test_a_restarted_agent_keeps_the_files_until_the_signer_answers(tmp_path):
     in_world(run)
 
 
-def test_a_refusal_reaches_the_pod(tmp_path):
+def test_denied_certificate_request_fails_the_mount_with_an_event(tmp_path):
     async def run(w):
         await prepare(w)
         async with running(leader(w)), agent(w, tmp_path) as node:
@@ -162,7 +162,7 @@ def test_a_refusal_reaches_the_pod(tmp_path):
     in_world(run)
 
 
-def test_which_bundles_a_projection_selects(tmp_path):
+def test_projection_selects_the_matching_cluster_trust_bundles(tmp_path):
     a, b, c = (roots.create_root(1e9).certificate.decode() for _ in range(3))
 
     async def run(w):
@@ -193,7 +193,7 @@ def test_which_bundles_a_projection_selects(tmp_path):
     in_world(run)
 
 
-def test_a_root_is_replaced_after_a_warning_and_pods_follow_at_once(tmp_path):
+def test_root_ca_is_rotated_after_a_warning_and_pods_get_new_certificates(tmp_path):
     async def run(w):
         await prepare(w)
         await put_root(w, roots.create_root(w.clock.now() - roots.ROOT_S + roots.REPLACE_S + 600))
@@ -230,7 +230,7 @@ def test_a_root_is_replaced_after_a_warning_and_pods_follow_at_once(tmp_path):
     ],
     ids=["expired", "not yet valid", "damaged"],
 )
-def test_a_root_that_cannot_sign(tmp_path, age_s, key, reason):
+def test_expired_or_invalid_root_ca_is_reported_and_can_be_replaced(tmp_path, age_s, key, reason):
     async def run(w):
         await prepare(w)
         old = roots.create_root(w.clock.now() - age_s)
@@ -249,14 +249,14 @@ def test_a_root_that_cannot_sign(tmp_path, age_s, key, reason):
     in_world(run)
 
 
-def test_an_old_root_is_trusted_as_long_as_its_certificates_live():
+def test_old_root_ca_is_trusted_until_its_leaf_certificates_expire():
     new = roots.create_root(2e9, roots.create_root(2e9 - DAY_S))
     assert roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S - 1, asked=False) == new
     later = roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S, asked=False)
     assert (later.trust_bundle, later.cross) == (new.certificate.decode(), b"")
 
 
-def test_openssl_accepts_every_pair_of_pods_during_a_replacement(tmp_path):
+def test_openssl_accepts_every_pair_of_pods_during_a_root_ca_rotation(tmp_path):
     now = SystemClock().now()  # OpenSSL has the machine's date
     old = roots.create_root(now)
     new, other = roots.create_root(now, old), roots.create_root(now)

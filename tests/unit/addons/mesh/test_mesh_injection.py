@@ -29,7 +29,7 @@ def in_mesh(pod) -> bool:
     return decode_pod(orjson.dumps(pod)).in_mesh
 
 
-def test_the_sidecar_comes_first_and_passes_restricted():
+def test_injected_sidecar_comes_first_and_passes_restricted_pod_security():
     async def run(w):
         await prepare(w)
         level = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
@@ -56,7 +56,7 @@ def test_the_sidecar_comes_first_and_passes_restricted():
     in_world(run)
 
 
-def test_which_pods_get_a_sidecar():
+def test_sidecar_injection_follows_namespace_and_pod_settings():
     async def run(w):
         await prepare(w)
         off = {"name": "off", "labels": {mesh.NAMESPACE_LABEL: "disabled"}}
@@ -81,7 +81,7 @@ def test_which_pods_get_a_sidecar():
     in_world(run)
 
 
-def test_what_would_not_work_is_refused_or_warned_of():
+def test_unsupported_pod_settings_are_rejected_or_get_a_warning():
     def annotated(key, value="1"):
         return {"annotations": {key: value}}
 
@@ -115,7 +115,7 @@ def test_what_would_not_work_is_refused_or_warned_of():
     in_world(run)
 
 
-def test_owners_set_the_image_and_the_resources_of_a_sidecar():
+def test_users_can_override_the_sidecars_image_and_resources():
     app = {"name": "app", "image": "i"}
     small = {"proxyCPULimit": "200m", "proxyMemoryLimit": "128Mi", "proxyCPU": "20m"}
     limits = {"cpu": "200m", "memory": "128Mi"}
@@ -155,7 +155,7 @@ def test_owners_set_the_image_and_the_resources_of_a_sidecar():
     in_world(run)
 
 
-def test_no_pod_is_outside_the_mesh_without_a_word():
+def test_pod_left_without_a_sidecar_gets_a_warning_event():
     async def label_warnings(w, name):
         request = ApiRequest("create", BUILT_IN[kinds.NAMESPACE], user=ADMIN)
         await w.registry.create(request, {"metadata": ENABLED | {"name": name}})

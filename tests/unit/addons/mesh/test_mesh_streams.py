@@ -26,7 +26,7 @@ def sent(feed: XdsFeed, to) -> list[str]:
     )
 
 
-def test_a_node_gets_what_changed_and_nothing_of_other_nodes():
+def test_node_receives_only_changed_resources_and_none_of_other_nodes():
     feed = XdsFeed()
     node = feed.subscribe("n1", {})
     feed.stage_resources(("a",), listener("shared"))
@@ -45,7 +45,7 @@ def test_a_node_gets_what_changed_and_nothing_of_other_nodes():
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
-def test_a_cluster_ip_passes_to_another_service(order):
+def test_listener_is_kept_when_its_cluster_ip_moves_to_another_service(order):
     feed = XdsFeed()
     node = feed.subscribe("n1", {})
     feed.stage_resources(("old",), listener("ip"))
@@ -116,7 +116,7 @@ def test_a_changed_cluster_gets_its_endpoints_again():
     assert Envoy().change({("", CLUSTER, "a"): "2"}) == ["cluster +a", "endpoints +a"]
 
 
-def test_what_was_deleted_meanwhile_or_is_another_pods_comes_empty():
+def test_deleted_or_other_pods_xds_resource_is_served_empty():
     envoy = Envoy()
     assert envoy.change({("other", ROUTES, "inbound"): "theirs"}) == []
     envoy.session.receive(
@@ -127,7 +127,7 @@ def test_what_was_deleted_meanwhile_or_is_another_pods_comes_empty():
     ] == ["empty"]
 
 
-def test_policies_that_envoy_refuses_close_the_pod():
+def test_inbound_routes_rejected_by_envoy_fail_closed():
     envoy = Envoy()
     envoy.change({("p", ROUTES, "inbound"): "1"})
     assert envoy.ask(ROUTES, "inbound") == ["routes +inbound"]
@@ -141,7 +141,7 @@ def test_policies_that_envoy_refuses_close_the_pod():
     assert envoy.change({("p", ROUTES, "inbound"): "2"}) == ["routes +inbound"]
 
 
-def test_a_new_stream_gets_only_the_difference():
+def test_reconnected_xds_stream_gets_only_the_delta():
     envoy = Envoy()
     envoy.session = DeltaSession("p")
     assert envoy.ask(LISTENER, initial_resource_versions={"inbound": "1", "gone": "1"}) == [

@@ -16,7 +16,7 @@ KIND = KINDS["AuthorizationPolicy"]
 ROLE = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "a"}
 
 
-def test_sidecars_and_policies_are_a_problem_until_they_are_gone(tmp_path):
+def test_leftover_sidecars_and_policies_are_reported_until_removed(tmp_path):
     async def run(w):
         watcher = MeshLeftoverReporter(tmp_path, w.api, w.clock)
         await asyncio.wait_for(watcher.run(), 1)  # the cluster never had a mesh

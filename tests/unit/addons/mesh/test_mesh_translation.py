@@ -61,7 +61,7 @@ def test_endpoints_get_mutual_tls_if_they_have_a_sidecar():
         assert list(hosts(found).values()) == expected
 
 
-def test_the_cluster_knows_an_identity_before_its_pod_is_ready():
+def test_envoy_cluster_includes_a_pods_identity_before_it_is_ready():
     found = Translated(WEB, V1, endpoints(WEB, [V1], ready=False))
     before = found.resources[ResourceKey("", CLUSTER, HTTP)]
     assert (
@@ -73,7 +73,7 @@ def test_the_cluster_knows_an_identity_before_its_pod_is_ready():
     assert found.resources[ResourceKey("", CLUSTER, HTTP)] == before
 
 
-def test_an_address_belongs_to_the_newest_pod():
+def test_reused_pod_ip_belongs_to_the_newest_pod():
     found = Translated(*SHOP)
     assert ResourceKey("", LISTENER, "10.1.0.1_8080") in found.resources
     heir = pod("other-v1", "10.1.0.1", sidecar=False)
@@ -105,7 +105,7 @@ STRICT, OPEN, FOR_V1 = (
         ({"a": "portLevelMtls: {'8080': {mode: PERMISSIVE}}"}, "tls"),
     ],
 )
-def test_the_narrowest_peer_authentication_holds_and_a_bad_one_closes(policies, others):
+def test_narrowest_peer_authentication_wins_and_an_invalid_one_fails_closed(policies, others):
     given = [obj("PeerAuthentication", key, f"{{{spec}}}") for key, spec in policies.items()]
     assert chains(Translated(*SHOP, *given), 8080) == ["tls", others]
 
@@ -132,7 +132,7 @@ def test_the_narrowest_peer_authentication_holds_and_a_bad_one_closes(policies, 
         ("{selector: {matchLabels: {version: v2}}, action: CUSTOM}", ["tls", "plain"]),
     ],
 )
-def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, expected):
+def test_tcp_port_has_filter_chains_only_for_clients_a_policy_allows(spec, expected):
     assert chains(Translated(*SHOP, obj("AuthorizationPolicy", "a", spec)), 3306) == expected
 
 
@@ -168,7 +168,7 @@ def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, ex
         ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{filters: [{{type: CORS}}]}}]}}")], "UnsupportedValue", "CORS"),
     ],
 )  # fmt: skip
-def test_the_status_says_why_an_object_does_not_act(bodies, reason, words):
+def test_status_explains_why_a_mesh_object_has_no_effect(bodies, reason, words):
     found, meta = Translated(*SHOP, *bodies), bodies[-1]["metadata"]
     ((said, message),) = found.verdicts(bodies[-1]["kind"], f"{meta['namespace']}/{meta['name']}")
     assert (said, words in message) == (reason, True), message
@@ -195,7 +195,7 @@ BROKEN_RULE = f"{{{TO_WEB}, headers: {{request: {{remove: [Host]}}}}}}"
         ("VirtualService", "{hosts: [web], http: [{route: [{destination: {host: gone}}]}]}", True),
     ],
 )  # fmt: skip
-def test_a_route_acts_if_and_only_if_it_is_accepted(kind, spec, acts):
+def test_route_takes_effect_if_and_only_if_it_is_accepted(kind, spec, acts):
     found = Translated(*SHOP, obj(kind, "web", spec))
     assert (accepted(found, kind), found.resources != Translated(*SHOP).resources) == (acts, acts)
 
@@ -210,7 +210,7 @@ def test_a_route_makes_the_only_port_http_unless_it_has_another_protocol(name, n
 
 
 @pytest.mark.parametrize("kind", ["VirtualService", "HTTPRoute"])
-def test_a_name_of_the_clusterset_is_the_import(kind):
+def test_clusterset_host_name_resolves_to_the_service_import(kind):
     host, ref = (
         "web.shop.svc.clusterset.local",
         "group: multicluster.x-k8s.io, kind: ServiceImport, name: web",
@@ -309,7 +309,7 @@ def test_wrong_settings_get_a_warning():
     assert [each.split()[0] for each in messages] == ["trace", "tracing.sampling:", "Service"]
 
 
-def test_a_change_concerns_only_its_own_service():
+def test_change_retranslates_only_the_affected_service():
     other = service("other", "10.96.0.2")
     found = Translated(*SHOP, other, pod("other-v1", "10.1.0.9"))
     assert found.put(endpoints(WEB, [V1])) == {("service", "shop/web")}
@@ -344,7 +344,7 @@ VARIANTS = [
 ]  # fmt: skip
 
 
-def test_any_history_of_changes_gives_what_a_fresh_start_gives():
+def test_incremental_translation_equals_a_full_translation():
     rng, found, encoded = Random(1), Translated(), set()
     for _ in range(200):
         found.put(*rng.sample(VARIANTS, rng.randint(1, 3)), delete=rng.random() < 0.25)

@@ -42,7 +42,7 @@ def said(steps) -> str:
     ],
     ids=["weights", "fault", "empty subset", "normalized", "no match"],
 )  # fmt: skip
-def test_the_route_that_decides(path, user, expected):
+def test_why_names_the_matching_route_and_its_traffic_split(path, user, expected):
     asked = Connection(CLIENT, WEB, 80, path=path, headers=(("user", user),))
     route = why.leave(asked, Translated(*SHOP).read)
     assert said(route.steps).startswith(expected)
@@ -87,14 +87,14 @@ FROM_CLIENT = "rules: [{from: [{source: {serviceAccounts: [client]}}]}]"
     ],
     ids=["strict", "mutual", "allowed", "no identity", "denied", "invalid"],
 )  # fmt: skip
-def test_the_policy_that_decides(client, kind, spec, expected):
+def test_why_names_the_policy_that_allows_or_denies_a_connection(client, kind, spec, expected):
     asked = Connection(client, WEB, 80, server=V1, server_port=8080)
     assert said(why.arrive(asked, Translated(*SHOP, obj(kind, "p", spec)).read)[-1:]).startswith(
         expected
     )
 
 
-def test_the_advice_for_a_denied_caller_lets_it_in():
+def test_suggested_policy_for_a_denied_caller_allows_it():
     asked = Connection(CLIENT, WEB, 80, server=V1, server_port=8080)
     found = Translated(*SHOP, obj("AuthorizationPolicy", "p", "{}"))
     steps = why.arrive(asked, found.read)
@@ -114,7 +114,7 @@ def test_a_wildcard_matches_an_empty_header():
 
 
 @pytest.mark.parametrize(("binding", "is_off"), [("wherry:mesh", False), ("cluster-admin", True)])
-def test_no_sidecar_is_vouched_for_while_the_add_on_is_off(binding, is_off):
+def test_why_reports_mesh_off_for_sidecars_while_the_add_on_is_disabled(binding, is_off):
     def read(kind, namespace=""):
         if kind.kind == "ClusterRoleBinding":
             return [{"metadata": {"name": binding}}]
@@ -125,6 +125,6 @@ def test_no_sidecar_is_vouched_for_while_the_add_on_is_off(binding, is_off):
         assert said(steps).startswith("waiting MeshOff") == is_off
 
 
-def test_pods_without_a_sidecar_cost_no_read():
+def test_pods_without_a_sidecar_need_no_api_read():
     asked = Connection(BARE, WEB, 80, server=BARE, server_port=8080)
     assert (why.leave(asked, None), why.arrive(asked, None)) == (None, ())

@@ -44,7 +44,7 @@ def test_a_token_survives_line_breaks_and_no_other_damage() -> None:
         {"expires": 1 << 60},
     ],
 )
-def test_a_token_is_checked_like_any_input_from_another_cluster(change: dict) -> None:
+def test_link_token_with_invalid_fields_is_rejected(change: dict) -> None:
     with pytest.raises(ConfigError, match="damaged"):
         parse(msgspec.structs.replace(TOKEN, **change).text)
 
@@ -73,7 +73,7 @@ BAD_MESSAGES = {
 
 
 @pytest.mark.parametrize("name", BAD_MESSAGES)
-def test_a_bad_message_is_refused_in_few_printable_words(name: str) -> None:
+def test_bad_peer_message_is_rejected_with_a_short_printable_reason(name: str) -> None:
     why = decode(BAD_MESSAGES[name])
     assert isinstance(why, str)
     assert why.isprintable()
@@ -114,7 +114,9 @@ def offers(*ports: str, affinity_s: int = 0) -> list[Offer]:
         ),
     ],
 )
-def test_an_import_has_all_ports_that_fit_beside_the_local_ones(here, there, ports, reason) -> None:
+def test_service_import_merges_ports_that_do_not_conflict_with_local_ones(
+    here, there, ports, reason
+) -> None:
     found = merge_exports({"local": here, "west": there})
     assert " ".join(f"{each.name}:{each.port}" for each in found.ports) == ports
     assert found.conflict_condition()[1:3] == (reason != "NoConflicts", reason)
@@ -122,7 +124,7 @@ def test_an_import_has_all_ports_that_fit_beside_the_local_ones(here, there, por
 
 
 @given(st.sets(st.integers(0, 500), max_size=200), st.sets(st.integers(0, 500), max_size=200))
-def test_a_port_stays_with_its_service_and_is_not_handed_on_at_once(first, second) -> None:
+def test_allocated_port_is_stable_and_not_reused_immediately(first, second) -> None:
     before = allocate_link_ports(sorted(first), {})
     after = allocate_link_ports(sorted(second), before)
     assert after.keys() == second
@@ -130,7 +132,7 @@ def test_a_port_stays_with_its_service_and_is_not_handed_on_at_once(first, secon
     assert all(after[key] == before[key] for key in first & second)
 
 
-def test_ports_run_out_for_the_newcomers() -> None:
+def test_port_exhaustion_affects_only_new_services() -> None:
     assert allocate_link_ports("abc", {"c": 61000}, most=2).keys() == {"a", "c"}
     assert sorted(allocate_link_ports(range(5000), {}).values()) == list(range(61000, 65536))
 
@@ -152,7 +154,9 @@ EXPIRED = {"invitation": {"publicKey": KEY, "expires": "1970-01-01T00:00:01Z"}}
         ("a", False, EXPIRED, ""),
     ],
 )
-def test_a_silent_gateway_is_followed_by_the_next_ready_node(present, silent, spec, chosen) -> None:
+def test_unresponsive_gateway_is_replaced_by_the_next_ready_node(
+    present, silent, spec, chosen
+) -> None:
     def node(name: str, ready: bool) -> Node:
         status = {"conditions": [{"type": "Ready", "status": str(ready)}]}
         return msgspec.convert({"metadata": {"name": name}, "status": status}, Node)

@@ -47,7 +47,7 @@ def damaged(draw: st.DrawFn, corpus: list[bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_seeds_are_read(name: str) -> None:
+def test_fuzz_corpus_seeds_are_accepted(name: str) -> None:
     for seed in CORPUS[name]:
         TARGETS[name](seed)
 

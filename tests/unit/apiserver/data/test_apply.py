@@ -56,7 +56,7 @@ def owned(obj: Object, manager: str) -> FieldSet:
     return found[0] if found else {}
 
 
-def test_apply_creates_and_owns_what_it_says() -> None:
+def test_apply_creates_the_object_and_owns_the_applied_fields() -> None:
     made = apply(NEW, "me", deployment(replicas=2))
     assert made["spec"] == {"replicas": 2}
     assert made["metadata"]["managedFields"] == [
@@ -71,7 +71,7 @@ def test_apply_creates_and_owns_what_it_says() -> None:
     ]
 
 
-def test_one_conflict_and_several_are_told_in_kubernetes_words() -> None:
+def test_apply_conflict_messages_match_kubernetes() -> None:
     live = create("kubectl-client-side-apply", deployment({"name": "c", "image": "a"}, replicas=1))
     with pytest.raises(ConflictError) as one:
         apply(live, "me", deployment(replicas=3))
@@ -109,7 +109,7 @@ def test_a_subresource_is_named_in_the_conflict() -> None:
         apply(scaled, "me", deployment(replicas=5))
 
 
-def test_force_takes_over() -> None:
+def test_force_apply_takes_ownership_of_conflicting_fields() -> None:
     live = create("editor", deployment(replicas=1, minReadySeconds=1))
     taken = apply(live, "me", deployment(replicas=3), force=True)
     assert taken["spec"] == {"replicas": 3, "minReadySeconds": 1}
@@ -117,7 +117,7 @@ def test_force_takes_over() -> None:
     assert owned(taken, "me") == {"f:spec": {"f:replicas": {}}}
 
 
-def test_the_same_value_is_shared_and_survives_until_nobody_says_it() -> None:
+def test_co_owned_field_survives_until_its_last_manager_drops_it() -> None:
     live = apply(NEW, "a", deployment(replicas=3))
     live = apply(live, "b", deployment(replicas=3))
     assert owned(live, "a") == owned(live, "b") == {"f:spec": {"f:replicas": {}}}
@@ -127,7 +127,7 @@ def test_the_same_value_is_shared_and_survives_until_nobody_says_it() -> None:
     assert "replicas" not in live.get("spec", {})
 
 
-def test_an_element_that_is_given_up_goes_and_others_stay_in_place() -> None:
+def test_list_item_no_longer_applied_is_removed_and_others_keep_order() -> None:
     live = apply(NEW, "a", deployment({"name": "x"}, {"name": "y"}))
     live = apply(live, "b", deployment({"name": "z"}))
     live = apply(live, "a", deployment({"name": "y"}))
@@ -135,7 +135,7 @@ def test_an_element_that_is_given_up_goes_and_others_stay_in_place() -> None:
     assert names == ["y", "z"]
 
 
-def test_what_others_added_to_an_element_goes_with_it_but_defaults_of_kept_ones_stay() -> None:
+def test_dropped_list_item_loses_others_fields_but_kept_items_do_not() -> None:
     """Who owns a field in an element does not own the element."""
     live = apply(NEW, "a", deployment({"name": "x", "image": "i"}, {"name": "y"}))
     edited = deployment({"name": "x", "image": "i", "tty": True}, {"name": "y", "tty": True})
@@ -144,7 +144,7 @@ def test_what_others_added_to_an_element_goes_with_it_but_defaults_of_kept_ones_
     assert live["spec"]["template"]["spec"]["containers"] == [{"name": "y", "tty": True}]
 
 
-def test_an_update_takes_what_it_changes_and_forgets_what_it_removes() -> None:
+def test_update_owns_the_fields_it_changes_and_disowns_removed_ones() -> None:
     live = apply(NEW, "a", deployment(replicas=3, minReadySeconds=1, paused=True), second=1)
     changed = {**deployment(replicas=4, minReadySeconds=1), "metadata": live["metadata"]}
     live = update(live, "editor", changed, second=2)
@@ -153,7 +153,7 @@ def test_an_update_takes_what_it_changes_and_forgets_what_it_removes() -> None:
     assert [e["time"][-3:-1] for e in live["metadata"]["managedFields"]] == ["01", "02"]
 
 
-def test_times_change_with_what_was_changed_and_not_else() -> None:
+def test_managed_fields_time_changes_only_on_a_real_change() -> None:
     live = apply(NEW, "a", deployment(replicas=3), second=1)
     again = apply(live, "a", deployment(replicas=3), second=2)
     assert again == live
@@ -163,7 +163,7 @@ def test_times_change_with_what_was_changed_and_not_else() -> None:
     assert more["metadata"]["managedFields"][0]["time"] == "2026-11-20T10:00:04Z"
 
 
-def test_an_object_that_nobody_manages_was_there_before_the_first_apply() -> None:
+def test_unmanaged_objects_fields_belong_to_before_first_apply() -> None:
     live = deployment(replicas=1)
     assert tracker("editor").fields_after_update(live, deployment(replicas=2), None) == []
     with pytest.raises(
@@ -172,7 +172,7 @@ def test_an_object_that_nobody_manages_was_there_before_the_first_apply() -> Non
         apply(live, "me", deployment(replicas=2))
 
 
-def test_clients_may_write_managers_or_have_them_forgotten() -> None:
+def test_clients_may_overwrite_or_clear_managed_fields() -> None:
     live = create("editor", deployment(replicas=1))
     mine = [{**live["metadata"]["managedFields"][0], "manager": "renamed"}]
     renamed = update(live, "migration", live, sent=mine)
@@ -188,7 +188,7 @@ def test_clients_may_write_managers_or_have_them_forgotten() -> None:
         assert update(live, "x", live, sent=unreadable) == live
 
 
-def test_too_many_updaters_become_ancient_changes() -> None:
+def test_excess_update_managers_are_merged_into_ancient_changes() -> None:
     live = create("m00", deployment(replicas=1))
     entries: list[Object] = []
     for number in range(1, MAX_UPDATERS + 5):
@@ -242,16 +242,16 @@ def with_ports(ports: Any) -> Object:
           ".metadata.finalizers: element 0: associative list without keys has an element that's a map type"]),
     ],
 )  # fmt: skip
-def test_what_the_types_of_a_configuration_cannot_hold(config: Object, why: list[str]) -> None:
+def test_apply_configuration_with_wrong_types_is_rejected(config: Object, why: list[str]) -> None:
     assert find_schema_errors(config, DEPLOYMENT) == why
 
 
-def test_an_element_needs_a_key_or_its_default() -> None:
+def test_associative_list_item_needs_a_key_or_its_default() -> None:
     found = find_schema_errors({"secrets": [{}]}, ("", "v1", "ServiceAccount"))
     assert found == [f".secrets: element 0: {KEYLESS}"]
 
 
-def test_kubectl_goes_on_from_its_own_client_side_apply() -> None:
+def test_kubectl_takes_over_its_client_side_applied_fields_without_conflict() -> None:
     """What its annotation says and nobody has changed since is the same user's."""
     annotation = '{"metadata":{"annotations":{},"name":"d"},"spec":{"replicas":1,"paused":true}}'
     key = "kubectl.kubernetes.io/last-applied-configuration"
@@ -277,7 +277,7 @@ def test_kubectl_goes_on_from_its_own_client_side_apply() -> None:
         ("x" * 200, "x" * 128),
     ],
 )
-def test_a_manager_is_named_after_its_program(agent: str, name: str) -> None:
+def test_default_field_manager_is_derived_from_the_user_agent(agent: str, name: str) -> None:
     assert manager_from_user_agent(agent) == name
 
 
@@ -344,7 +344,7 @@ def _at(value: Any, path: tuple[str, ...]) -> Any:
 
 
 @given(st.lists(writes, max_size=6), st.sampled_from(["alice", "bob"]), configs())
-def test_an_applier_owns_what_it_applies_and_the_object_says_it(
+def test_applier_owns_the_applied_fields_and_the_object_has_their_values(
     before: list[tuple[str, Object, bool]], manager: str, config: Object
 ) -> None:
     live = history(before)
@@ -366,7 +366,7 @@ def _is_container(path: tuple[str, ...]) -> bool:
 
 
 @given(st.lists(writes, max_size=6), st.sampled_from(["alice", "bob"]), configs())
-def test_without_force_nothing_of_others_is_changed(
+def test_apply_without_force_changes_no_other_managers_fields(
     before: list[tuple[str, Object, bool]], manager: str, config: Object
 ) -> None:
     live = history(before)
@@ -391,7 +391,7 @@ def test_applying_twice_is_applying_once(
 
 
 @given(st.lists(writes, max_size=6), configs(), configs())
-def test_what_is_not_said_any_more_goes_unless_somebody_else_says_it(
+def test_field_dropped_from_apply_is_removed_unless_another_manager_owns_it(
     before: list[tuple[str, Object, bool]], first: Object, second: Object
 ) -> None:
     live = apply(history(before), "alice", first, force=True)
@@ -430,7 +430,7 @@ def test_an_update_leaves_each_changed_field_with_one_owner(
 
 
 @given(st.lists(writes, min_size=1, max_size=6), configs())
-def test_force_moves_what_differs_and_shares_what_is_the_same(
+def test_force_takes_differing_fields_and_shares_equal_ones(
     before: list[tuple[str, Object, bool]], config: Object
 ) -> None:
     live = history(before)

@@ -52,7 +52,7 @@ def test_a_set_of_paths_survives_its_wire_form(one: Paths) -> None:
 
 
 @given(some_paths, some_paths)
-def test_the_algebra_is_that_of_sets_of_paths(one: Paths, other: Paths) -> None:
+def test_field_set_operations_match_set_operations_on_paths(one: Paths, other: Paths) -> None:
     a, b = field_set(one), field_set(other)
     assert set(iter_paths(union(a, b))) == one | other
     assert set(iter_paths(difference(a, b))) == one - other
@@ -75,7 +75,9 @@ def test_the_algebra_is_that_of_sets_of_paths(one: Paths, other: Paths) -> None:
         (("f:a", "i:3"), ".a[3]"),
     ],
 )  # fmt: skip
-def test_paths_read_as_in_kubernetes_conflicts(path: tuple[str, ...], text: str) -> None:
+def test_field_paths_are_formatted_as_in_kubernetes_conflicts(
+    path: tuple[str, ...], text: str
+) -> None:
     assert format_path(path) == text
 
 
@@ -91,7 +93,7 @@ def test_paths_read_as_in_kubernetes_conflicts(path: tuple[str, ...], text: str)
         ([], False),
     ],
 )
-def test_field_sets_of_clients_are_read_with_care(fields: Any, good: bool) -> None:
+def test_client_supplied_field_sets_are_validated(fields: Any, good: bool) -> None:
     assert is_valid(fields) is good
 
 
@@ -133,7 +135,7 @@ C: Any = 'k:{"name":"c"}'
          {"f:spec": {"f:volumes": {'k:{"name":"v"}': {".": {}, "f:name": {}, "f:emptyDir": {}}}}}),
     ],
 )  # fmt: skip
-def test_a_configuration_owns_what_it_says(
+def test_apply_configuration_yields_the_field_set_it_specifies(
     gvk: tuple[str, str, str], config: dict[str, Any], fields: FieldSet
 ) -> None:
     assert configured_fields(config, merge_type_of(gvk)) == fields
@@ -168,7 +170,7 @@ EMPTY: dict[str, Any] = {"metadata": {}}
          {"f:metadata": {"f:finalizers": {'v:"c/d"': {}}}}, {"f:metadata": {"f:finalizers": {'v:"a/b"': {}}}}),
     ],
 )  # fmt: skip
-def test_a_write_owns_what_it_changes(
+def test_update_yields_its_changed_and_removed_field_sets(
     gvk: tuple[str, str, str], old: Any, new: Any, changed: FieldSet, removed: FieldSet
 ) -> None:
     found = diff_fields(old, new, merge_type_of(gvk))

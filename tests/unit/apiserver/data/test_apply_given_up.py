@@ -54,7 +54,7 @@ async def apply(w, kind, manager, spec):
         ([("a", {"n": 1}), ("b", {"n": True})], ConflictError),
     ],
 )
-def test_applies_to_a_custom_object(steps, spec):
+def test_apply_sequences_on_a_custom_object_match_kube_apiserver(steps, spec):
     async def story(w):
         await widgets.define(w, widgets.version(SCHEMA))
         for step in steps[:-1]:
@@ -77,7 +77,7 @@ def deployment(container, **pod):
     return {"selector": {"matchLabels": {"app": "web"}}, "template": made}
 
 
-def test_a_struct_goes_with_its_defaults():
+def test_struct_no_longer_applied_is_removed_with_its_defaults():
     async def story(w):
         probe, volume = {"livenessProbe": {"httpGet": {"port": 80}}}, {"name": "v"}
         await apply(

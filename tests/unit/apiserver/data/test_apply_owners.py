@@ -69,14 +69,16 @@ async def write(
         (V1, {"spec": SCALER | {"maxReplicas": 2}}, ".spec.targetCPUUtilizationPercentage", ".spec.metrics"),
     ],
 )  # fmt: skip
-def test_what_a_creation_owns(kind: Kind, obj: Object, mine: str, not_mine: str) -> None:
+def test_create_owns_sent_fields_but_not_server_chosen_ones(
+    kind: Kind, obj: Object, mine: str, not_mine: str
+) -> None:
     async def run(w: World) -> None:
         assert owned(await write(w, kind, obj)) & {mine, not_mine} == {mine}
 
     in_world(run)
 
 
-def test_a_field_that_a_service_loses_with_its_type_keeps_its_owner() -> None:
+def test_field_dropped_by_a_service_type_change_keeps_its_owner() -> None:
     async def run(w: World) -> None:
         await write(w, kinds.SERVICE, {"spec": {"type": "NodePort", "ports": [{"port": 80}]}})
         changed = await write(
@@ -92,7 +94,7 @@ def test_a_field_that_a_service_loses_with_its_type_keeps_its_owner() -> None:
 @pytest.mark.parametrize(
     "kind", [kinds.POD, kinds.DEPLOYMENT, kinds.CONFIG_MAP, kinds.LEASE], ids=lambda k: k.kind
 )
-def test_common_writes_take_no_copy(kind: Kind) -> None:
+def test_ownership_tracking_copies_no_object_for_common_kinds(kind: Kind) -> None:
     obj = {"metadata": {}, "spec": {"containers": [C], "template": {"spec": {"containers": [C]}}}}
     assert sent_fields.copy_sent_for_create(BUILT_IN[kind], obj, generated=False) is None
     assert sent_fields.copy_sent_for_update(BUILT_IN[kind], obj) is None
@@ -138,7 +140,7 @@ def test_managers_of_two_versions_conflict_and_keep_each_others_fields() -> None
     in_world(run)
 
 
-def test_an_apply_replaces_all_elements_of_one_key() -> None:
+def test_apply_replaces_all_list_items_with_a_duplicate_key() -> None:
     twice = [{"name": "a", "value": "1"}, {"name": "a", "value": "2"}]
     live = {"metadata": {"name": "x"}, "spec": {"containers": [C | {"env": twice}]}}
     config = {"metadata": {}, "spec": {"containers": [{"name": "c", "env": [{"name": "a"}]}]}}
@@ -146,7 +148,7 @@ def test_an_apply_replaces_all_elements_of_one_key() -> None:
     assert applied.object["spec"]["containers"] == [C | {"env": [{"name": "a"}]}]
 
 
-def test_a_missing_key_is_left_out_of_the_path() -> None:
+def test_missing_list_key_is_omitted_from_the_field_path() -> None:
     device = {"driver": "d", "pool": "p", "device": "x"}
     tracker = ManagedFieldsTracker(("resource.k8s.io", "v1", "ResourceClaim"), "me", "")
     managers = tracker.fields_after_create({"status": {"devices": [device]}})
@@ -163,11 +165,13 @@ def test_a_missing_key_is_left_out_of_the_path() -> None:
         ({"f:a": {"f:b": {}, "f:e": {}}}, {"f:a": {"f:e": {}}}),
     ],
 )
-def test_without_trees(fields: Object, left: Object) -> None:
+def test_without_trees_removes_whole_subtrees_from_a_field_set(
+    fields: Object, left: Object
+) -> None:
     assert without_subtrees(fields, {"f:a": {"f:b": {}}, "f:c": {}}) == left
 
 
-def test_a_review_names_its_sender() -> None:
+def test_access_review_gets_managed_fields_for_its_sender() -> None:
     kind = Kind("authorization.k8s.io", "v1", "SubjectAccessReview", "subjectaccessreviews")
     assert owned(with_review_managed_fields(kind, {"spec": {"user": "u"}}, "me", now=0)) == {
         ".spec.user"

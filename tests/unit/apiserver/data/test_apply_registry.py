@@ -55,7 +55,7 @@ def settings(**data: str) -> Object:
     return {"metadata": {"name": "c"}, "data": data}
 
 
-def test_the_same_configuration_again_writes_nothing() -> None:
+def test_repeating_the_same_apply_writes_nothing() -> None:
     async def run(w: World) -> None:
         made = await apply(w, kinds.CONFIG_MAP, settings(a="1"))
         await asyncio.sleep(5)
@@ -65,7 +65,7 @@ def test_the_same_configuration_again_writes_nothing() -> None:
     in_world(run)
 
 
-def test_a_dry_run_shows_and_keeps_nothing() -> None:
+def test_dry_run_apply_returns_the_result_and_stores_nothing() -> None:
     async def run(w: World) -> None:
         made = await apply(w, kinds.CONFIG_MAP, settings(a="1"))
         shown = await apply(w, kinds.CONFIG_MAP, settings(a="2"), dry_run=True)
@@ -75,7 +75,7 @@ def test_a_dry_run_shows_and_keeps_nothing() -> None:
     in_world(run)
 
 
-def test_who_may_not_create_may_still_apply_to_what_is_there() -> None:
+def test_apply_needs_create_permission_only_for_a_new_object() -> None:
     def refuse() -> None:
         raise ForbiddenError("no")
 
@@ -89,7 +89,7 @@ def test_who_may_not_create_may_still_apply_to_what_is_there() -> None:
     in_world(run)
 
 
-def test_everybody_may_apply_at_the_same_time() -> None:
+def test_concurrent_applies_by_different_managers_all_succeed() -> None:
     async def run(w: World) -> None:
         async with asyncio.TaskGroup() as tasks:
             for number in range(8):
@@ -102,7 +102,7 @@ def test_everybody_may_apply_at_the_same_time() -> None:
     in_world(run)
 
 
-def test_the_generation_counts_what_apply_changes_and_defaults_are_no_change() -> None:
+def test_generation_increases_on_apply_changes_but_not_on_defaults() -> None:
     spec: Object = {
         "selector": {"matchLabels": {"a": "b"}},
         "template": {
@@ -124,7 +124,7 @@ def test_the_generation_counts_what_apply_changes_and_defaults_are_no_change() -
     in_world(run)
 
 
-def test_a_status_in_a_configuration_is_nobodys() -> None:
+def test_status_in_an_apply_configuration_gets_no_owner() -> None:
     async def run(w: World) -> None:
         config: Object = {
             "metadata": {"name": "p"},
@@ -138,7 +138,7 @@ def test_a_status_in_a_configuration_is_nobodys() -> None:
     in_world(run)
 
 
-def test_what_admission_adds_is_nobodys() -> None:
+def test_fields_added_by_admission_get_no_owner() -> None:
     async def run(w: World) -> None:
         body: Object = {
             "metadata": {"generateName": "p-"},
@@ -161,7 +161,7 @@ def test_what_admission_adds_is_nobodys() -> None:
     in_world(run)
 
 
-def test_a_put_takes_what_it_changes_and_keeps_managers_that_it_does_not_send() -> None:
+def test_put_owns_changed_fields_and_keeps_managed_fields_it_omits() -> None:
     async def run(w: World) -> None:
         await apply(w, kinds.CONFIG_MAP, settings(a="1", b="1"))
         put = await replace(w, kinds.CONFIG_MAP, settings(a="2", b="1"), "editor")
@@ -180,7 +180,7 @@ def test_a_put_takes_what_it_changes_and_keeps_managers_that_it_does_not_send() 
 
 @pytest.mark.parametrize("part", ["metadata", "spec"])
 @pytest.mark.parametrize("value", [[], [[]], "x", 1, None])
-def test_configurations_whose_parts_are_no_objects_are_refused(part: str, value: Any) -> None:
+def test_apply_with_non_object_sections_is_rejected(part: str, value: Any) -> None:
     async def run(w: World) -> None:
         for subresource, kind in (("", kinds.DEPLOYMENT.kind), ("scale", "Scale")):
             version = "autoscaling/v1" if subresource else "apps/v1"
@@ -221,7 +221,9 @@ def test_configurations_whose_parts_are_no_objects_are_refused(part: str, value:
          "  .data.a: expected string, got &value.valueUnstructured{Value:[]interface {}{}}"),
     ],
 )  # fmt: skip
-def test_what_is_no_configuration_of_the_kind(config: Any, code: int, why: str) -> None:
+def test_invalid_apply_configuration_gets_the_expected_error(
+    config: Any, code: int, why: str
+) -> None:
     if isinstance(config, dict):
         config = {"apiVersion": "v1", "kind": "ConfigMap", **config}
 

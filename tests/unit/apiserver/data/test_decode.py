@@ -17,7 +17,7 @@ from wherry.apiserver.bodies.decode import MAX_BODY_BYTES, decode_body, decode_o
 
 
 @given(JSON_VALUES)
-def test_json_reads_what_was_written(value: Any) -> None:
+def test_json_body_round_trips(value: Any) -> None:
     assert decode_body(json.dumps(value).encode(), "", strict=True) == (value, [])
 
 
@@ -31,7 +31,7 @@ def test_json_reads_what_was_written(value: Any) -> None:
         "application/yaml",
     ],
 )
-def test_media_types(content_type: str) -> None:
+def test_supported_media_types_are_decoded(content_type: str) -> None:
     assert decode_body(b'{"a": 1}', content_type, strict=True) == ({"a": 1}, [])
 
 
@@ -60,7 +60,7 @@ def _objects(draw: st.DrawFn) -> tuple[str, bool]:
 
 
 @given(_objects())
-def test_a_repeated_field_is_found_in_every_text(drawn: tuple[str, bool]) -> None:
+def test_duplicate_json_field_is_detected_in_any_document(drawn: tuple[str, bool]) -> None:
     text, repeated = drawn
     _, warnings = decode_body(text.encode(), "", strict=False)
     assert bool(warnings) == repeated
@@ -77,7 +77,7 @@ def test_a_repeated_field_is_found_in_every_text(drawn: tuple[str, bool]) -> Non
         ('{"a":{"b":1},"c":{"b":1}}', []),
     ],
 )
-def test_duplicate_fields(body: str, warnings: list[str]) -> None:
+def test_duplicate_json_fields_warn_or_fail_in_strict_mode(body: str, warnings: list[str]) -> None:
     value, found = decode_body(body.encode(), "", strict=False)
     assert found == warnings
     assert value == json.loads(body)
@@ -108,17 +108,17 @@ def test_a_strict_error_names_the_kind() -> None:
         (b'{"a":' * 5000 + b"1" + b"}" * 5000, "exceeded max depth"),
     ],
 )
-def test_malformed_json(body: bytes, words: str) -> None:
+def test_malformed_json_is_a_bad_request(body: bytes, words: str) -> None:
     with pytest.raises(BadRequestError, match=words):
         decode_body(body, "application/json", strict=False)
 
 
-def test_brackets_in_strings_are_not_depth() -> None:
+def test_brackets_in_strings_do_not_count_towards_depth() -> None:
     value = {"data": {"a": "[" * 500, "b": '\\"{' * 500}}
     assert decode_body(orjson.dumps(value), "", strict=True) == (value, [])
 
 
-def test_the_size_is_bounded() -> None:
+def test_oversized_body_is_rejected() -> None:
     with pytest.raises(TooLargeError):
         decode_body(b" " * (MAX_BODY_BYTES + 1), "", strict=False)
 
@@ -142,12 +142,12 @@ def test_the_size_is_bounded() -> None:
         ("a: 99999999999999999999", {"a": 1e20}),
     ],
 )  # fmt: skip
-def test_yaml_scalars(text: str, value: Any) -> None:
+def test_yaml_scalars_decode_to_the_expected_json_values(text: str, value: Any) -> None:
     assert decode_body(text.encode(), "application/yaml", strict=True) == (value, [])
 
 
 @given(JSON_VALUES)
-def test_yaml_reads_what_a_library_wrote(value: Any) -> None:
+def test_yaml_dumped_by_pyyaml_round_trips(value: Any) -> None:
     text = yaml.safe_dump(value, default_style='"')  # plain style follows another YAML 1.1
     decoded, _ = decode_body(text.encode(), "application/yaml", strict=True)
     assert decoded == value
@@ -167,18 +167,18 @@ def test_yaml_reads_what_a_library_wrote(value: Any) -> None:
         ("\x00", "yaml"),
     ],
 )
-def test_yaml_that_json_could_not_say(text: str, words: str) -> None:
+def test_yaml_without_a_json_equivalent_is_rejected(text: str, words: str) -> None:
     with pytest.raises(BadRequestError, match=words):
         decode_body(text.encode(), "application/yaml", strict=False)
 
 
-def test_what_is_wrong_with_yaml_is_one_line() -> None:
+def test_yaml_syntax_error_is_a_one_line_message() -> None:
     with pytest.raises(BadRequestError) as raised:
         decode_body(b"a: 1\nb: [1", "application/yaml", strict=False)
     assert str(raised.value) == ("yaml: line 3: did not find expected ',' or ']'")
 
 
-def test_duplicates_name_the_kind_that_they_are_in() -> None:
+def test_duplicate_field_error_names_the_kind() -> None:
     body = b'{"metadata":{"name":"x"},"data":{"a":"1","a":"2"}}'
     with pytest.raises(BadRequestError) as raised:
         decode_object(body, "", kinds.CONFIG_MAP, field_validation="Strict")
@@ -188,14 +188,14 @@ def test_duplicates_name_the_kind_that_they_are_in() -> None:
     )
 
 
-def test_yaml_aliases_are_paid_for() -> None:
+def test_excessive_yaml_aliasing_is_rejected() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 12)]
     with pytest.raises(BadRequestError, match="excessive aliasing"):
         decode_body("\n".join(lines).encode(), "application/yaml", strict=False)
 
 
-def test_values_that_are_written_out_are_no_aliases() -> None:
+def test_large_yaml_without_aliases_is_accepted() -> None:
     body = b"a: [" + b"x," * 300_001 + b"]"
     value, _ = decode_body(body, "application/yaml", strict=True)
     assert len(value["a"]) == 300_001
@@ -207,7 +207,7 @@ def test_aliases_count_towards_the_depth() -> None:
         decode_body(body.encode(), "application/yaml", strict=False)
 
 
-def test_long_texts_are_paid_for_with_every_alias() -> None:
+def test_many_aliases_of_a_long_string_are_rejected() -> None:
     body = b'a: &a "' + b"x" * 1_000_000 + b'"\nb: [' + b"*a, " * 20_000 + b"]\n"
     with pytest.raises(BadRequestError, match="excessive aliasing"):
         decode_body(body, "application/yaml", strict=True)
@@ -215,14 +215,14 @@ def test_long_texts_are_paid_for_with_every_alias() -> None:
     assert len(value["a"]) == 3_000_000
 
 
-def test_yaml_merge_keys_are_paid_for_too() -> None:
+def test_excessive_yaml_merge_keys_are_rejected() -> None:
     base = "b: &b {" + ", ".join(f"k{i}: 1" for i in range(1000)) + "}\n"
     uses = "\n".join(f"u{i}: {{<<: *b}}" for i in range(1000))
     with pytest.raises(BadRequestError, match="excessive aliasing"):
         decode_body((base + uses).encode(), "application/yaml", strict=False)
 
 
-def test_duplicate_keys_in_yaml() -> None:
+def test_duplicate_yaml_key_warns_and_the_last_value_wins() -> None:
     body = b"spec:\n  replicas: 1\n  replicas: 2\n"
     value, found = decode_body(body, "application/yaml", strict=False)
     assert value == {"spec": {"replicas": 2}}
@@ -230,7 +230,7 @@ def test_duplicate_keys_in_yaml() -> None:
 
 
 @given(st.binary(max_size=200), st.sampled_from(["", "application/yaml"]))
-def test_garbage_is_refused_politely(data: bytes, media: str) -> None:
+def test_random_bytes_decode_or_give_a_bad_request(data: bytes, media: str) -> None:
     with suppress(BadRequestError):
         decode_body(data, media, strict=False)
 
@@ -254,7 +254,7 @@ def test_garbage_is_refused_politely(data: bytes, media: str) -> None:
         ),
     ],
 )
-def test_other_kinds_than_expected(obj: dict[str, Any], message: str) -> None:
+def test_body_of_an_unexpected_kind_is_a_bad_request(obj: dict[str, Any], message: str) -> None:
     with pytest.raises(BadRequestError) as caught:
         expect_kind(obj, kinds.DEPLOYMENT)
     assert caught.value.message == message

@@ -118,13 +118,13 @@ SYNTAX = {
         (b"k8s\0\x0a\xff", PROTOBUF_TYPE, f"{UNRECOGNIZED}unexpected EOF (6b3873000aff)"),
     ],
 )
-def test_bodies_that_are_no_objects(body: bytes, media: str, message: str) -> None:
+def test_non_object_body_is_a_bad_request(body: bytes, media: str, message: str) -> None:
     with pytest.raises(BadRequestError) as caught:
         decode_object(body, media, kinds.POD)
     assert caught.value.message == message
 
 
-def test_null_is_an_object_without_a_field() -> None:
+def test_null_body_decodes_as_an_empty_object() -> None:
     assert decode_object(b"null", "", kinds.POD) == ({"apiVersion": "v1", "kind": "Pod"}, [])
 
 
@@ -136,14 +136,14 @@ def test_null_is_an_object_without_a_field() -> None:
         (PatchType.STRATEGIC, ""),
     ],
 )
-def test_patches_that_are_no_json(form: PatchType, said: str) -> None:
+def test_patch_with_invalid_json_is_a_bad_request(form: PatchType, said: str) -> None:
     for body, why in SYNTAX.items():
         with pytest.raises(BadRequestError) as caught:
             decode_patch(body.encode(), form)
         assert caught.value.message == f"{said}{why}"
 
 
-def test_an_apply_is_yaml() -> None:
+def test_apply_patch_is_decoded_as_yaml() -> None:
     assert decode_patch(b"a: 1\na: 2", PatchType.APPLY) == (
         {"a": 2},
         ['line 2: key "a" already set in map'],
@@ -156,7 +156,7 @@ def test_an_apply_is_yaml() -> None:
 
 
 @given(JSON_VALUES, st.data())
-def test_torn_and_damaged_json_is_refused_in_words(value: Any, data: st.DataObject) -> None:
+def test_corrupted_json_decodes_or_gives_a_bad_request(value: Any, data: st.DataObject) -> None:
     text = bytearray(json.dumps(value, ensure_ascii=False).encode())
     at = data.draw(st.integers(0, len(text) - 1))
     text[at : at + data.draw(st.integers(0, 2))] = data.draw(st.binary(max_size=2))
@@ -181,7 +181,7 @@ def test_torn_and_damaged_json_is_refused_in_words(value: Any, data: st.DataObje
         (rb"\\ud83d\ude00", "\\ud83d?"),
     ],
 )
-def test_what_is_no_character_is_replaced_as_go_does(sent: bytes, read: str) -> None:
+def test_invalid_unicode_is_replaced_as_go_does(sent: bytes, read: str) -> None:
     read = read.replace("?", "\ufffd")
     body = b'{"data":{"a":"1","a":"%b"}}' % sent
     assert decode_body(body, "", strict=False) == (

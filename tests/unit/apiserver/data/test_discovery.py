@@ -20,7 +20,7 @@ def read(document: CachedDocument | None) -> Any:
     return orjson.loads(document.body)
 
 
-def test_legacy_roots() -> None:
+def test_legacy_discovery_lists_api_versions_and_groups() -> None:
     core = read(DISCOVERY.api_versions("192.0.2.1:6443"))
     assert core == {
         "kind": "APIVersions",
@@ -59,7 +59,7 @@ def test_legacy_roots() -> None:
     assert read(DISCOVERY.api_group("apps"))["kind"] == "APIGroup"
 
 
-def test_what_is_not_served_has_no_document() -> None:
+def test_unserved_group_or_version_has_no_discovery_document() -> None:
     assert DISCOVERY.api_group("") is None
     assert DISCOVERY.api_group("extensions") is None
     assert DISCOVERY.api_resource_list("apps", "v2") is None
@@ -71,7 +71,7 @@ def entries(group: str = "", version: str = "v1") -> dict[str, Any]:
     return {entry["name"]: entry for entry in document["resources"]}
 
 
-def test_the_list_of_the_core_group() -> None:
+def test_core_group_discovery_lists_resources_and_subresources() -> None:
     listed = entries()
     digest = listed["pods"].pop("storageVersionHash")
     assert len(base64.b64decode(digest)) == 8
@@ -102,7 +102,7 @@ def test_the_list_of_the_core_group() -> None:
     }
 
 
-def test_subresources_with_bodies_of_other_groups_say_so() -> None:
+def test_subresource_discovery_names_the_group_and_version_of_its_body() -> None:
     """`kubectl drain` looks for the group and version of pods/eviction here."""
     listed = entries()
     found = {name: [listed[name].get(k) for k in ("group", "version", "kind")] for name in listed}
@@ -133,7 +133,7 @@ def test_reviews_can_only_be_created() -> None:
 
 
 @pytest.mark.parametrize("version", ["v2", "v2beta1"])
-def test_aggregated_says_the_same_as_legacy(version: str) -> None:
+def test_aggregated_discovery_matches_legacy_discovery(version: str) -> None:
     discovery = DISCOVERY
     seen = {}
     for core in (True, False):
@@ -180,18 +180,20 @@ def test_aggregated_says_the_same_as_legacy(version: str) -> None:
         ("", None),
     ],
 )
-def test_accept_headers(accept: str, version: str | None) -> None:
+def test_accept_header_selects_the_aggregated_discovery_version(
+    accept: str, version: str | None
+) -> None:
     assert preferred_discovery_version(accept) == version
 
 
-def test_documents_are_computed_once_and_follow_their_rows() -> None:
+def test_discovery_documents_are_cached_and_reflect_the_catalogue() -> None:
     discovery = Discovery(Catalogue([BUILT_IN[kinds.POD]]))
     assert discovery.api_versions("a:1") is discovery.api_versions("a:1")
     assert read(discovery.api_group_list())["groups"] == []
     assert discovery.api_versions("a:1").etag.strip('"') == discovery.api_versions("a:1").hash
 
 
-def test_resources_come_by_name_as_get_all_prints_them() -> None:
+def test_discovery_resources_are_sorted_by_name() -> None:
     """Deployments before their ReplicaSets, pods before services."""
     assert [name for name in entries("apps") if "/" not in name] == [
         "controllerrevisions",

@@ -53,13 +53,13 @@ def test_the_root_names_every_group_version_with_its_hash() -> None:
 
 
 @pytest.mark.parametrize("path", ["api/v1", "apis/apps/v1", "apis/wherry.io/v1"])
-def test_references_lead_somewhere(path: str) -> None:
+def test_v3_schema_references_all_resolve(path: str) -> None:
     content = read(path)
     names = {f"#/components/schemas/{name}" for name in content["components"]["schemas"]}
     assert set(references(content)) <= names
 
 
-def test_v2_references_lead_somewhere() -> None:
+def test_v2_schema_references_all_resolve() -> None:
     content = orjson.loads(OPENAPI.v2_json().body)
     assert set(references(content)) <= {f"#/definitions/{name}" for name in content["definitions"]}
 
@@ -86,7 +86,7 @@ def test_operation_ids_are_unique() -> None:
     assert len(ids) == len(set(ids))
 
 
-def test_the_operations_of_a_pod() -> None:
+def test_openapi_lists_the_operations_of_pods() -> None:
     paths = read("api/v1")["paths"]
     pods = "/api/v1/namespaces/{namespace}/pods"
     served = {
@@ -128,7 +128,7 @@ def test_the_operations_of_a_pod() -> None:
         ("pods/{name}/log", "get", ["200", "401"], None),
     ],
 )
-def test_codes_and_bodies(
+def test_operations_declare_status_codes_and_bodies_as_upstream_does(
     path: str, method: str, codes: list[str], needs_body: bool | None
 ) -> None:
     """As upstream's documents have them: a client made of them must know a 201."""
@@ -154,13 +154,13 @@ def test_codes_and_bodies(
         ("eviction", {"dryRun", "fieldManager", "fieldValidation"}),
     ],
 )
-def test_what_a_subresource_is_asked_for(sub: str, expected: set[str]) -> None:
+def test_pod_subresources_declare_their_query_parameters(sub: str, expected: set[str]) -> None:
     asked = read("api/v1")["paths"][f"/api/v1/namespaces/{{namespace}}/pods/{{name}}/{sub}"]["post"]
     assert {each["name"] for each in asked["parameters"] if each["in"] == "query"} == expected
 
 
 @pytest.mark.parametrize(("plural", "told"), [("pods", "core.v1.Pod"), ("configmaps", "v1.Status")])
-def test_what_a_delete_answers_with(plural: str, told: str) -> None:
+def test_delete_operations_declare_their_response_schema(plural: str, told: str) -> None:
     path = f"/api/v1/namespaces/{{namespace}}/{plural}/{{name}}"
     answers = read("api/v1")["paths"][path]["delete"]["responses"]
     for code in ("200", "202"):
@@ -168,13 +168,13 @@ def test_what_a_delete_answers_with(plural: str, told: str) -> None:
         assert schema["$ref"].endswith(f".{told}")
 
 
-def test_a_delete_of_any_device_answers_with_it() -> None:
+def test_delete_of_any_dra_kind_returns_the_deleted_object() -> None:
     devices = [row for row in SERVED if row.kind.group == "resource.k8s.io"]
     assert len(devices) == 4
     assert all(row.returns_deleted for row in devices)
 
 
-def test_schemas_carry_what_clients_merge_by() -> None:
+def test_schemas_carry_patch_merge_keys() -> None:
     schemas = read("api/v1")["components"]["schemas"]
     containers = schemas["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"]
     assert containers["x-kubernetes-patch-merge-key"] == "name"
@@ -198,7 +198,7 @@ def test_documents_are_deterministic() -> None:
     assert again.v2_protobuf().etag == OPENAPI.v2_protobuf().etag
 
 
-def test_without_the_extra_there_are_types_and_no_prose() -> None:
+def test_without_the_optional_package_schemas_have_no_descriptions() -> None:
     """In a fresh interpreter that cannot find the package with the sentences."""
     script = (
         "import importlib.util as u; find = u.find_spec\n"
@@ -280,7 +280,7 @@ def schema_of(message: dict[int, list[Any]]) -> dict[str, Any]:
     return out
 
 
-def test_v2_protobuf_says_what_the_json_says() -> None:
+def test_v2_protobuf_document_matches_the_json_one() -> None:
     document = OPENAPI.v2_protobuf()
     assert document.content_type == V2_PROTOBUF_TYPE
     content = orjson.loads(OPENAPI.v2_json().body)
@@ -307,14 +307,14 @@ def test_v2_protobuf_says_what_the_json_says() -> None:
     assert [(one[2], one[4]) for one in sent] == [([b"body"], [1])]
 
 
-def test_gnostic_of_one_small_document() -> None:
+def test_gnostic_encoding_uses_the_openapi_v2_field_numbers() -> None:
     """Field numbers written out: a transcript of OpenAPIv2.proto."""
     small = OpenApi(Catalogue([BUILT_IN[kinds.NETWORK_CONFIG]]))
     content = orjson.loads(small.v2_json().body)
     assert gnostic.encode(content).startswith(b"\x0a\x032.0\x12")
 
 
-def test_version_3_has_nothing_that_go_would_omit() -> None:
+def test_v3_documents_have_no_empty_fields_that_go_would_omit() -> None:
     """Go's tools read a document and write it again, and expect the same."""
     for path in ("api/v1", "apis/apiextensions.k8s.io/v1", "apis/authorization.k8s.io/v1"):
         text = orjson.dumps(read(path))
@@ -322,7 +322,7 @@ def test_version_3_has_nothing_that_go_would_omit() -> None:
         assert b'"properties":{}' not in text
 
 
-def test_v3_protobuf_says_what_the_json_says() -> None:
+def test_v3_protobuf_document_matches_the_json_one() -> None:
     document = OPENAPI.v3_group_version("apis/coordination.k8s.io/v1")
     content = orjson.loads(document.body)
     binary = OPENAPI.v3_protobuf("apis/coordination.k8s.io/v1", document)

@@ -61,7 +61,9 @@ OBJECTS = st.dictionaries(st.text("ab/~", max_size=2), VALUES, max_size=4)
         ({"a": 1}, [], {"a": 1}),
     ],
 )  # fmt: skip
-def test_operations(doc: Any, ops: Any, result: Any) -> None:
+def test_json_patch_operations_apply_without_mutating_their_inputs(
+    doc: Any, ops: Any, result: Any
+) -> None:
     before = orjson.dumps([doc, ops])
     assert json_patch(doc, ops) == result
     assert orjson.dumps([doc, ops]) == before
@@ -95,7 +97,7 @@ def test_operations(doc: Any, ops: Any, result: Any) -> None:
         [{"path": "/a"}],
     ],
 )
-def test_operations_that_do_not_apply(ops: Any) -> None:
+def test_inapplicable_json_patch_operation_is_invalid(ops: Any) -> None:
     with pytest.raises(InvalidError) as caught:
         json_patch({"a": 1, "t": True, "l": [1], "o": {}}, ops)
     assert caught.value.to_status()["details"] == {}
@@ -113,7 +115,7 @@ def test_operations_that_do_not_apply(ops: Any) -> None:
         ([{"op": "x", "from": {}}], "object into Go struct field jsonPatchOp.from of type string"),
     ],
 )
-def test_patches_that_are_none(ops: Any, why: str) -> None:
+def test_malformed_json_patch_is_a_bad_request(ops: Any, why: str) -> None:
     with pytest.raises(BadRequestError) as caught:
         json_patch({"a": 1}, ops)
     assert str(caught.value) == f"error decoding patch: json: cannot unmarshal {why}"
@@ -176,7 +178,7 @@ def test_json_patch_applies_a_diff(old: Any, new: Any) -> None:
         ({}, {"a": {"bb": {"ccc": None}}}, {"a": {"bb": {}}}),
     ],
 )
-def test_merge_patch(doc: Any, patch: Any, result: Any) -> None:
+def test_merge_patch_applies_without_mutating_its_inputs(doc: Any, patch: Any, result: Any) -> None:
     before = orjson.dumps([doc, patch])
     assert merge_patch(doc, patch) == result
     assert orjson.dumps([doc, patch]) == before
@@ -211,7 +213,7 @@ def test_merge_patch_is_idempotent(doc: Any, patch: Any) -> None:
     assert merge_patch(once, patch) == once
 
 
-def test_what_an_operation_does_not_have_is_found_with_its_place() -> None:
+def test_unknown_json_patch_member_is_reported_with_its_index() -> None:
     ops = [{"op": "test", "path": "/a"}, {"op": "test", "path": "/a", "foo": 1}, 1]
     (unknown,) = unknown_members(ops)
     assert (unknown, operation_index(unknown)) == ('unknown field "[1].foo"', 1)

@@ -56,7 +56,7 @@ async def refused(
          'strict decoding error: json patch unknown field "[0].y", unknown field "x"'),
     ],
 )  # fmt: skip
-def test_patches_that_make_no_object(
+def test_patch_result_violating_the_schema_is_invalid(
     patch: Any, patch_type: PatchType, found: list[str], shown: str, why: str
 ) -> None:
     async def run(w: World) -> None:
@@ -89,11 +89,13 @@ def test_patches_that_make_no_object(
         ("x", "map[string]string", "cannot restore map from string"),
     ],
 )
-def test_values_that_the_converter_refuses(value: Any, go_type: str, why: str) -> None:
+def test_wrongly_typed_values_get_gos_converter_messages(
+    value: Any, go_type: str, why: str
+) -> None:
     assert conversion_error(value, go_type) == why
 
 
-def test_a_strict_body_is_refused_for_all_that_is_wrong_with_it() -> None:
+def test_strict_validation_reports_duplicate_and_unknown_fields_together() -> None:
     body = b'{"metadata":{"name":"c"},"data":{"a":"1","a":"2"},"x":1}'
     with pytest.raises(BadRequestError) as caught:
         decode_object(body, "", kinds.CONFIG_MAP, field_validation="Strict")
@@ -119,13 +121,13 @@ def test_all_repeated_keys_of_a_yaml_body_are_one_error() -> None:
 
 
 @pytest.mark.parametrize("form", [PatchType.JSON, PatchType.STRATEGIC])
-def test_null_patches_nothing(form: PatchType) -> None:
+def test_null_patch_changes_nothing(form: PatchType) -> None:
     """Go reads it as a list without an operation, and as an object without a field."""
     old = {"data": {"a": "b"}}
     assert apply_patch(ApiRequest("patch", BUILT_IN[kinds.CONFIG_MAP]), old, None, form) == old
 
 
-def test_null_is_no_merge_patch() -> None:
+def test_null_merge_patch_is_a_bad_request() -> None:
     with pytest.raises(BadRequestError) as caught:
         apply_patch(ApiRequest("patch", BUILT_IN[kinds.CONFIG_MAP]), {}, None, PatchType.MERGE)
     assert caught.value.message == "Invalid JSON Patch"

@@ -24,14 +24,14 @@ def decode(data: bytes) -> Any:
 
 
 @pytest.mark.parametrize("row", RECORDED, ids=[row["command"] for row in RECORDED])
-def test_recorded_bodies(row: dict[str, Any]) -> None:
+def test_recorded_protobuf_bodies_decode_to_their_json_objects(row: dict[str, Any]) -> None:
     obj = decode(b64decode(row["body"]))
     group, _, version = obj["apiVersion"].rpartition("/")
     kind = (group, version, obj["kind"])
     assert normalize(kind, obj, "Strict") == (normalize(kind, row["object"])[0], [])
 
 
-def test_every_type_compiles() -> None:
+def test_every_protobuf_type_decodes_an_empty_message() -> None:
     tables = get_tables()
     for name in tables.definitions.types:
         assert tables.decode_message(name, b"") == {}
@@ -72,7 +72,7 @@ def container(*fields: tuple[int, Any]) -> Any:
     return spec("Pod", (2, message(*fields)))["containers"][0]
 
 
-def test_zeros_that_go_writes_but_json_would_not() -> None:
+def test_zero_values_are_dropped_unless_the_field_is_a_go_pointer() -> None:
     probe = message((2, 0), (3, 1), (4, 0), (7, 0))
     assert container((1, "c"), (2, ""), (10, probe), (16, 0)) == {
         "name": "c",
@@ -83,7 +83,7 @@ def test_zeros_that_go_writes_but_json_would_not() -> None:
     assert spec("PersistentVolumeClaim", (5, "")) == {"storageClassName": ""}
 
 
-def test_inlined_messages() -> None:
+def test_inlined_messages_are_flattened_as_in_json() -> None:
     http_get = message((1, "/x"), (2, message((1, 0), (2, 80))))
     probe = container((10, message((1, message((2, http_get))))))
     assert probe == {"livenessProbe": {"httpGet": {"path": "/x", "port": 80}}}
@@ -101,7 +101,7 @@ def test_inlined_messages() -> None:
     }
 
 
-def test_scalars_with_messages_of_their_own() -> None:
+def test_quantity_time_and_int_or_string_messages_decode_to_scalars() -> None:
     limits = message((1, "cpu"), (2, message((1, "250m"))))
     assert container((8, message((1, limits))))["resources"] == {"limits": {"cpu": "250m"}}
     metadata = message((1, "p"), (7, 0), (8, message((1, 1_767_323_045), (2, 0))), (9, b""))
@@ -119,13 +119,13 @@ def test_scalars_with_messages_of_their_own() -> None:
     assert spec("Service", (1, port))["ports"] == [{"port": 1, "targetPort": "web"}]
 
 
-def test_negative_numbers() -> None:
+def test_negative_integers_are_decoded() -> None:
     raw = message((1, message((1, "low"))), (2, -5))
     obj = decode(body("scheduling.k8s.io/v1", "PriorityClass", raw))
     assert obj["value"] == -5
 
 
-def test_maps_and_lists() -> None:
+def test_protobuf_maps_and_lists_are_decoded() -> None:
     entry = message((1, "a"), (2, b"\x00\xff"))
     empty = message((1, "b"))
     secret = decode(body("v1", "Secret", message((2, entry), (2, empty))))
@@ -141,7 +141,7 @@ def test_maps_and_lists() -> None:
     assert review["status"] == {"userInfo": {"extra": {"scopes": ["x", "y"]}}}
 
 
-def test_raw_json_inside() -> None:
+def test_raw_json_in_fields_v1_is_decoded() -> None:
     managed = message((1, "kubectl"), (7, message((1, '{"f:spec":{}}'))))
     obj = decode(body("v1", "Pod", message((1, message((17, managed))))))
     assert obj["metadata"]["managedFields"] == [{"manager": "kubectl", "fieldsV1": {"f:spec": {}}}]
@@ -150,7 +150,7 @@ def test_raw_json_inside() -> None:
         decode(body("v1", "Pod", message((1, message((17, deep))))))
 
 
-def test_delete_options_of_any_group() -> None:
+def test_delete_options_decode_under_any_api_group() -> None:
     raw = message((1, 0), (2, message((1, "u-1"))), (4, "Foreground"))
     expected = {
         "gracePeriodSeconds": 0,
@@ -162,7 +162,7 @@ def test_delete_options_of_any_group() -> None:
         assert decode(body(api_version, "DeleteOptions", raw)) == head | expected
 
 
-def test_unknown_numbers_are_skipped() -> None:
+def test_unknown_field_numbers_are_skipped() -> None:
     raw = (
         message((900, "x"), (901, 7))
         + varint(902 << 3 | 1)
@@ -173,7 +173,7 @@ def test_unknown_numbers_are_skipped() -> None:
     assert decode(body("v1", "ConfigMap", raw)) == {"apiVersion": "v1", "kind": "ConfigMap"}
 
 
-def test_json_in_a_protobuf_envelope() -> None:
+def test_json_in_a_protobuf_envelope_is_decoded() -> None:
     data = body("v1", "ConfigMap", b'{"data":{"a":"b"}}', (4, "application/json"))
     assert decode(data)["data"] == {"a": "b"}
 
@@ -190,7 +190,7 @@ def test_json_in_a_protobuf_envelope() -> None:
         (body("v1", "Pod", b"", (3, "gzip")), "content encoding"),
     ],
 )
-def test_malformed(data: bytes, words: str) -> None:
+def test_malformed_protobuf_is_a_bad_request(data: bytes, words: str) -> None:
     with pytest.raises(BadRequestError, match=words):
         decode(data)
 

@@ -80,7 +80,9 @@ def names(obj: dict[str, Any]) -> str:
         ({"x": [1]}, {"x": {"b": 2}}, {"x": {"b": 2}}),
     ],
 )  # fmt: skip
-def test_directives(doc: Any, patch: Any, result: Any) -> None:
+def test_strategic_merge_directives_apply_without_mutating_inputs(
+    doc: Any, patch: Any, result: Any
+) -> None:
     before = orjson.dumps([doc, patch])
     assert strategic_merge_patch(doc, patch, kinds.POD) == result
     assert orjson.dumps([doc, patch]) == before
@@ -99,7 +101,9 @@ def test_directives(doc: Any, patch: Any, result: Any) -> None:
         ("adb", "c", "abc", "adbc"),
     ],
 )
-def test_set_element_order(server: str, patch: str, order: str, result: str) -> None:
+def test_set_element_order_sorts_named_items_and_keeps_the_rest_in_place(
+    server: str, patch: str, order: str, result: str
+) -> None:
     """Named elements in the order given; the server's others keep their place among them."""
     spec: dict[str, Any] = {"$setElementOrder/containers": [c(n) for n in order]}
     if patch:
@@ -128,13 +132,15 @@ def test_set_element_order(server: str, patch: str, order: str, result: str) -> 
         ([], BadRequestError, "invalid JSON document"),
     ],
 )  # fmt: skip
-def test_malformed_patches(patch: Any, error: type[Exception], words: str) -> None:
+def test_malformed_strategic_merge_patch_is_rejected(
+    patch: Any, error: type[Exception], words: str
+) -> None:
     doc = pod(c("a")) | {"metadata": {"finalizers": ["f"]}}
     with pytest.raises(error, match=re.escape(words)):
         strategic_merge_patch(doc, patch, kinds.POD)
 
 
-def test_kinds_without_schema_have_no_merge_keys() -> None:
+def test_strategic_merge_patch_is_unsupported_for_kinds_without_a_schema() -> None:
     with pytest.raises(UnsupportedMediaError):
         strategic_merge_patch({}, {}, ("example.com", "v1", "Widget"))
 
@@ -212,7 +218,9 @@ def _diff_maps(key: str, old: list[Any], new: list[Any]) -> dict[str, Any]:
 
 
 @given(PODS, PODS)
-def test_a_diff_applied_gives_the_other(old: dict[str, Any], new: dict[str, Any]) -> None:
+def test_applying_a_diff_turns_the_old_object_into_the_new(
+    old: dict[str, Any], new: dict[str, Any]
+) -> None:
     patched = strategic_merge_patch(old, diff(old, new), kinds.POD)
     assert patched == new
     assert strategic_merge_patch(patched, diff(patched, new), kinds.POD) == new

@@ -86,19 +86,21 @@ def merged(field: str, old: list[Any], patch: list[Any], **directives: Any) -> l
 
 
 @given(unique(CONTAINER), patched(CONTAINER_PATCH))
-def test_containers(old: list[Any], patch: list[Any]) -> None:
+def test_containers_merge_by_name_as_in_the_reference(old: list[Any], patch: list[Any]) -> None:
     result = merged("containers", old, patch)
     assert by_name([], result) == by_name(old, patch)
     assert len(result) == len(by_name(old, patch))
 
 
 @given(unique(VOLUME), unique(VOLUME_PATCH))
-def test_retain_keys_leaves_one_source(old: list[Any], patch: list[Any]) -> None:
+def test_retain_keys_leaves_one_volume_source(old: list[Any], patch: list[Any]) -> None:
     assert by_name([], merged("volumes", old, patch)) == by_name(old, patch)
 
 
 @given(st.data(), unique(CONTAINER), unique(CONTAINER_PATCH))
-def test_set_element_order(data: st.DataObject, old: list[Any], patch: list[Any]) -> None:
+def test_set_element_order_matches_the_reference(
+    data: st.DataObject, old: list[Any], patch: list[Any]
+) -> None:
     both = list(dict.fromkeys(one["name"] for one in (*old, *patch)))
     touched = [one["name"] for one in patch]
     order = [
@@ -117,7 +119,7 @@ def test_set_element_order(data: st.DataObject, old: list[Any], patch: list[Any]
 
 
 @given(FINALIZERS, FINALIZERS, FINALIZERS)
-def test_primitives_are_a_set(old: list[str], new: list[str], gone: list[str]) -> None:
+def test_primitive_lists_merge_as_sets(old: list[str], new: list[str], gone: list[str]) -> None:
     new = [one for one in new if one not in gone]
     patch = {"metadata": {"finalizers": new, "$deleteFromPrimitiveList/finalizers": gone}}
     result = strategic_merge_patch({"metadata": {"finalizers": old}}, patch, kinds.POD)

@@ -31,7 +31,7 @@ async def ask(world: World, method: str, origin: str, target: str = "/version") 
         ("null", False),
     ],
 )
-def test_origins(origin: str, allowed: bool) -> None:
+def test_cors_headers_are_sent_only_to_allowed_origins(origin: str, allowed: bool) -> None:
     async def story(world: World) -> None:
         reply = answer(await ask(world, "GET", origin))
         assert reply.status == 200
@@ -43,7 +43,7 @@ def test_origins(origin: str, allowed: bool) -> None:
     in_world(story)
 
 
-def test_refusals_and_streams_are_signed_too() -> None:
+def test_errors_and_watch_streams_carry_cors_headers_too() -> None:
     async def story(world: World) -> None:
         origin = "https://example.com"
         refused = answer(await ask(world, "GET", origin, "/api/v1/nodes/none"))
@@ -56,10 +56,10 @@ def test_refusals_and_streams_are_signed_too() -> None:
 
 
 @pytest.mark.parametrize("text", ["(", "example.com", "example.com$", "^example.com", ".*"])
-def test_origins_that_cannot_be_meant(text: str) -> None:
+def test_invalid_cors_allowed_origins_flag_is_rejected(text: str) -> None:
     with pytest.raises(ConfigError, match="--cors-allowed-origins"):
         parse_origins(text)
 
 
-def test_no_origins() -> None:
+def test_empty_cors_flag_allows_no_origins() -> None:
     assert parse_origins("") == parse_origins(",") == []

@@ -65,7 +65,7 @@ JOE = may("users", "joe")
         ),
     ],
 )
-def test_who_becomes_whom(
+def test_impersonation_headers_determine_the_user_and_needed_permissions(
     headers: list[tuple[str, str]], user: User, needed: list[RequestAttributes]
 ) -> None:
     found = parse_impersonation([("accept", "*/*"), *headers])
@@ -74,18 +74,18 @@ def test_who_becomes_whom(
     assert list(found.needed) == needed
 
 
-def test_nobody_is_asked_for() -> None:
+def test_request_without_impersonation_headers_impersonates_no_user() -> None:
     assert parse_impersonation([("accept", "*/*")]) is None
 
 
 @pytest.mark.parametrize("name", ["impersonate-group", "impersonate-uid", "impersonate-extra-a"])
-def test_groups_of_nobody(name: str) -> None:
+def test_impersonating_groups_without_a_user_is_a_bad_request(name: str) -> None:
     with pytest.raises(BadRequestError, match="without impersonating a user"):
         parse_impersonation([(name, "x")])
 
 
 @pytest.mark.parametrize("allowed", [True, False])
-def test_at_the_door(allowed: bool) -> None:
+def test_impersonation_needs_the_impersonate_permission(allowed: bool) -> None:
     async def story(world: World) -> None:
         if not allowed:
             world.gate.forbidden.update({("bob", "impersonate"), ("bob", "impersonate:user-info")})
@@ -137,7 +137,9 @@ ROBOT = "system:serviceaccount:a:robot"
         ("arbitrary-node", "system:node:n2", "", "get", "", "system:nodes"),
     ],
 )
-def test_constrained_to_reading_pods(mode, name, group, verb, subresource, first_group) -> None:
+def test_constrained_impersonation_needs_identity_and_action_permissions(
+    mode, name, group, verb, subresource, first_group
+) -> None:
     client = User("c", extra={"authentication.kubernetes.io/node-name": ["n1"]})
     who = [
         (f"impersonate:{mode}", each) for each in ("users", "groups", "serviceaccounts", "nodes")

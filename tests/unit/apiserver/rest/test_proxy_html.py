@@ -49,7 +49,7 @@ PAGES = [
 
 @pytest.mark.parametrize(("page", "expected"), PAGES)
 @pytest.mark.parametrize("size", [0, 1, 3])
-def test_pages(page: str, expected: str, size: int) -> None:
+def test_html_urls_are_rewritten_to_the_proxy_prefix(page: str, expected: str, size: int) -> None:
     assert passed(page.encode(), size).decode() == expected
 
 
@@ -65,7 +65,7 @@ PIECES = st.sampled_from(
 
 
 @given(st.lists(PIECES, max_size=20).map("".join), st.integers(1, 7))
-def test_how_a_page_comes_changes_nothing(page: str, size: int) -> None:
+def test_html_rewriting_is_independent_of_chunk_size(page: str, size: int) -> None:
     data = page.encode()
     assert passed(data, size) == passed(data)
 
@@ -81,7 +81,7 @@ HOSTILE = [b"<a ", b'<a "', b"<!--", b"<a '\"", b"</script", b"<script>", b"<a %
 
 
 @pytest.mark.parametrize("hostile", HOSTILE)
-def test_no_page_is_dear(hostile: bytes) -> None:
+def test_hostile_html_is_rewritten_with_bounded_buffering(hostile: bytes) -> None:
     """What is kept is bounded; quadratic work on this much would take minutes."""
     one = HtmlUrlRewriter(other)
     data = hostile * (2_000_000 // len(hostile))
@@ -115,5 +115,7 @@ KINDS = [
 
 
 @pytest.mark.parametrize(("status", "headers", "expected"), KINDS)
-def test_what_is_a_page(status: int, headers: dict[str, str], expected: bool) -> None:
+def test_status_and_headers_decide_whether_a_response_is_rewritten_as_html(
+    status: int, headers: dict[str, str], expected: bool
+) -> None:
     assert is_rewritable_html(status, list(headers.items())) is expected

@@ -28,11 +28,13 @@ SPLITS = [
 
 
 @pytest.mark.parametrize(("path", "halves"), SPLITS)
-def test_what_lies_behind_the_proxy(path: str, halves: tuple[str, str]) -> None:
+def test_proxy_path_is_split_into_prefix_and_backend_path(
+    path: str, halves: tuple[str, str]
+) -> None:
     assert split_path(path, namespaced=True) == halves
 
 
-def test_a_node_has_no_namespace() -> None:
+def test_node_proxy_path_is_split_without_a_namespace() -> None:
     path = "/api/v1/nodes/n%3A1/proxy/stats/summary"
     assert split_path(path, namespaced=False) == ("/api/v1/nodes/n%3A1/proxy", "/stats/summary")
 
@@ -57,12 +59,12 @@ PATHS = [
 
 
 @pytest.mark.parametrize(("rest", "path"), PATHS)
-def test_paths_for_the_backend(rest: str, path: str) -> None:
+def test_backend_path_is_normalized_and_escaped(rest: str, path: str) -> None:
     assert backend_path(rest) == path
 
 
 @given(st.text("a/.%2eF0dA \r\n", max_size=30))
-def test_no_path_leads_up_or_breaks_a_line(text: str) -> None:
+def test_backend_path_has_no_dot_segments_or_control_characters(text: str) -> None:
     path = backend_path(f"/{text}")
     assert path.startswith("/")
     assert path.isascii()
@@ -82,7 +84,7 @@ def headers(*lines: tuple[str, str], method: str = "GET", body: int = 0) -> dict
     return {name.lower(): value for name, value in made}
 
 
-def test_headers_for_the_backend() -> None:
+def test_backend_request_drops_credentials_and_gets_forwarded_headers() -> None:
     assert headers(
         ("host", "api:6443"),
         ("authorization", "Bearer secret"),
@@ -117,7 +119,9 @@ def test_headers_for_the_backend() -> None:
 
 
 @pytest.mark.parametrize(("method", "length"), [("GET", None), ("POST", "0"), ("PATCH", "0")])
-def test_an_empty_body(method: str, length: str | None) -> None:
+def test_content_length_of_an_empty_body_depends_on_the_method(
+    method: str, length: str | None
+) -> None:
     assert headers(("host", "a"), method=method).get("content-length") == length
 
 
@@ -138,7 +142,7 @@ def test_an_upgrade_asks_for_the_same_protocol() -> None:
         ("chat", ["chat"]),
     ],
 )
-def test_a_token_among_subprotocols_is_not_passed(offered: str, passed: list[str]) -> None:
+def test_bearer_token_subprotocol_is_not_forwarded(offered: str, passed: list[str]) -> None:
     lines = [("host", "a"), ("sec-websocket-protocol", offered)]
     made = request_headers(lines, method="GET", body_bytes=0, client="c", uri="/", upgrade="x")
     assert [value for name, value in made if name == "sec-websocket-protocol"] == passed
@@ -149,12 +153,12 @@ FORBIDDEN = ("authorization", "proxy-authorization", "impersonate-user", "impers
 
 
 @given(st.lists(st.tuples(st.one_of(TOKEN, st.sampled_from(FORBIDDEN)), TOKEN), max_size=12))
-def test_credentials_never_pass(lines: list[tuple[str, str]]) -> None:
+def test_credential_headers_are_never_forwarded(lines: list[tuple[str, str]]) -> None:
     made = request_headers(lines, method="GET", body_bytes=0, client="c", uri="/")
     assert not {name.lower() for name, _ in made} & set(FORBIDDEN)
 
 
-def test_headers_for_the_client() -> None:
+def test_response_headers_drop_framing_and_hop_by_hop_ones() -> None:
     lines = [
         ("Content-Type", "text/html"),
         ("Content-Length", "5"),
@@ -187,7 +191,9 @@ def test_headers_for_the_client() -> None:
         *(([("Content-Length", text)], None) for text in ("", "-1", "+1", "x", "1e3", "9" * 19)),
     ],
 )
-def test_the_length_of_an_answer(lines: list[tuple[str, str]], length: int | None) -> None:
+def test_response_body_length_is_read_from_its_headers(
+    lines: list[tuple[str, str]], length: int | None
+) -> None:
     assert body_length(lines) == length
 
 
@@ -214,15 +220,15 @@ URLS = [
 
 
 @pytest.mark.parametrize(("url", "expected"), URLS)
-def test_urls_lead_through_the_proxy(url: str, expected: str) -> None:
+def test_urls_are_rewritten_to_the_proxy_prefix_idempotently(url: str, expected: str) -> None:
     assert rewrite_url(url, PREFIX, HOSTS) == expected
     assert rewrite_url(expected, PREFIX, HOSTS) == expected
 
 
-def test_an_escaped_prefix_is_the_same() -> None:
+def test_url_with_the_unescaped_proxy_prefix_is_not_rewritten_again() -> None:
     assert rewrite_url("/p/a:1/x", "/p/a%3A1", ()) == "/p/a:1/x"
 
 
-def test_what_is_no_url() -> None:
+def test_unparsable_location_header_is_an_internal_error() -> None:
     with pytest.raises(InternalError, match="error trying to parse Location header: "):
         rewrite_url("http://[::1/x", PREFIX, HOSTS)

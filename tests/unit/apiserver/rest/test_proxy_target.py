@@ -46,7 +46,7 @@ NAMES = [
 
 
 @pytest.mark.parametrize(("text", "asked"), NAMES)
-def test_names(text: str, asked: ProxyTarget) -> None:
+def test_proxy_target_is_parsed_into_scheme_name_and_port(text: str, asked: ProxyTarget) -> None:
     assert parse_proxy_target(text, "pod") == asked
     assert asked.uses_https == (asked.scheme == "https")
 
@@ -54,13 +54,13 @@ def test_names(text: str, asked: ProxyTarget) -> None:
 @pytest.mark.parametrize(
     "text", ["", ":", ":80", "https::80", "ftp:echo:80", "a:b:c:d", "HTTPS:a:1"]
 )
-def test_names_that_are_none(text: str) -> None:
+def test_malformed_proxy_target_is_a_bad_request(text: str) -> None:
     with pytest.raises(BadRequestError, match=r'^invalid service request "'):
         parse_proxy_target(text, "service")
 
 
 @given(st.text(":ahtps", max_size=12))
-def test_any_name_is_read_or_refused(text: str) -> None:
+def test_any_proxy_target_is_parsed_or_a_bad_request(text: str) -> None:
     try:
         asked = parse_proxy_target(text, "pod")
     except BadRequestError:
@@ -100,7 +100,9 @@ POD_PORTS: list[tuple[ProxyPod, ProxyTarget, int | str]] = [
 
 
 @pytest.mark.parametrize(("one", "asked", "expected"), POD_PORTS)
-def test_ports_of_a_pod(one: ProxyPod, asked: ProxyTarget, expected: int | str) -> None:
+def test_requested_pod_port_is_resolved_or_unavailable(
+    one: ProxyPod, asked: ProxyTarget, expected: int | str
+) -> None:
     try:
         found: int | str = pod_port(one, asked)
     except ServiceUnavailableError as error:
@@ -126,7 +128,9 @@ SERVICE_PORTS: list[tuple[tuple[ServicePort, ...], str, str]] = [
 
 
 @pytest.mark.parametrize(("ports", "asked", "expected"), SERVICE_PORTS)
-def test_ports_of_a_service(ports: tuple[ServicePort, ...], asked: str, expected: str) -> None:
+def test_requested_service_port_is_resolved_or_unavailable(
+    ports: tuple[ServicePort, ...], asked: str, expected: str
+) -> None:
     try:
         found = service_port_name(ports, ProxyTarget("s", asked))
     except ServiceUnavailableError as error:
@@ -138,7 +142,7 @@ def ref(name: str, namespace: str = "a", kind: str = "Pod") -> ObjectReference:
     return ObjectReference(kind=kind, namespace=namespace, name=name)
 
 
-def test_endpoints_that_may_be_asked() -> None:
+def test_only_ready_pod_endpoints_of_endpoint_slices_are_proxy_candidates() -> None:
     ready, unready = EndpointConditions(ready=True), EndpointConditions(ready=False)
     endpoints = [
         Endpoint(addresses=["10.0.0.1", "10.0.0.2"], conditions=ready, target_ref=ref("p")),
@@ -162,7 +166,7 @@ def test_endpoints_that_may_be_asked() -> None:
     assert ready_from_slices([unnamed], "", "a") == [ReadyEndpoint("10.0.0.1", 3, "p")]
 
 
-def test_endpoints_of_the_old_kind() -> None:
+def test_legacy_endpoints_yield_only_pods_of_their_own_namespace() -> None:
     addresses = (
         EndpointsAddress(ip="10.0.0.1", target_ref=ref("p")),
         EndpointsAddress(ip="10.0.0.2"),
@@ -179,7 +183,7 @@ def test_endpoints_of_the_old_kind() -> None:
 @pytest.mark.parametrize(
     "address", ["10.1.2.3", "192.168.0.1", "8.8.8.8", "fd00::1", "::ffff:10.1.2.3"]
 )
-def test_addresses_that_may_be_asked(address: str) -> None:
+def test_ordinary_host_addresses_are_allowed_as_proxy_targets(address: str) -> None:
     check_address(address)
 
 
@@ -203,6 +207,6 @@ OURS = [
 
 
 @pytest.mark.parametrize("address", OURS)
-def test_addresses_that_are_no_hosts(address: str) -> None:
+def test_special_purpose_addresses_are_rejected_as_proxy_targets(address: str) -> None:
     with pytest.raises(BadRequestError, match=r"^address not allowed$"):
         check_address(address)

@@ -16,7 +16,7 @@ def value(world: World, name: str, **labels: str) -> float | None:
     return world.registry.get_sample_value(f"apiserver_{name}", labels)
 
 
-def test_requests_are_counted() -> None:
+def test_request_total_metric_counts_by_verb_and_code() -> None:
     async def story(world: World) -> None:
         def counted(**labels: str) -> float | None:
             return value(world, "request_total", **labels)
@@ -37,7 +37,7 @@ def test_requests_are_counted() -> None:
     in_world(story)
 
 
-def test_a_watch_is_counted_while_it_lasts() -> None:
+def test_open_watch_is_counted_in_longrunning_requests() -> None:
     async def story(world: World) -> None:
         def open_now() -> float | None:
             return value(world, "longrunning_requests", verb="WATCH", scope="namespace")

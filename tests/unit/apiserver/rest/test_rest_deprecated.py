@@ -53,7 +53,7 @@ def test_every_verb_warns_of_a_deprecated_kind(method: str, target: str, status:
     in_world(story)
 
 
-def test_other_forms_and_other_warnings_come_with_it() -> None:
+def test_deprecation_warning_accompanies_tables_and_other_warnings() -> None:
     async def story(world: World) -> None:
         _, found = await warnings(world, "GET", ALL, accept=TABLE)
         assert found == [f'299 - "{ENDPOINTS}"']
@@ -73,7 +73,7 @@ def test_component_statuses_are_deprecated_too(target: str) -> None:
     in_world(story)
 
 
-def test_who_may_not_ask_is_not_warned() -> None:
+def test_forbidden_request_gets_no_deprecation_warning() -> None:
     async def story(world: World) -> None:
         world.gate.shut = True
         assert await warnings(world, "GET", ONE) == (403, [])
@@ -81,6 +81,6 @@ def test_who_may_not_ask_is_not_warned() -> None:
     in_world(story)
 
 
-def test_no_other_kind_is_deprecated() -> None:
+def test_only_endpoints_and_component_statuses_are_deprecated() -> None:
     assert {row.deprecated for row in SERVED} == {"", ENDPOINTS, STATUSES}
     assert sum(bool(row.deprecated) for row in SERVED) == 2

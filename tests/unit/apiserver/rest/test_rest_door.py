@@ -21,7 +21,7 @@ from wherry.pki.subject import Subject
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 
 
-def test_lists_are_envelopes_around_stored_bytes() -> None:
+def test_list_response_wraps_the_stored_objects() -> None:
     async def story(world: World) -> None:
         listed = content(await world.get("/api/v1/namespaces/a/pods?limit=500"))
         assert listed == {
@@ -35,7 +35,7 @@ def test_lists_are_envelopes_around_stored_bytes() -> None:
     in_world(story)
 
 
-def test_create_update_and_their_codes() -> None:
+def test_create_and_update_return_their_status_codes_and_warnings() -> None:
     async def story(world: World) -> None:
         world.verbs.warnings = ['unknown field "spec.x"']
         url = "/api/v1/namespaces/a/configmaps"
@@ -53,7 +53,7 @@ def test_create_update_and_their_codes() -> None:
     in_world(story)
 
 
-def test_bodies_that_cannot_be_read() -> None:
+def test_unreadable_request_body_gets_a_4xx() -> None:
     async def story(world: World) -> None:
         url = "/api/v1/namespaces/a/configmaps"
         for body, kind, code in (
@@ -73,7 +73,7 @@ def test_bodies_that_cannot_be_read() -> None:
     in_world(story)
 
 
-def test_delete_answers_with_what_clients_expect() -> None:
+def test_delete_returns_the_object_or_a_success_status_by_kind() -> None:
     async def story(world: World) -> None:
         pod = content(await world.ask("DELETE", "/api/v1/namespaces/a/pods/p"))
         assert pod == POD
@@ -88,7 +88,7 @@ def test_delete_answers_with_what_clients_expect() -> None:
     in_world(story)
 
 
-def test_delete_collection() -> None:
+def test_delete_collection_honours_its_selector_and_dry_run() -> None:
     async def story(world: World) -> None:
         url = "/api/v1/namespaces/a/configmaps?labelSelector=a%3Db"
         listed = content(
@@ -130,7 +130,7 @@ def test_a_watch_is_lines_of_json() -> None:
 @pytest.mark.parametrize(
     ("query", "lasts_s"), [("", 1234.5), ("&timeoutSeconds=0", 1234.5), ("&timeoutSeconds=7", 7)]
 )
-def test_a_watch_lasts_as_long_as_the_server_says_unless_its_client_does(
+def test_watch_uses_the_servers_timeout_unless_the_client_sets_one(
     query: str, lasts_s: float
 ) -> None:
     async def story(world: World) -> None:
@@ -143,7 +143,7 @@ def test_a_watch_lasts_as_long_as_the_server_says_unless_its_client_does(
     in_world(story)
 
 
-def test_a_watched_table_tells_its_columns_once() -> None:
+def test_table_watch_sends_column_definitions_only_once() -> None:
     async def story(world: World) -> None:
         events = [event(t, "a", 6) for t in (EventType.ADDED, EventType.MODIFIED)]
         world.verbs.events.put_nowait([*events, event(EventType.BOOKMARK, "", 9)])
@@ -158,7 +158,7 @@ def test_a_watched_table_tells_its_columns_once() -> None:
     in_world(story)
 
 
-def test_a_watch_that_cannot_work_is_refused_before_it_begins() -> None:
+def test_invalid_watch_request_is_rejected_before_streaming() -> None:
     async def story(world: World) -> None:
         for query, code in (("fieldSelector=spec.x%3D1", 400), ("sendInitialEvents=true", 422)):
             reply = answer(await world.ask("GET", f"/api/v1/configmaps?watch=1&{query}"))
@@ -167,7 +167,7 @@ def test_a_watch_that_cannot_work_is_refused_before_it_begins() -> None:
     in_world(story)
 
 
-def test_one_object_is_shown_to_who_is_nobody_if_the_policy_says_so() -> None:
+def test_anonymous_user_can_read_cluster_info_if_policy_allows() -> None:
     async def story(world: World) -> None:
         world.verbs.objects["configmaps", "kube-public", "cluster-info"] = MAP
         url = "/api/v1/namespaces/kube-public/configmaps/cluster-info"
@@ -181,7 +181,7 @@ def test_one_object_is_shown_to_who_is_nobody_if_the_policy_says_so() -> None:
     in_world(story)
 
 
-def test_who_is_let_in() -> None:
+def test_requests_are_authenticated_and_authorized_before_handling() -> None:
     async def story(world: World) -> None:
         url = "/api/v1/namespaces/a/pods/p"
         assert answer(await world.ask("GET", url, token="")).status == 401
@@ -200,7 +200,7 @@ def test_who_is_let_in() -> None:
     in_world(story)
 
 
-def test_a_certificate_is_remembered_whatever_token_comes_with_it() -> None:
+def test_client_certificate_identity_wins_over_any_bearer_token() -> None:
     ca = create_ca("ca", now_s=NOW)
     certificate = issue(ca, Subject("jane", ()), now_s=NOW).certificate
 
@@ -215,7 +215,7 @@ def test_a_certificate_is_remembered_whatever_token_comes_with_it() -> None:
     in_world(story)
 
 
-def test_a_certificate_is_asked_about_again_when_its_time_is_over() -> None:
+def test_cached_certificate_identity_is_rechecked_at_expiry() -> None:
     ca = create_ca("ca", now_s=NOW)
     peer = RemoteClient("", issue(ca, Subject("jane", ()), now_s=NOW).certificate)
 
@@ -244,7 +244,7 @@ def test_a_certificate_is_asked_about_again_when_its_time_is_over() -> None:
     in_world(story)
 
 
-def test_a_browser_shows_its_token_among_subprotocols() -> None:
+def test_bearer_token_is_accepted_as_a_websocket_subprotocol() -> None:
     async def story(world: World) -> None:
         world.gate.shut = True
         sent = {
@@ -259,7 +259,7 @@ def test_a_browser_shows_its_token_among_subprotocols() -> None:
     in_world(story)
 
 
-def test_documents() -> None:
+def test_version_and_discovery_documents_are_served() -> None:
     async def story(world: World) -> None:
         assert content(await world.get("/version/"))["minor"] == "36"
         assert content(await world.get("/api/"))["versions"] == ["v1"]
@@ -277,7 +277,7 @@ def test_documents() -> None:
     in_world(story)
 
 
-def test_openapi_is_kept_by_clients() -> None:
+def test_openapi_documents_are_served_with_caching_headers() -> None:
     async def story(world: World) -> None:
         root = content(await world.get("/openapi/v3"))
         url = root["paths"]["apis/apps/v1"]["serverRelativeURL"]
@@ -315,7 +315,7 @@ def test_health_checks_are_metrics_too() -> None:
     in_world(story)
 
 
-def test_readiness_says_what_is_wrong() -> None:
+def test_readyz_names_the_failing_check() -> None:
     async def story(world: World) -> None:
         assert (await world.get("/readyz")).body == b"ok"
         world.broken["store"] = "no quorum"
@@ -341,7 +341,7 @@ def test_readiness_says_what_is_wrong() -> None:
     in_world(story)
 
 
-def test_strangers_can_verify_tokens_with_what_is_published() -> None:
+def test_published_jwks_verifies_service_account_tokens() -> None:
     key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
     )
@@ -388,7 +388,7 @@ def review(kind: str, spec: Any, group: str = "authorization.k8s.io") -> tuple[s
     }
 
 
-def test_reviews() -> None:
+def test_access_and_token_reviews_are_answered_and_validated() -> None:
     async def story(world: World) -> None:
         async def ask(kind: str, spec: Any, group: str = "authorization.k8s.io") -> Any:
             reply = answer(await world.ask("POST", *review(kind, spec, group)))
@@ -420,7 +420,7 @@ def test_reviews() -> None:
     in_world(story)
 
 
-def test_a_local_review_is_of_its_namespace() -> None:
+def test_local_subject_access_review_is_limited_to_its_namespace() -> None:
     async def story(world: World) -> None:
         about = {"verb": "get", "resource": "pods", "namespace": "a"}
         _, asked = review("LocalSubjectAccessReview", {"user": "eve", "resourceAttributes": about})
@@ -436,7 +436,7 @@ def test_a_local_review_is_of_its_namespace() -> None:
     in_world(story)
 
 
-def test_streams_need_an_upgrade() -> None:
+def test_exec_without_an_upgrade_is_a_bad_request() -> None:
     async def story(world: World) -> None:
         scheduled = {**POD, "spec": {**POD["spec"], "nodeName": "n"}}  # type: ignore[dict-item]
         world.verbs.objects["pods", "a", "p"] = scheduled
@@ -447,7 +447,7 @@ def test_streams_need_an_upgrade() -> None:
     in_world(story)
 
 
-def test_a_timeout_that_the_client_asked_for() -> None:
+def test_exceeded_timeout_parameter_gives_504() -> None:
     async def story(world: World) -> None:
         world.verbs.hold.clear()
         late = content(await world.get("/api/v1/nodes/n?timeout=10ms"))
@@ -470,7 +470,7 @@ def test_a_timeout_that_the_client_asked_for() -> None:
 
 
 @pytest.mark.parametrize("target", ["/api/v1/nodes/%ff", "/%", "//", "/api//", "/a?%zz=&&=;"])
-def test_odd_targets_are_answered(target: str) -> None:
+def test_unusual_request_targets_get_200_or_404(target: str) -> None:
     async def story(world: World) -> None:
         assert (await world.get(target)).status in (404, 200)
 

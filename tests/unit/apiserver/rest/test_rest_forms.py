@@ -13,7 +13,7 @@ from wherry.http.message import Response, StreamingResponse
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 
 
-def test_forms_of_one_object() -> None:
+def test_accept_header_selects_an_objects_representation_or_gets_406() -> None:
     async def story(world: World) -> None:
         url = "/api/v1/namespaces/a/pods/p"
         assert content(await world.get(url)) == POD
@@ -39,7 +39,7 @@ def test_forms_of_one_object() -> None:
 
 
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
-def test_both_versions_of_other_forms(version: str) -> None:
+def test_table_and_partial_metadata_are_served_in_v1_and_v1beta1(version: str) -> None:
     """Clients of 2018 ask for v1beta1 alone, and get the same under that name."""
 
     def accept(kind: str) -> str:
@@ -71,7 +71,9 @@ def test_both_versions_of_other_forms(version: str) -> None:
         ("/p", "PartialObjectMetadataList", "not a list (*core.Pod)"),
     ],
 )
-def test_a_list_is_no_object_and_an_object_no_list(url: str, kind: str, what: str) -> None:
+def test_mismatched_list_or_object_metadata_form_is_rejected(
+    url: str, kind: str, what: str
+) -> None:
     async def story(world: World) -> None:
         accept = f"application/json;as={kind};g=meta.k8s.io;v=v1,application/json"
         refused = await world.get(f"/api/v1/namespaces/a/pods{url}", accept=accept)
@@ -96,7 +98,9 @@ def test_a_list_is_no_object_and_an_object_no_list(url: str, kind: str, what: st
         ("pretty=", "curl/8.9.1", True),
     ],
 )
-def test_people_get_lines(query: str, agent: str, *, pretty: bool) -> None:
+def test_json_is_pretty_printed_by_query_parameter_or_user_agent(
+    query: str, agent: str, *, pretty: bool
+) -> None:
     """A list, an object and a refusal; what is no JSON is left alone."""
 
     async def story(world: World) -> None:
@@ -112,7 +116,7 @@ def test_people_get_lines(query: str, agent: str, *, pretty: bool) -> None:
 
 
 @pytest.mark.parametrize("as_kind", ["Table", "PartialObjectMetadata"])
-def test_watches_in_a_version_of_old(as_kind: str) -> None:
+def test_watch_serves_v1beta1_table_and_metadata_forms(as_kind: str) -> None:
     async def story(world: World) -> None:
         accept = f"application/json;as={as_kind};g=meta.k8s.io;v=v1beta1"
         reply = await world.ask("GET", "/api/v1/configmaps?watch=1", accept=accept)
@@ -139,7 +143,7 @@ def test_compact_json_ends_with_a_newline(path: str) -> None:
     in_world(story)
 
 
-def test_what_nobody_can_read_stays_in_one_line() -> None:
+def test_very_large_response_is_not_pretty_printed() -> None:
     for size, lines in ((1000, 3), (1 << 20, 1)):
         reply = with_indented_json(Response(200, orjson.dumps({"data": "x" * size})))
         assert isinstance(reply, Response)
@@ -148,7 +152,7 @@ def test_what_nobody_can_read_stays_in_one_line() -> None:
 
 
 @pytest.mark.parametrize(("accept", "code"), [(TABLE.partition(",")[0], 406), (TABLE, 201)])
-def test_a_review_is_no_table(accept: str, code: int) -> None:
+def test_access_review_is_not_served_as_a_table(accept: str, code: int) -> None:
     async def story(world: World) -> None:
         url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
         body = {"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}

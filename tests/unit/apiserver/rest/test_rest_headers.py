@@ -52,7 +52,9 @@ FORMS = [
 
 
 @pytest.mark.parametrize(("accept", "form"), FORMS)
-def test_accept(accept: str, form: ResponseFormat | None) -> None:
+def test_accept_header_is_negotiated_or_not_acceptable(
+    accept: str, form: ResponseFormat | None
+) -> None:
     if form is None:
         with pytest.raises(NotAcceptableError):
             negotiate(accept)
@@ -60,14 +62,14 @@ def test_accept(accept: str, form: ResponseFormat | None) -> None:
         assert negotiate(accept) == form
 
 
-def test_patch_types() -> None:
+def test_content_type_selects_the_patch_type() -> None:
     assert parse_patch_type("application/merge-patch+json; charset=utf-8") is PatchType.MERGE
     for unknown in ("", "application/json", "text/plain"):
         with pytest.raises(UnsupportedMediaError, match="accepted media types include"):
             parse_patch_type(unknown)
 
 
-def test_warnings_survive_go() -> None:
+def test_warning_header_is_escaped_so_that_go_clients_parse_it() -> None:
     assert warning_header('unknown field "spec.x"\n\\') == r'299 - "unknown field \"spec.x\" \\"'
     assert warning_header("ä\x1b\x9b\ud83d") == '299 - "ä???"'
 
@@ -82,7 +84,9 @@ def test_warnings_survive_go() -> None:
         ([f"{n}" for n in range(100)], 80, 2),  # Python's http.client reads 100 headers in all
     ],
 )
-def test_warnings_are_no_more_than_clients_take(texts: list[str], count: int, longest: int) -> None:
+def test_warning_headers_are_deduplicated_and_limited_in_count_and_size(
+    texts: list[str], count: int, longest: int
+) -> None:
     values = [value for _, value in warning_headers(texts)]
     assert len(values) == len(set(values)) == count
     assert max(map(len, values)) == longest + len('299 - ""')
@@ -103,7 +107,7 @@ def test_warnings_are_no_more_than_clients_take(texts: list[str], count: int, lo
         ("", ""),
     ],
 )
-def test_bearer_tokens(header: str, token: str) -> None:
+def test_bearer_token_is_parsed_from_the_authorization_header(header: str, token: str) -> None:
     assert parse_bearer_token(header) == token
 
 
@@ -124,5 +128,5 @@ TOKEN = "base64url.bearer.authorization.k8s.io."
         ("", ""),
     ],
 )
-def test_bearer_tokens_of_browsers(protocols: str, token: str) -> None:
+def test_bearer_token_is_parsed_from_websocket_subprotocols(protocols: str, token: str) -> None:
     assert websocket_bearer_token(protocols) == token

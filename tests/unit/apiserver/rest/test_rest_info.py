@@ -48,7 +48,9 @@ ABOUT = [
 
 
 @pytest.mark.parametrize(("method", "path", "about"), ABOUT)
-def test_what_a_request_is_about(method: str, path: str, about: RequestAttributes) -> None:
+def test_authorization_attributes_are_derived_from_method_and_path(
+    method: str, path: str, about: RequestAttributes
+) -> None:
     assert request_info(method, split_path(path), QueryParameters("")) == about
 
 
@@ -68,7 +70,9 @@ SERVED = [
 
 
 @pytest.mark.parametrize(("method", "path", "query"), SERVED)
-def test_it_is_the_same_where_something_is_served(method: str, path: str, query: str) -> None:
+def test_request_info_matches_route_attributes_for_served_resources(
+    method: str, path: str, query: str
+) -> None:
     route = parse_route(split_path(path), CATALOGUE)
     assert route is not None
     action = build_api_request(method, route, QueryParameters(query))
@@ -79,7 +83,7 @@ def test_it_is_the_same_where_something_is_served(method: str, path: str, query:
     st.sampled_from(["GET", "PUT", "LINK"]),
     st.lists(st.sampled_from(["api", "apis", "watch", "namespaces", "", "a"])),
 )
-def test_any_path_is_about_itself_or_a_resource(method: str, parts: list[str]) -> None:
+def test_any_path_yields_resource_or_non_resource_attributes(method: str, parts: list[str]) -> None:
     path = "/" + "/".join(parts).strip("/")
     about = request_info(method, split_path(path), QueryParameters(""))
     if about.path:
@@ -113,7 +117,9 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("method", "path", "code", "message", "may_not"), REFUSED)
-def test_what_is_said_of_it(method: str, path: str, code: int, message: str, may_not: str) -> None:
+def test_unserved_request_gets_its_error_status_or_403_if_unauthorized(
+    method: str, path: str, code: int, message: str, may_not: str
+) -> None:
     async def story(world: World) -> None:
         status = content(await world.ask(method, path))
         assert (status["code"], status["message"], status["details"]) == (code, message, {})
@@ -125,7 +131,7 @@ def test_what_is_said_of_it(method: str, path: str, code: int, message: str, may
     in_world(story)
 
 
-def test_who_is_nobody_may_only_read_what_everybody_may() -> None:
+def test_anonymous_user_may_only_read_version_and_health_paths() -> None:
     async def story(world: World) -> None:
         world.gate.shut = True
         for method, code in (("GET", 200), ("HEAD", 200), ("POST", 403), ("OPTIONS", 403)):
@@ -138,7 +144,7 @@ def test_who_is_nobody_may_only_read_what_everybody_may() -> None:
     in_world(story)
 
 
-def test_a_group_that_is_not_served_has_no_page() -> None:
+def test_unserved_api_group_gives_a_plain_404() -> None:
     async def story(world: World) -> None:
         for path in ("/apis/none", "/apis/none/v1/things"):
             found = await world.get(path)
@@ -147,7 +153,7 @@ def test_a_group_that_is_not_served_has_no_page() -> None:
     in_world(story)
 
 
-def test_any_check_can_be_asked_alone_and_left_out() -> None:
+def test_health_check_can_be_requested_alone_or_excluded() -> None:
     async def story(world: World) -> None:
         world.broken = {"etcd": "no quorum", "informer-sync": ""}
         for name in ("healthz", "livez", "readyz"):
@@ -163,7 +169,7 @@ def test_any_check_can_be_asked_alone_and_left_out() -> None:
     in_world(story)
 
 
-def test_the_paths_are_listed_and_are_there() -> None:
+def test_root_lists_paths_that_all_answer_200() -> None:
     async def story(world: World) -> None:
         paths = content(await world.get("/"))["paths"]
         assert content(await world.get("/index.html"))["paths"] == paths == sorted(set(paths))
@@ -175,7 +181,7 @@ def test_the_paths_are_listed_and_are_there() -> None:
     in_world(story)
 
 
-def test_nothing_is_cached_that_may_change() -> None:
+def test_dynamic_responses_are_marked_no_cache() -> None:
     async def story(world: World) -> None:
         pods = "/api/v1/namespaces/a/pods"
         for path in ("/", "/version", "/metrics", "/livez", "/readyz/x", "/api", pods, f"{pods}/q"):
@@ -185,7 +191,7 @@ def test_nothing_is_cached_that_may_change() -> None:
     in_world(story)
 
 
-def test_health_is_told_whatever_the_method() -> None:
+def test_healthz_answers_any_http_method() -> None:
     async def story(world: World) -> None:
         assert answer(await world.ask("POST", "/healthz")).body == b"ok"
 

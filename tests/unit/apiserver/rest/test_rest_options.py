@@ -21,7 +21,7 @@ from wherry.http.message import QueryParameters
 from wherry.kinds.catalogue import BUILT_IN
 
 
-def test_list_options() -> None:
+def test_list_options_are_parsed_from_the_query() -> None:
     options = parse_list_options(
         QueryParameters("labelSelector=a%3Db&fieldSelector=x&limit=5&continue=c&resourceVersion=7")
     )
@@ -64,11 +64,11 @@ NO_LIST = "sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list
         ("resourceVersionMatch=Exact&sendInitialEvents=1", [NO_REVISION, NO_LIST]),
     ],
 )
-def test_options_of_a_list_that_contradict_each_other(query: str, wrong: list[str]) -> None:
+def test_contradictory_list_options_are_rejected(query: str, wrong: list[str]) -> None:
     assert refused(lambda: parse_list_options(QueryParameters(query))) == wrong
 
 
-def test_rows_carry_what_there_is() -> None:
+def test_include_object_is_validated_only_for_tables() -> None:
     assert (
         parse_include_object(QueryParameters("includeObject=Object"), ResponseFormat("Table"))
         == "Object"
@@ -84,7 +84,7 @@ def test_rows_carry_what_there_is() -> None:
 
 
 @pytest.mark.parametrize("number", ["many", "1_0", " 1", "1.0", "0x1"])
-def test_numbers_are_those_of_go(number: str) -> None:
+def test_integer_parameters_are_parsed_as_in_go(number: str) -> None:
     with pytest.raises(BadRequestError) as caught:
         parse_list_options(QueryParameters(f"limit={number}"))
     assert str(caught.value) == f'strconv.ParseInt: parsing "{number}": invalid syntax'
@@ -92,13 +92,13 @@ def test_numbers_are_those_of_go(number: str) -> None:
 
 
 @pytest.mark.parametrize("digits", [str(2**63), "9" * 5000])
-def test_a_revision_that_no_store_reaches_is_refused(digits: str) -> None:
+def test_resource_version_beyond_int64_is_a_bad_request(digits: str) -> None:
     with pytest.raises(BadRequestError, match=r'parsing "[0-9]{19,21}": value out of range'):
         parse_revision(digits)
     assert parse_revision(str(2**63 - 1)) == 2**63 - 1
 
 
-def test_a_watch_from_no_revision_is_refused_before_it_begins() -> None:
+def test_watch_with_a_non_numeric_resource_version_is_a_bad_request() -> None:
     with pytest.raises(BadRequestError, match='parsing "abc": invalid syntax'):
         parse_watch_options(QueryParameters("resourceVersion=abc"))
 
@@ -124,11 +124,13 @@ ONLY = 'resourceVersionMatch: Unsupported value: "Exact": supported values: "Not
         ("sendInitialEvents=1&resourceVersionMatch=NotOlderThan&continue=x", [WITH_CONTINUE]),
     ],
 )
-def test_send_initial_events_is_never_ignored(query: str, wrong: list[str]) -> None:
+def test_invalid_send_initial_events_combinations_are_rejected(
+    query: str, wrong: list[str]
+) -> None:
     assert refused(lambda: parse_watch_options(QueryParameters(query))) == wrong
 
 
-def test_send_initial_events() -> None:
+def test_send_initial_events_is_parsed_from_the_query() -> None:
     options = parse_watch_options(
         QueryParameters("sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
     )
@@ -144,7 +146,7 @@ def with_options(query: str, kind: str = KIND, patch: PatchType | None = None) -
     return request
 
 
-def test_write_options() -> None:
+def test_write_options_are_parsed_from_the_query() -> None:
     given = with_options("dryRun=All&fieldManager=m&fieldValidation=Strict&force=true")
     assert (given.dry_run, given.field_manager, given.field_validation) == (True, "m", "Strict")
     assert with_options("").field_manager == "kubectl"
@@ -170,7 +172,7 @@ UNPRINTABLE = 'fieldManager: Invalid value: "ä\\tb": invalid character U+0009 (
          ["fieldManager: Required value: is required for apply patch", NO_DRY_RUN, NO_VALIDATION]),
     ],
 )  # fmt: skip
-def test_all_that_is_wrong_with_the_options_of_a_write_is_told(
+def test_all_invalid_write_options_are_reported_together(
     query: str, patch: PatchType | None, wrong: list[str]
 ) -> None:
     kind = KIND if patch is None else "PatchOptions"
@@ -192,7 +194,7 @@ DELETES = [
 
 
 @pytest.mark.parametrize(("query", "body", "options", "dry_run"), DELETES)
-def test_delete_options(
+def test_delete_options_are_parsed_from_query_and_body(
     query: str, body: dict[str, object], options: DeleteOptions, dry_run: bool
 ) -> None:
     assert parse_delete_options(QueryParameters(query), body) == (options, dry_run)
@@ -210,12 +212,12 @@ def test_delete_options(
         {"dryRun": "true"},
     ],
 )
-def test_delete_options_that_cannot_be_meant(body: dict[str, object]) -> None:
+def test_malformed_delete_options_are_rejected(body: dict[str, object]) -> None:
     with pytest.raises((BadRequestError, InvalidError)):
         parse_delete_options(QueryParameters(""), body)
 
 
-def test_all_that_is_wrong_with_a_deletion_is_told() -> None:
+def test_all_invalid_delete_options_are_reported_together() -> None:
     both = {"propagationPolicy": "Orphan", "orphanDependents": True, "dryRun": ["Some"]}
     assert refused(lambda: parse_delete_options(QueryParameters(""), both)) == [
         'propagationPolicy: Invalid value: "Orphan": orphanDependents and deletionPropagation cannot be both set',

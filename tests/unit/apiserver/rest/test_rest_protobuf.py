@@ -44,7 +44,7 @@ def test_objects_lists_and_refusals_are_protobuf_if_nothing_else_is_accepted():
     in_world(story)
 
 
-def test_each_event_of_a_watch_follows_its_length():
+def test_protobuf_watch_events_are_length_prefixed():
     async def story(world: World) -> None:
         world.verbs.events.put_nowait([event(EventType.ADDED, name, 6) for name in "ab"])
         world.verbs.events.put_nowait(None)

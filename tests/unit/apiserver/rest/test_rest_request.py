@@ -59,7 +59,9 @@ PATHS = [
 
 
 @pytest.mark.parametrize(("path", "expected"), PATHS)
-def test_paths(path: str, expected: tuple[str, ...] | None) -> None:
+def test_path_is_parsed_into_resource_namespace_name_and_subresource(
+    path: str, expected: tuple[str, ...] | None
+) -> None:
     route = parse_route(split_path(path), CATALOGUE)
     found = route and (route.resource.kind.plural, route.namespace, route.name, route.subresource)
     assert found == expected
@@ -75,13 +77,13 @@ def test_paths(path: str, expected: tuple[str, ...] | None) -> None:
         ("/apis/wherry.io/v1/networkconfigs/subnets%2F10.244.1.0-24", "may not contain '/'"),
     ],
 )
-def test_names_that_would_be_other_paths(path: str, words: str) -> None:
+def test_names_that_would_alter_the_path_are_a_bad_request(path: str, words: str) -> None:
     """The last one is another kind's key in the store."""
     with pytest.raises(BadRequestError, match=re.escape(words)):
         parse_route(split_path(path), CATALOGUE)
 
 
-def test_the_deprecated_watch_prefix() -> None:
+def test_deprecated_watch_path_prefix_is_parsed_as_a_watch() -> None:
     route = parse_route(split_path("/api/v1/watch/namespaces/a/pods/p"), CATALOGUE)
     assert route is not None
     assert (route.watch, route.namespace, route.name) == (True, "a", "p")
@@ -95,7 +97,7 @@ NAMED = st.sampled_from(
 
 
 @given(st.text(max_size=60) | st.builds(str.format, NAMED, NAMES))
-def test_any_path_is_a_route_or_none_or_refused(text: str) -> None:
+def test_no_path_yields_a_name_with_a_slash_or_dot_segment(text: str) -> None:
     for path in (text, f"/api/v1/{text}"):
         with suppress(BadRequestError):
             route = parse_route(split_path(path), CATALOGUE)
@@ -138,7 +140,9 @@ ACTIONS = [
 
 
 @pytest.mark.parametrize(("method", "path", "query", "verb"), ACTIONS)
-def test_actions(method: str, path: str, query: str, verb: str | None) -> None:
+def test_method_and_path_map_to_a_verb_or_405(
+    method: str, path: str, query: str, verb: str | None
+) -> None:
     route = parse_route(split_path(path), CATALOGUE)
     assert route is not None
     if verb is None:
@@ -181,5 +185,5 @@ def test_selectors_are_checked_before_a_watch_begins() -> None:
         ("/api/v1/namespaces/a/pods?x=/log", False),
     ],
 )
-def test_requests_that_last_as_long_as_their_client_likes(target: str, expected: bool) -> None:
+def test_long_running_requests_are_recognized_by_their_target(target: str, expected: bool) -> None:
     assert is_long_running(Request("GET", target, {}, [], b"", RemoteClient())) is expected

@@ -37,7 +37,7 @@ class SilentClient:
         ("base64url.bearer.authorization.k8s.io.dA, base64.binary.k8s.io", b"\x81\x00\x81\x04aGkK"),
     ],
 )
-def test_a_log_is_an_empty_message_its_bytes_and_a_close(offered: str, frames: bytes) -> None:
+def test_websocket_log_is_an_empty_frame_then_data_then_close(offered: str, frames: bytes) -> None:
     client = SilentClient()
 
     async def log() -> AsyncGenerator[bytes, None]:
@@ -58,6 +58,6 @@ def test_a_log_is_an_empty_message_its_bytes_and_a_close(offered: str, frames: b
 
 
 @pytest.mark.parametrize("asked", [request("other"), request(key=""), request(version="8")])
-def test_handshakes_that_are_refused(asked: Request) -> None:
+def test_invalid_websocket_handshake_is_a_bad_request(asked: Request) -> None:
     with pytest.raises(BadRequestError):
         WebSocketStream(asked, watch=False)

@@ -8,7 +8,7 @@ from wherry.kinds.cel.engine import evaluate
 from wherry.kinds.cel.errors import CostError
 
 
-def test_an_evaluation_that_runs_out_of_memory_is_too_expensive():
+def test_out_of_memory_evaluation_raises_a_cost_error():
     program = Mock(**{"eval.side_effect": MemoryError("std::bad_alloc")})
     with pytest.raises(CostError):
         evaluate(program, None)

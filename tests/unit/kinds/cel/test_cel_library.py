@@ -104,7 +104,7 @@ EXAMPLES = {
 
 
 @pytest.mark.parametrize(("text", "value"), EXAMPLES.items())
-def test_examples(text, value):
+def test_documented_cel_examples_evaluate_as_expected(text, value):
     assert run(text) == value
 
 
@@ -126,7 +126,7 @@ def test_examples(text, value):
         ("[{'a': dyn(object.?a)}].indexOf({})", "optional"),
     ],
 )
-def test_errors(text, message):
+def test_invalid_operations_raise_evaluation_errors(text, message):
     with pytest.raises(ExpressionError, match=message):
         run(text, {"a": 1})
 
@@ -146,7 +146,7 @@ def test_errors(text, message):
         ("[" * 99 + "]" * 99, "recursion"),
     ],
 )
-def test_what_does_not_compile(text, message):
+def test_invalid_expressions_fail_to_compile(text, message):
     with pytest.raises(CompileError, match=f"(?s)^compilation failed: .*{message}"):
         run(text)
 
@@ -161,7 +161,7 @@ def test_what_does_not_compile(text, message):
         ("'%s%%'.format([1, 2])", "too many arguments"),
     ],
 )
-def test_what_is_refused_only_when_it_is_written(text, message):
+def test_strict_checks_reject_new_expressions_but_stored_ones_still_run(text, message):
     with pytest.raises(CompileError, match=message):
         Compiler({}, strict=True).compile(text, ANYTHING)
     assert Compiler({"variables": [{"name": "v", "expression": text}]}, strict=True).errors
@@ -177,22 +177,22 @@ def test_what_is_refused_only_when_it_is_written(text, message):
         ("'%s%d'.format(['a', 1])", "a1"),
     ],
 )
-def test_what_only_looks_mixed(text, value):
+def test_literals_that_only_look_heterogeneous_compile_in_strict_mode(text, value):
     Compiler({}, strict=True).compile(text, ANYTHING)
     assert run(text, {"a": 2}) == value
 
 
-def test_the_last_variable_of_a_name_counts():
+def test_last_duplicate_variable_definition_wins():
     compiler = Compiler({"variables": [{"name": "a", "expression": each} for each in "12"]})
     assert not compiler.errors
     assert compiler.compile("variables.a", ANYTHING).evaluate(Activation({}), CostBudget()) == 2
 
 
-def test_a_long_message_compiles():
+def test_long_string_concatenation_compiles():
     assert run(" + ".join(["string(object.a)"] * 25), {"a": 1}) == "1" * 25
 
 
-def test_an_expression_sees_what_follows_a_nul():
+def test_strings_are_not_truncated_at_a_nul_byte():
     assert run("[object.a, 'k' in object]", {"a": "x\0y", "k\0": 1}) == ["x\0y", False]
 
 
@@ -202,7 +202,7 @@ def test_variables_are_lazy_and_may_be_optionals():
     assert run(text, {"a": 1}, **variables) == [2, 4]
 
 
-def test_initializers_give_json():
+def test_object_and_json_patch_initializers_evaluate_to_json():
     text = "Object{spec: Object.spec{a: 'Object.b{', ?c: object.?c, d: [Object.spec.d{e: 1}]}}"
     assert run(text, {}, APPLY) == {"spec": {"a": "Object.b{", "d": [{"e": 1}]}}
     text = "true ? [JSONPatch{op: 'add', path: '/a', value: Object.a{namespace: null}}] : []"

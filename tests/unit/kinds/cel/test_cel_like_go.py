@@ -54,7 +54,7 @@ def test_a_rule_whose_loop_ends_early_does_not_let_the_next_rule_pass():
     assert "self.a != self.b" in cause.message
 
 
-def test_a_minus_sign_is_no_quantity_because_stored_mesh_policies_rely_on_that():
+def test_lone_minus_sign_is_not_a_quantity():
     assert run("['-', '', 'Mi', '-.'].map(text, isQuantity(text))") == [False, False, True, True]
 
 
@@ -89,7 +89,7 @@ VALUES = {
 
 
 @pytest.mark.parametrize(("text", "value"), VALUES.items())
-def test_values(text, value):
+def test_expression_results_match_kube_apiserver(text, value):
     assert run(text) == value
 
 
@@ -110,7 +110,7 @@ def test_values(text, value):
         "object.m[?object.n].hasValue()",
     ],
 )
-def test_errors(text):
+def test_runtime_errors_match_kube_apiserver(text):
     with pytest.raises(ExpressionError) as raised:
         run(text)
     assert not isinstance(raised.value, CompileError)
@@ -175,7 +175,7 @@ def test_custom_objects_keep_nanoseconds_nulls_and_list_types(rule):
         "true || '%q'.format([1]) == ''",
     ],
 )
-def test_a_bad_constant_is_refused_in_a_new_expression_and_stays_in_a_stored_one(text):
+def test_bad_constant_is_rejected_in_new_expressions_but_kept_in_stored_ones(text):
     assert run(text) is True
 
     rule = dict.fromkeys(("apiGroups", "apiVersions", "resources", "operations"), ("*",))
@@ -201,6 +201,6 @@ def test_a_bad_constant_is_refused_in_a_new_expression_and_stays_in_a_stored_one
         "type(dyn({-4611686018427387904: optional.none()}))",
     ],
 )
-def test_an_optional_behind_another_static_type_is_an_error_and_no_crash(text):
+def test_optional_hidden_behind_dyn_raises_an_error_without_crashing(text):
     with pytest.raises(ExpressionError):
         run(text.replace("HIDDEN", "dyn([{'k': optional.none()}])"))

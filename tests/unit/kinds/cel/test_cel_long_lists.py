@@ -39,7 +39,7 @@ def test_the_value_does_not_depend_on_the_length(text, count):
 
 
 @pytest.mark.parametrize("body", ["1 / (x - 600)", "[x].map(y, 1 / (y - 600))"])
-def test_an_error_of_one_element_is_that_of_the_loop(body):
+def test_error_in_one_element_fails_the_whole_loop(body):
     with pytest.raises(ExpressionError, match="division by zero"):
         run(f"object.l.map(x, {body})", 1000)
 
@@ -56,7 +56,7 @@ def test_the_keys_of_a_large_map_do_not_depend_on_its_values(value):
     assert sorted(program.evaluate(activation, CostBudget())) == sorted(keys)
 
 
-def test_a_large_map_in_an_inner_loop_pays_for_its_values():
+def test_large_map_in_an_inner_loop_is_charged_cost_for_its_values():
     program = Compiler({}).compile("object.l.all(x, object.m.all(k, k != ''))", ANYTHING)
 
     def evaluated(value):
@@ -73,7 +73,7 @@ def test_a_large_map_of_optionals_is_an_error_and_no_crash():
         run("object.l.transformMap(i, x, optional.of(x)).map(k, k)", 600)
 
 
-def test_a_loop_with_two_variables_pays_for_its_copies():
+def test_two_variable_loop_is_charged_cost_for_its_list_copies():
     assert run("object.l.transformList(i, x, i - x).sum()", 2500) == 0
     with pytest.raises(CostError):
         run("object.l.transformList(i, x, x)", 3000)

@@ -91,11 +91,11 @@ def test_values_have_the_types_of_their_schema(schema, rule, good, bad):
         ({"reason": "FieldValueDuplicate"}, "spec: Duplicate value"),
     ],
 )  # fmt: skip
-def test_what_is_said(more, expected):
+def test_failed_rule_reports_its_message_reason_and_field_path(more, expected):
     assert broken(ruled(obj(a=INT, m=mapping(TEXT)), "self.a > 1", **more), {"a": 1}) == [expected]
 
 
-def test_a_rule_without_a_value_refuses():
+def test_rule_that_fails_to_evaluate_rejects_the_object():
     assert broken(ruled(obj(a=INT), "self.a > 1"), {}) == [
         'spec: Invalid value: "object": no such key: a evaluating rule: self.a > 1'
     ]
@@ -113,13 +113,13 @@ def test_each_of_several_rules_is_reported():
     assert {step: "".join(c[-1] for c in broken(schema, *step)) for step in steps} == steps
 
 
-def test_the_root_has_a_name():
+def test_root_rule_can_read_metadata_name():
     validator = Validator(ruled(obj(), "self.metadata.name == 'one'"))
     assert validator({"metadata": {"name": "one"}}) == []
     assert [cause.field for cause in validator({"metadata": {"name": "two"}})] == ["<nil>"]
 
 
-def test_a_rule_may_stand_on_the_name():
+def test_rule_can_be_attached_to_metadata_name():
     validator = Validator(obj(metadata=obj(name=ruled(TEXT, "self == 'one'"))))
     assert [cause.field for cause in validator({"metadata": {"name": "two"}})] == ["metadata.name"]
 
@@ -144,7 +144,7 @@ def test_optional_old_self_runs_on_creation():
     assert [len(broken(schema, new, old)) for new, old in steps] == [0, 1, 0, 1]
 
 
-def test_an_unchanged_value_may_go_on_breaking_a_rule():
+def test_ratcheting_allows_an_unchanged_invalid_value():
     schema = obj(a=array(ruled(INT, "self > 0")), b=INT)
     assert broken(schema, {"a": [0], "b": 2}, {"a": [0], "b": 1}) == []
     assert len(broken(schema, {"a": [0, 1]}, {"a": [0]})) == 1
@@ -176,7 +176,7 @@ def test_no_rule_runs_after_one_that_was_too_expensive():
         (ruled(array(TEXT), "self.all(s, s.contains('a'))"), "rule", "exceeds budget"),
     ],
 )  # fmt: skip
-def test_rules_that_a_definition_may_not_have(schema, field, message):
+def test_invalid_rules_are_rejected_in_a_crd(schema, field, message):
     cause = check_validation_rules("s", obj(spec=schema))[0]
     assert cause.field.endswith(f".x-kubernetes-validations[0].{field}")
     assert message in cause.message
