@@ -2,8 +2,8 @@ r"""`WritePlan`: a write as a value, computed from the current object and perfor
 
 Pure.
 
-    Current --(transform)--> Plan --(compares hold)--> one revision of the store
-                                  \+-(not)--> read again, transform again
+    CurrentObject --(transform)--> WritePlan --(compares hold)--> one revision of the store
+                                       \+-(not)--> read again, transform again
 
 A transform may run several times; it must have no effect besides its plan.
 """

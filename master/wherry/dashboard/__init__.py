@@ -2,6 +2,6 @@
 
 `server.py` serves one empty page behind `guard.py`. Once its WebSocket has shown the key,
 `frame.py` draws the navigation and runs the view that the URL names (`location.py`), and cancels it
-when the URL changes. A view is a coroutine that gets a `Session` and draws with `widgets.py`;
+when the URL changes. A view is a coroutine that gets a `ViewSession` and draws with `widgets.py`;
 `extension.py` says how a page, a tab or a button is added.
 """

@@ -49,7 +49,7 @@ def text(content: object, classes: str = "", tag: str = "span", **attributes: An
 
 
 def link(content: str, url: str, classes: str = "") -> TextElement:
-    """Add a link to a URL of `Session.page_url` or `Session.object_url`."""
+    """Add a link to a URL of `ViewSession.page_url` or `ViewSession.object_url`."""
     return text(content, f"w-link {classes}", "a", href=url)
 
 

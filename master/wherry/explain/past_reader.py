@@ -1,4 +1,4 @@
-"""`Reader` on the recorded past, for `wherry why --at`."""
+"""`ClusterReader` on the recorded past, for `wherry why --at`."""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""`Reader` on the REST client. Explanations are plain functions, so each read blocks."""
+"""`ClusterReader` on the REST client. Explanations are plain functions, so each read blocks."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Sequence

@@ -1,7 +1,7 @@
 """Inter-pod affinity and anti-affinity terms, compiled once for each pod. Pure.
 
 Pods made from one template have equal terms, so a term is a value that can be counted: a
-thousand replicas that keep apart are one entry of the cache (`Cache.anti_affinity_terms`).
+thousand replicas that keep apart are one entry of the cache (`SchedulerCache.anti_affinity_terms`).
 """
 
 from collections.abc import Mapping

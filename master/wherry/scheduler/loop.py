@@ -1,6 +1,6 @@
 """The scheduling loop, which runs while this process leads: decides one by one, binds in parallel.
 
-    pods, nodes, ... --watch--> Cache, SchedulingQueue
+    pods, nodes, ... --watch--> SchedulerCache, SchedulingQueue
     queue.pop -> schedule(pod, cache, profile) -> Bind          -> assume, reserve -> task: pre-bind, bind
                                                -> Unschedulable -> preempt, park    -> task: tell, evict
     a binding that fails -> forget -> queue.retry

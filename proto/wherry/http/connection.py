@@ -1,7 +1,7 @@
 """The server side of one HTTP/1.1 connection: answers its requests in order.
 
     IDLE --request--> BUSY --Response written--> IDLE
-                        |---Stream-----> STREAMING --> IDLE      (watch, logs)
+                        |---streaming--> STREAMING --> IDLE      (watch, logs)
                         `---Upgrade----> TUNNEL    --> CLOSED    (exec, port-forward)
     any state --connection lost, deadline, refusal, drain--> CLOSED
 

@@ -24,7 +24,7 @@ from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
 
 DIGEST: Final = "wherry.io/helm-digest"
-"""Label of a record: the `Inputs.digest` that the revision was made from."""
+"""Label of a record: the `HelmInputs.digest` that the revision was made from."""
 OWNER: Final = "wherry.io/helm-chart-namespace"
 """Label of a record: the namespace of the HelmChart."""
 _KEPT: Final = {

@@ -52,7 +52,7 @@ _TAKEN = "provided port is already allocated"
 class AllocatedSet:
     """The allocated cluster IPs or node ports: the store's keys below one prefix.
 
-    The feed keeps the set up to date, as a `Follower`.
+    The feed keeps the set up to date, as a `FeedSubscriber`.
     """
 
     def __init__(self, prefix: bytes) -> None:

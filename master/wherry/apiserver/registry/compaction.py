@@ -45,10 +45,10 @@ class CompactedRevision:
     def owns(self, key: bytes) -> bool:
         return key == _KEY
 
-    def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002  # as `Follower`
+    def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002  # as `FeedSubscriber`
         self._update_revision(kvs)
 
-    def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `Follower`
+    def apply_events(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002  # as `FeedSubscriber`
         self._update_revision(event.kv for event in events if not event.deleted)
 
     def _update_revision(self, kvs: Iterable[KeyValue]) -> None:

@@ -1,6 +1,6 @@
 """Validation rules as a table: one row for each field, in Kubernetes' order of errors. Pure.
 
-    Rules(
+    RuleTable(
         ("spec.controller", REQUIRED, check_domain_path),
         ("spec.rules[].host?", check_no_ip, _host),
         ("spec.rules[]", _one_backend),
@@ -16,7 +16,7 @@ entry. In a table that checks a list, paths begin with `[]`.
     TEXT, NUMBER     an absent field has Go's zero value, and is checked
     REQUIRED         an empty field is refused, and the rest of its row not asked
     PRESENT          the same, but only of a field that is absent
-    Few(most)        a longer list is refused, and the rest of its row not asked
+    MaxItems(most)   a longer list is refused, and the rest of its row not asked
     UNIQUE           a value that an earlier entry of the list has is refused
 
 Nearly every object is good, and a path takes longer to write than most fields to check. So the

@@ -35,7 +35,7 @@ def old_masters(directory: Path, saved: Mapping[str, bytes]) -> ClusterFile:
 
 @dataclass(frozen=True, slots=True)
 class OldCluster:
-    """The content of the living masters' stores; the other fields are those of `Surroundings`."""
+    """The content of the living masters' stores; the other fields are those of `RestoreEnvironment`."""
 
     majority: str
     other_authority: Sequence[str]

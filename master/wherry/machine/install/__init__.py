@@ -1,6 +1,6 @@
 """`wherry install` and `wherry uninstall`.
 
-observe.py -> Facts -> checks.py, install_plan.py, removal.py (pure) -> steps -> step_runner.py
+observe.py -> MachineFacts -> checks.py, install_plan.py, removal.py (pure) -> steps -> step_runner.py
 
 `record.py` holds what an installation has made, and a removal takes away only that.
 """

@@ -1,6 +1,6 @@
 """Sets of nodes as bitmaps, so that one operation handles all nodes at once. Pure.
 
-Bit n of an integer stands for `Cluster.nodes[n]`. A thousand nodes have few different scores,
+Bit n of an integer stands for `ClusterView.nodes[n]`. A thousand nodes have few different scores,
 so a *partition* keeps the nodes of each score, not the score of each node:
 
     nodes    n3  n2  n1  n0

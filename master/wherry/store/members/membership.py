@@ -1,6 +1,6 @@
 """The member list that Raft replicates, and the rules for changing it. Pure.
 
-    initial ------> Configuration <-- AddMember, PromoteMember, RemoveMember, UpdateMember
+    initial -> MemberConfiguration <-- AddMember, PromoteMember, RemoveMember, UpdateMember
     (from flags)          |           (one at a time: old and new majorities always overlap)
                           v
          an entry of the log, in force from the moment that it is appended

@@ -71,7 +71,7 @@ class StoreClient:
 
     Args:
         endpoints: `unix:///path` or `host:port`, the preferred one first.
-        network: How to reach them: `Sockets`, or a simulated one.
+        network: How to reach them: `SocketNetwork`, or a simulated one.
         rng: Jitter of pauses.
         timeout_s: Deadline of every request; then `UnavailableError`.
         pin: The cluster's id; by default it is learned from the stores, and kept in memory.

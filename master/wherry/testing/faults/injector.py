@@ -246,7 +246,7 @@ class Injector:
         return {"rests": False, "busy": [f"{call} ({count} times)" for call, count in busiest]}
 
     def do_writes(self) -> list[tuple[Any, ...]]:
-        """Return the operators' successful API writes, each as the tuple of a `Call`'s fields."""
+        """Return the operators' successful API writes, each as the tuple of a `ApiCall`'s fields."""
         calls = self._schedule.record.calls
         return [astuple(call) for call in calls if call.is_sweep_target and not call.by_test]
 

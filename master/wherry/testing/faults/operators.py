@@ -37,7 +37,7 @@ _MARKS: Final = 1000
 
 
 class FaultHost(Protocol):
-    """The parts of the test cluster's process (`Inside`) that fault injection uses."""
+    """The parts of the test cluster's process (`ClusterProcess`) that fault injection uses."""
 
     @property
     def loop(self) -> ClusterLoop:

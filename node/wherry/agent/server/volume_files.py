@@ -131,7 +131,7 @@ class VolumeFiles:
     ) -> Upgrade:
         """Return the upgrade reply that runs a volume `action`, such as export or import.
 
-        The caller must have authorized the request by `Access` or `check_peer`.
+        The caller must have authorized the request by `RequestAuthorizer` or `check_peer`.
         """
         action = self._actions.get(parameter("action"))
         if not (

@@ -1,4 +1,4 @@
 """Enforces NetworkPolicies for the pods of one node, in an nftables table of its own.
 
-policies, pods, namespaces --source--> Snapshot --isolation--> what is allowed --render--> nft
+policies, pods, namespaces --source--> PolicySnapshot --isolation--> what is allowed --render--> nft
 """

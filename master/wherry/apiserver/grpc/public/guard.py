@@ -76,7 +76,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # 
         try:
             await _GuardedCall(context, handler, relay, caller, self._bounds).run_handler()
         except asyncio.CancelledError:
-            # `Sessions` cancels the streams of a removed user, for which grpcio sends no status.
+            # `LongRunningSessions` cancels the streams of a removed user, for which grpcio sends no status.
             await self._calls.authenticate(caller, method)
             raise
         finally:

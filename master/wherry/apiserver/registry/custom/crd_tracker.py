@@ -55,7 +55,7 @@ class WatchCaches(dict[Resource, WatchCache]):
 
 
 class CrdChangeSignal:
-    """A `Follower` that sets `event` whenever a CustomResourceDefinition changes."""
+    """A `FeedSubscriber` that sets `event` whenever a CustomResourceDefinition changes."""
 
     prefix = DEFINITIONS.key_prefix()
     owns = staticmethod(DEFINITIONS.owns_key)

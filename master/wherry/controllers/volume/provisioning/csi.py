@@ -1,4 +1,4 @@
-"""The `Backend` that calls the Controller service of a CSI driver."""
+"""The `StorageBackend` that calls the Controller service of a CSI driver."""
 
 from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress

@@ -66,7 +66,7 @@ def _changed_reclaim_volume_keys(_caches: Caches, old: Any, new: Any) -> Iterabl
 
 
 class LocalPathBackend:
-    """The `Backend` whose volumes are directories on a node."""
+    """The `StorageBackend` whose volumes are directories on a node."""
 
     name = local_path.PROVISIONER
     indices = ()
