@@ -5,25 +5,13 @@ test of some later file, whichever allocates most.
 """
 
 import gc
-import warnings
 from collections.abc import Iterator
 
 import pytest
-
-KNOWN_LEAK = "tests/integration/store/test_store_old_cluster.py"
-"""On a busy machine it sometimes leaves a transport open, which is reported as a warning."""
 
 
 @pytest.fixture(autouse=True, scope="module")
 def report_unclosed_connections(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
-    if request.node.nodeid.startswith(("tests/unit/", "tests/arch/")):
-        return
-    if request.node.nodeid != KNOWN_LEAK:
+    if not request.node.nodeid.startswith(("tests/unit/", "tests/arch/")):
         gc.collect()
-        return
-    with warnings.catch_warnings(record=True) as unclosed:
-        warnings.simplefilter("always", ResourceWarning)
-        gc.collect()
-    for each in unclosed:
-        warnings.warn(f"left open by {request.node.nodeid}: {each.message}", stacklevel=1)

@@ -1,8 +1,11 @@
 """Before a restore, a store that stalls is not taken for a dead one."""
 
 import asyncio
+import gc
 import shutil
 import signal
+import warnings
+from random import Random
 
 import pytest
 
@@ -10,6 +13,7 @@ from support.store.real.process import cluster
 from wherry.api.errors import ConfigError
 from wherry.machine.backup import old_masters
 from wherry.pki.tls import TlsFiles
+from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.probe import ProbeFailure, probe
 from wherry.store.tools import old_cluster
 
@@ -84,5 +88,26 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
             with pytest.raises(ConfigError, match="for revoked credentials: the store does not"):
                 await ask(force=False)
             assert not (await ask(force=True)).stores
+
+    asyncio.run(main())
+
+
+def test_client_of_a_hung_store_leaves_no_socket_open() -> None:
+    async def main() -> None:
+        async with cluster(1) as processes:
+            (network,) = old_cluster.build_tls_networks([processes.tls("admin")])
+
+            async def read_and_close() -> None:
+                client = StoreClient([processes.rpc("m1")], network, Random(1))
+                await client.status()
+                processes.send("m1", signal.SIGSTOP)
+                await client.close()
+
+            await asyncio.to_thread(asyncio.run, read_and_close())
+            with warnings.catch_warnings(record=True) as unclosed:
+                warnings.simplefilter("always", ResourceWarning)
+                gc.collect()
+            processes.kill("m1")
+            assert [str(each.message) for each in unclosed] == []
 
     asyncio.run(main())

@@ -167,6 +167,8 @@ class SimConnection:
     def close(self) -> None:
         self.reset()
 
+    abort = close
+
     def reset(self) -> None:
         """End both ends: this one now, the other when word of it arrives."""
         other, self.other = self.other, None

@@ -152,6 +152,8 @@ class _End:
         if peer is not None and not self._life.over:
             asyncio.get_running_loop().call_later(self._wires.delay_s(), peer._break)
 
+    abort = close
+
 
 class MemberLink:
     """`PeerLink` between the stores of the masters; loses and reorders as datagrams would."""

@@ -140,10 +140,10 @@ class Channel:
                 future.exception()  # whoever asked may have gone
 
     def close(self) -> None:
-        """End the connection."""
+        """End the connection, without TLS's shutdown: that would outlast a command's event loop."""
         self.alive = False
         if self._connection is not None:
-            self._connection.close()
+            self._connection.abort()
 
 
 class WatchStream:

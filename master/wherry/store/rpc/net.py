@@ -90,6 +90,10 @@ class Connection(Protocol):
         """End the connection after the queued frames are sent."""
         ...
 
+    def abort(self) -> None:
+        """End the connection at once, and drop the queued frames."""
+        ...
+
 
 class Listener(Protocol):
     """A listening socket of the store, which can only be closed."""
@@ -176,7 +180,7 @@ class _Stream(asyncio.Protocol):
             length = int.from_bytes(buffer[position : position + 4], "big")
             if length > MAX_FRAME_BYTES and not self._dialled:
                 log.warning("frame too large", extra={"bytes": length})
-                self._abort()
+                self.abort()
                 return
             if end - position - 4 < length:
                 break
@@ -189,7 +193,7 @@ class _Stream(asyncio.Protocol):
                 self._handler.frames(frames)
             except ValueError as error:  # msgspec's are: the peer talks nonsense
                 log.warning("connection refused", extra={"why": str(error)})
-                self._abort()
+                self.abort()
 
     def pause_writing(self) -> None:
         if self._writable is None:
@@ -261,7 +265,7 @@ class _Stream(asyncio.Protocol):
             self._flush()
             self._transport.close()
 
-    def _abort(self) -> None:
+    def abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
 

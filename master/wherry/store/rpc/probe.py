@@ -1,7 +1,6 @@
 """Asks one store of any cluster for its status and members; needs no leader or quorum."""
 
 import asyncio
-import contextlib
 import ssl
 from dataclasses import dataclass
 from enum import Enum
@@ -16,7 +15,6 @@ from wherry.store.rpc.net import Network
 
 ANSWER_S: Final = 3.0
 """A running store answers within this time, even without a majority."""
-_CLOSE_S: Final = 1.0
 _UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
 """OpenSSL's X509_V_ERR codes for a certificate that no trusted authority has signed."""
 
@@ -38,26 +36,9 @@ class ProbeFailure(Enum):
     REFUSED = "it listens, but one side does not accept the other's certificate"
 
 
-class _ProbeChannel(Channel):
-    """A channel whose end can be awaited: TLS has to be shut down before the event loop closes."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._ended = asyncio.Event()
-
-    def on_closed(self) -> None:
-        super().on_closed()
-        self._ended.set()
-
-    async def wait_closed(self) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_CLOSE_S):
-                await self._ended.wait()
-
-
 async def probe(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
     """Ask the store at `endpoint` for its status and members, or return why that failed."""
-    channel, deadline = _ProbeChannel(), asyncio.get_running_loop().time() + ANSWER_S
+    channel, deadline = Channel(), asyncio.get_running_loop().time() + ANSWER_S
     try:
         async with asyncio.timeout_at(deadline):
             channel.attach(await network.dial(endpoint, channel))
@@ -74,7 +55,6 @@ async def probe(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
         return ProbeFailure.SILENT
     finally:
         channel.close()
-    await channel.wait_closed()
     if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
         return ProbedStore(status, listed.members)
     return ProbeFailure.SILENT
