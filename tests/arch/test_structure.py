@@ -18,11 +18,11 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 TASKS_WITHOUT_GROUP = {
     "process._supervise": "the root task of a process, which a signal cancels; awaited at once",
     "testing.main": "the root task of a cluster, which is forked between two runs of its loop",
-    "process._keep": "waits for an Event and cannot fail; cancelled in `finally`",
-    "process._wait": "the child's exit is awaited after a cancellation too, which a group forbids",
-    "process._first": "a wait that cannot fail, raced with a task; cancelled in `finally`",
-    "store.next": "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it",
-    "agent.for_sandbox": "a group would wrap the errors of the caller's block; awaited in `finally`",
+    "process._supervise_child": "waits for an Event and cannot fail; cancelled in `finally`",
+    "process._wait_for_exit": "the child's exit is awaited after a cancellation too, which a group forbids",
+    "process._wait_first_completed": "a wait that cannot fail, raced with a task; cancelled in `finally`",
+    "store.next_response": "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it",
+    "agent.around_sandbox_creation": "a group would wrap the errors of the caller's block; awaited in `finally`",
     "agent.run": "gRPC cannot stop a server whose start was cancelled; awaited in `finally`",
 }
 """PACKAGE.FUNCTION that may start a task outside a `TaskGroup`, with the reason."""
@@ -88,7 +88,9 @@ def test_no_asyncio_task_is_started_outside_a_task_group() -> None:
         for path, tree in trees_with("ensure_future|create_task|Task[(]").items()
         for function in bare_tasks(tree)
     )
-    assert found == Counter([*TASKS_WITHOUT_GROUP, "process._wait"])  # and the child's probe
+    assert found == Counter(
+        [*TASKS_WITHOUT_GROUP, "process._wait_for_exit"]
+    )  # and the child's probe
 
 
 def test_nothing_is_raised_in_except_star() -> None:

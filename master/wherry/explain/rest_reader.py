@@ -58,15 +58,15 @@ class RestReader:
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
         path = kind.path(quote(namespace, safe=""), quote(name, safe=""))
-        return self._run_blocking(self._api.request("GET", path))
+        return self._run_coroutine(self._api.request("GET", path))
 
     def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
         read = partial(self._list, kind, namespace, fields)
-        return self._run_blocking(self._prefetched_or_read((kind, namespace, fields), read))
+        return self._run_coroutine(self._prefetched_or_read((kind, namespace, fields), read))
 
     def request(self, method: str, path: str) -> bytes:
         send = partial(request_with_timeout, self._api, method, path)
-        return self._run_blocking(self._prefetched_or_read((method, path), send))
+        return self._run_coroutine(self._prefetched_or_read((method, path), send))
 
     def prefetch(
         self, lists: Sequence[tuple[Kind, str]], requests: Sequence[tuple[str, str]]
@@ -77,14 +77,14 @@ class RestReader:
         }
         reads |= {each: partial(request_with_timeout, self._api, *each) for each in requests}
         final = (UnavailableError, ConfigError, *([ForbiddenError] if requests else []))
-        self._run_blocking(self._prefetch_all(reads, final))
+        self._run_coroutine(self._prefetch_all(reads, final))
 
     def served_kinds(self) -> Sequence[Served]:
         """Return the kinds from API discovery: core first, each group's preferred version first."""
         if not self._served:
             asking = partial(self._api.request, "GET", headers={"Accept": AGGREGATED})
             self._served = [
-                kind for path in PATHS for kind in parse_served(self._run_blocking(asking(path)))
+                kind for path in PATHS for kind in parse_served(self._run_coroutine(asking(path)))
             ]
         return self._served
 
@@ -126,7 +126,7 @@ class RestReader:
             raise found
         return found
 
-    def _run_blocking(self, call: Coroutine[Any, Any, T]) -> T:
+    def _run_coroutine(self, call: Coroutine[Any, Any, T]) -> T:
         try:
             answer = self._runner.run(call)
         except UntrustedError as error:

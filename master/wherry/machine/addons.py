@@ -30,7 +30,7 @@ from wherry.machine.ports import ListenPort, parse_ports
 from wherry.machine.process_plan import Addon, MachineConfig
 from wherry.machine.remedy import SetFlags
 from wherry.pki.certificates import issue
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.system.text import read_text
 
@@ -247,7 +247,7 @@ def ensure_addon_certificates(machine: MachineConfig) -> None:
             f"--enable {addon.name}: {pairs.path(name, 'crt')} is missing; run 'wherry init' again "
             "where the certificates were made, and copy the new files here"
         )
-        if ca.key and matches_private_key(ca.certificate, ca.key):
+        if ca.key and certificate_matches_key(ca.certificate, ca.key):
             subject = Subject(addon_user(addon.name))
             pairs.replace(name, issue(ca, subject, now_s=SystemClock().now()))
         elif (

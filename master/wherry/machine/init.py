@@ -34,7 +34,7 @@ from wherry.pki.certificates import (
     issue,
     public_key_of,
 )
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.trust import ClientCaBundle, parse_certificates
 from wherry.process.files import atomic_write
@@ -157,7 +157,7 @@ def _ensure_ca(writer: _InitFileWriter, now_s: float) -> KeyPair:
             "join' did not finish here, run it again"
         )
     ca = KeyPair((pki / "ca.crt").read_bytes(), (pki / "ca.key").read_bytes())
-    if not matches_private_key(ca.certificate, ca.key):
+    if not certificate_matches_key(ca.certificate, ca.key):
         raise ConfigError(
             f"{damaged}; without ca.crt the next run reissues it, and without both it creates "
             "a new CA, so all nodes have to join again"
@@ -275,7 +275,7 @@ def parse_host(text: str) -> ClusterHost:
     if not _NAME.fullmatch(name) or len(name) > 253:
         raise ConfigError(
             f"{name!r} cannot be a node's name: it must consist of lower case letters, digits, '-' "
-            "and '.', and begin and end with a letter or digit"
+            "and '.', begin and end with a letter or digit, and have at most 253 characters"
         )
     return ClusterHost(name, address)
 

@@ -195,7 +195,7 @@ class HttpServer:
 
     # Host, to its connections
 
-    def opened(self, connection: ServerConnection) -> asyncio.Task[None]:
+    def on_connection_opened(self, connection: ServerConnection) -> asyncio.Task[None]:
         """Start the connection's task; if there are too many, make room or refuse it."""
         if len(self._connections) >= self.limits.connections and not self._close_idle_connections():
             self._refused += 1
@@ -208,7 +208,7 @@ class HttpServer:
         self._empty.clear()
         return self._tasks.create_task(connection.serve())
 
-    def closed(self, connection: ServerConnection) -> None:
+    def on_connection_closed(self, connection: ServerConnection) -> None:
         """Remove a connection that has ended, and count its memory as freed."""
         self._turnover.count_freed(_CONNECTION_BYTES + connection.held)
         self._connections.pop(connection, None)

@@ -127,7 +127,7 @@ def request_name(key: bytes, subject: Subject, requester: str) -> str:
     return f"node-csr-{digest.hexdigest()[:40]}"
 
 
-def matches_private_key(certificate: bytes, key: bytes) -> bool:
+def certificate_matches_key(certificate: bytes, key: bytes) -> bool:
     """Tell whether a certificate is for a private key, both PEM; False where one is unreadable."""
     try:
         public = x509.load_pem_x509_certificate(certificate).public_key()

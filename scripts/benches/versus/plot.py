@@ -32,11 +32,12 @@ def draw(rows: Mapping[str, Row], peer: str, file: Path) -> None:
     figure = Figure(figsize=(8, 1.2 + 0.34 * len(percents)), layout="constrained")
     axes = figure.add_subplot(xlabel=f"percent of {peer}; less is better")
     axes.set_title("What a Wherry master costs: median and range of the runs")
-    for label, runs in percents.items():
-        axes.barh(label, median(runs), color="lightsteelblue")
-        axes.plot([min(runs), max(runs)], [label, label], color="black", marker="|")
-        axes.text(max(runs) + 1.5, label, f"{median(runs):.0f} %", va="center")
+    for place, runs in enumerate(percents.values()):
+        axes.barh(place, median(runs), color="lightsteelblue")
+        axes.plot([min(runs), max(runs)], [place, place], color="black", marker="|")
+        axes.text(max(runs) + 1.5, place, f"{median(runs):.0f} %", va="center")
     axes.axvline(100, color="grey")
     axes.set_xlim(0, max(110, 12 + max(map(max, percents.values()))))
+    axes.set_yticks(range(len(percents)), list(percents))
     axes.invert_yaxis()
     figure.savefig(file)

@@ -28,7 +28,7 @@ from wherry.kinds.widget import WIDGET
 async def story(w):
     await w.create(WIDGET, "default", name="a", size=3, unknown=1)
     [stored] = await w.objects(WIDGET, "default")
-    described = OpenApi(w.registry.catalogue).group_version("apis/wherry.io/v1").body
+    described = OpenApi(w.registry.catalogue).v3_group_version("apis/wherry.io/v1").body
     print(stored["size"], "unknown" in stored, b"io.wherry.v1.WidgetList" in described)
 
 

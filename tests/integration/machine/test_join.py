@@ -29,7 +29,7 @@ from wherry.machine.certificates.renewal import CertificateRenewer
 from wherry.machine.machine_file import parse_machine
 from wherry.pki.certificates import certificate_hosts, create_key, identity
 from wherry.pki.node import API_CLIENT, node_certificate_subjects
-from wherry.pki.request import create_request, matches_private_key, signed_by, validity
+from wherry.pki.request import certificate_matches_key, create_request, signed_by, validity
 from wherry.pki.subject import Subject
 
 CLOCK = SystemClock()
@@ -66,7 +66,7 @@ def check_joined(cluster: HollowCluster, directory: Path) -> None:
     assert (directory / "pki/ca.crt").read_bytes() == ca
     for name in FILES:
         certificate, key = (directory / "pki" / f"{name}.{end}" for end in ("crt", "key"))
-        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
+        assert certificate_matches_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(certificate.read_bytes(), ca, now_s=CLOCK.now())
         assert key.stat().st_mode & 0o777 == 0o600
     machine = parse_machine((directory / "machine.yaml").read_bytes())
@@ -277,7 +277,7 @@ def test_node_renews_its_certificates_with_its_own_identity(
             task.cancel()
         await api.close()
         for name, subject in subjects.items():
-            assert matches_private_key(pairs.read(name), pairs.read(name, "key"))
+            assert certificate_matches_key(pairs.read(name), pairs.read(name, "key"))
             assert identity(pairs.read(name)) == (subject.user, subject.groups)
             assert validity(pairs.read(name))[1] >= validity(old[name])[1]
         agent = api_of(cluster, tmp_path, "agent-n1")
@@ -342,7 +342,7 @@ def test_a_user_gets_a_certificate_by_kubectl(
     path = "jsonpath={.status.certificate}"
     certificate = base64.b64decode(kubectl("get", "csr", jane, "-o", path))
     assert identity(certificate) == ("jane", ("devs",))
-    assert matches_private_key(certificate, key)
+    assert certificate_matches_key(certificate, key)
     described = kubectl("describe", "csr", jane)
     assert "Requesting User:" in described
     assert "Approved,Issued" in described

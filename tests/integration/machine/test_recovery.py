@@ -161,7 +161,9 @@ def test_setup_does_not_overwrite_another_clusters_recovery_file(cluster, wherry
 
 
 @pytest.mark.release
-def test_a_location_of_an_earlier_release_is_verified_only_when_asked(cluster, wherry, tmp_path):
+def test_setup_keeps_verification_off_for_old_settings_until_verify_is_given(
+    cluster, wherry, tmp_path
+):
     wherry("setup", tmp_path, "file")
     kept = cluster.ask(f"{SECRETS}/{NAMES[0]}")[1]
     del kept["data"]["verify"]

@@ -18,7 +18,7 @@ PARENT = """
 import os, sys
 from wherry.testing.command import program
 program.GRACE_S = float(os.environ.get("GRACE_S", 300))
-sys.exit(program.exit_code(program.Programs().run(sys.argv[1:], os.environ).code))
+sys.exit(program.exit_code(program.ProgramRunner().run(sys.argv[1:], os.environ).code))
 """
 """The command without its cluster, whose start would take most of these tests' time."""
 COUNTING = """

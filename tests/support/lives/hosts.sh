@@ -63,9 +63,9 @@ previous_release() { echo "${LIFE_PREVIOUS:?must name the Python of a checkout o
 plan_rollback() {
   on "$1" "$python" - "$("$(previous_release)" -m wherry.cli --version | awk '{print $NF}')" << 'END'
 import pathlib, sys
-from wherry.machine.install.facts import Release
+from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.step_back import report, rollback
-plan = rollback.plan_rollback(pathlib.Path("/var/lib/wherry"), Release(sys.argv[1]))
+plan = rollback.plan_rollback(pathlib.Path("/var/lib/wherry"), InstalledRelease(sys.argv[1]))
 print(*report.format_plan(plan), sep="\n")
 report.raise_refusal(plan)
 END

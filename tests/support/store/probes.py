@@ -99,7 +99,7 @@ class Probes:
             self._held[name] = max(self._held.get(name, 0), applied)
 
     def _look_at_leader(self, name: str, core: Any) -> None:
-        wal, commit = core._wal, core.commit
+        wal, commit = core._wal, core.commit_index
         pending = [index for index, _ in wal.configurations if index > commit]
         if len(pending) > 1 and wal.term_at(pending[-1]) == core.term:
             self._complain(f"{name} changes the members twice at once: entries {pending}")

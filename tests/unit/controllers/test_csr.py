@@ -43,7 +43,7 @@ from wherry.pki.bundle import subject_of
 from wherry.pki.certificates import certificate_hosts as hosts_of
 from wherry.pki.certificates import create_ca, create_key, identity, issue
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
-from wherry.pki.request import create_request, matches_private_key, signed_by, validity
+from wherry.pki.request import certificate_matches_key, create_request, signed_by, validity
 from wherry.pki.subject import Subject
 from wherry.store.rpc.net import PeerIdentity
 from wherry.store.rpc.server import may_use_store
@@ -340,7 +340,7 @@ def test_a_joining_node_gets_its_certificate() -> None:
             assert types(status) == ["Approved"]
             certificate = base64.b64decode(status["certificate"])
             assert identity(certificate) == ("system:node:n1", ("system:nodes",))
-            assert matches_private_key(certificate, KEY)
+            assert certificate_matches_key(certificate, KEY)
             now = w.clock.now()
             assert signed_by(certificate, CA.certificate, now_s=now)
             assert now + 7190 < validity(certificate)[1] <= now + 7200

@@ -294,7 +294,7 @@ def test_only_matching_unbound_pvcs_are_provisioned(
         NODE: {},
     }
     create = AsyncMock(side_effect=BackendError("the driver has no space"))
-    driver = SimpleNamespace(serves=lambda name, _: name == "disks", create=create)
+    driver = SimpleNamespace(handles_provisioner=lambda name, _: name == "disks", create=create)
     env = Pass(caches, 0.0, current=True, failure="", api=None)
     virtual_loop.run(Provisioner("disks", driver).reconcile("c", env))
     assert create.called == created

@@ -339,5 +339,5 @@ def test_invalid_or_missing_target_is_an_error(to: Ref | str, port: int | str, e
     "words", ["--from pod/a", "--to b", "pod/a -A", "pod/a --path /", "pod/a --from pod/a --to b"]
 )
 def test_incompatible_flags_are_rejected(words: str) -> None:
-    with pytest.raises(ConfigError, match=r"need|only one"):
+    with pytest.raises(ConfigError, match=r"need|together|only one"):
         CliRunner().invoke(command, words.split(), catch_exceptions=False)

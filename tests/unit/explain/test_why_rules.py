@@ -115,7 +115,7 @@ CASES: dict[str, tuple[list[Json], str, str, str]] = {
     "a critical priority without a quota": ([TASK, m.event(TASK, "FailedCreate", "insufficient quota to match these scopes")], "broken", "create a ResourceQuota", "pod template"),
     "a name that is too long": ([TASK, m.event(TASK, "FailedCreate", 'metadata.labels: Invalid value: "x": must be no more than 63 characters')], "broken", "shorter name", "pod template"),
     "a CNI plugin that crashes": ([STARTING, m.node("a"), m.event(STARTING, "FailedCreatePodSandBox", 'plugin type="agent" failed'), daemon_set(), o.owned(o.stuck(WEB, {"waiting": {"reason": "CrashLoopBackOff"}}), "DaemonSet", "agent")], "broken", "pod/web is not ready", "containerd"),
-    "a CSI driver that leaves out the node": ([STARTING, m.node("a"), m.event(STARTING, "FailedMount", "driver name agent.csi.test not found in the list"), daemon_set(), o.owned(o.running("far", "10.244.3.1", "b"), "DaemonSet", "agent")], "broken", "let daemonset/agent", "install"),
+    "a CSI driver that leaves out the node": ([STARTING, m.node("a"), m.event(STARTING, "FailedMount", "driver name agent.csi.test not found in the list"), daemon_set(), o.owned(o.running("far", "10.244.3.1", "b"), "DaemonSet", "agent")], "broken", "make daemonset/agent", "install"),
     "a claim that nothing uses yet": ([claim("disk"), DISK | {"volumeBindingMode": "WaitForFirstConsumer"}], "hint", "at its first use", "kubectl"),
     "its Service": ([service("web", 80, 8080), m.idle_deployment(), SCALER], "fine", "is idle", "kubectl"),
     "its Service while the last pod ends": ([service("web", 80, 8080), m.with_meta(WEB, deletionTimestamp=m.ago(-200), deletionGracePeriodSeconds=300), m.node("a")], "waiting", "is being deleted", "controller adds them"),

@@ -65,7 +65,7 @@ def test_each_flag_reaches_only_the_containers_it_applies_to(
         ({"mount": ("a:/x", "b:/x@node")}, "/x of node-1 is given twice"),
         ({"mount": ("a:/x@node-2",)}, "no such machine"),
         ({"publish": ("81:1", "81:2")}, "given twice"),
-        ({"up_arg": ("address=10.0.0.1",)}, "decides --address itself"),
+        ({"up_arg": ("address=10.0.0.1",)}, "sets --address itself"),
         ({"up_arg": ("enable=ingress@node",)}, "a flag of the masters"),
         ({"up_arg": ("kubelet-args=a=b",)}, "No such option"),
         ({"up_arg": ("proxy-mode=ipvs",)}, "'ipvs' is not one of"),

@@ -14,7 +14,7 @@ from wherry.machine.join.join_token import find_pinned_ca, parse_token
 from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.pki.trust import ClientCaBundle, parse_certificates
 
 NOW_S = 1_790_000_000.0
@@ -34,7 +34,7 @@ def all_work(directory: Path, now_s: float = NOW_S) -> bool:
     authorities = ClientCaBundle((directory / "pki/ca.crt").read_bytes())
     return all(
         authorities.trusted_until(parse_certificates(path.read_bytes()), now_s)
-        and matches_private_key(path.read_bytes(), path.with_suffix(".key").read_bytes())
+        and certificate_matches_key(path.read_bytes(), path.with_suffix(".key").read_bytes())
         for path in directory.glob("pki/*.crt")
     )
 

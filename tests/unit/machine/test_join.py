@@ -25,7 +25,7 @@ from wherry.machine.machine_file import (
 )
 from wherry.pki.certificates import create_ca, identity
 from wherry.pki.node import node_certificate_subjects
-from wherry.pki.request import matches_private_key, signed_by
+from wherry.pki.request import certificate_matches_key, signed_by
 
 N1 = ClusterHost("n1", "10.0.0.11")
 DAY_S = 86_400.0
@@ -64,7 +64,7 @@ def check_joined(cluster: JoinCluster, directory: Path, host: ClusterHost = N1) 
     for name, subject in node_certificate_subjects(host.name, host.address).items():
         certificate, key = (pki / f"{name}.{end}" for end in ("crt", "key"))
         assert identity(certificate.read_bytes()) == (subject.user, subject.groups)
-        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
+        assert certificate_matches_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(certificate.read_bytes(), ca, now_s=cluster.clock.now())
         assert key.stat().st_mode & 0o777 == 0o600
     assert not list(directory.rglob("*.next"))

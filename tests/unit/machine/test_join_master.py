@@ -19,7 +19,7 @@ from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, parse_machine
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.pki.certificates import identity
-from wherry.pki.request import matches_private_key, signed_by
+from wherry.pki.request import certificate_matches_key, signed_by
 from wherry.store.members.membership import MemberInfo
 
 KEY = bytes(range(32))
@@ -88,7 +88,7 @@ def check_joined(cluster: JoinCluster, directory: Path) -> None:
             assert name in PUBLIC or (directory / name).stat().st_mode & 0o777 == 0o600
     for name in ("store-m2", "apiserver", "scheduler", "controller-manager", "agent-m2", "admin"):
         certificate, key = (directory / "pki" / f"{name}.{end}" for end in ("crt", "key"))
-        assert matches_private_key(certificate.read_bytes(), key.read_bytes())
+        assert certificate_matches_key(certificate.read_bytes(), key.read_bytes())
         assert signed_by(
             certificate.read_bytes(), cluster.ca.certificate, now_s=cluster.clock.now()
         )

@@ -14,7 +14,7 @@ from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer, renewal_time_s
 from wherry.pki.certificates import issue
 from wherry.pki.node import NODES, node_certificate_subjects
-from wherry.pki.request import matches_private_key, validity
+from wherry.pki.request import certificate_matches_key, validity
 
 DAY_S = 86_400.0
 SUBJECTS = node_certificate_subjects("n1", "10.0.0.11")
@@ -62,7 +62,7 @@ def test_certificates_stay_valid_for_weeks_and_renew_once_per_lifetime(tmp_path:
         for _ in range(14 * 24):
             await asyncio.sleep(3600)
             for name in SUBJECTS:
-                assert matches_private_key(pairs.read(name), pairs.read(name, "key"))
+                assert certificate_matches_key(pairs.read(name), pairs.read(name, "key"))
                 begin, end = validity(pairs.read(name))
                 assert begin < cluster.clock.now() < end - 0.05 * DAY_S
         task.cancel()
@@ -107,7 +107,7 @@ def test_crash_during_renewal_leaves_a_matching_key_pair(tmp_path: Path) -> None
                 again = KeyPairFiles(directory)
                 for name in SUBJECTS:
                     again.finish_replacement(name)
-                    assert matches_private_key(again.read(name), again.read(name, "key")), (
+                    assert certificate_matches_key(again.read(name), again.read(name, "key")), (
                         steps,
                         name,
                     )

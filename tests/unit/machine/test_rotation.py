@@ -26,7 +26,7 @@ from wherry.machine.layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.rotation.files import RECORD, apply_step_to_master, create_credential
 from wherry.machine.rotation.master import MasterRotation
-from wherry.machine.rotation.processes import check_flags
+from wherry.machine.rotation.processes import refuse_external_credential_files
 from wherry.machine.rotation.records import STATE, RotationRecords
 from wherry.machine.rotation.sealing import (
     create_private_key,
@@ -238,9 +238,11 @@ def test_master_starts_after_a_crash_between_writing_ca_key_and_certificate(
 def test_flag_pointing_to_a_custom_credential_file_blocks_rotation(
     machine: MachineConfig, credential: RotatedCredential, flag: str
 ) -> None:
-    check_flags(machine, credential)
+    refuse_external_credential_files(machine, credential)
     with pytest.raises(ConfigError, match=flag.replace("=", " ")):
-        check_flags(replace(machine, arguments={"apiserver": (flag,)}), credential)
+        refuse_external_credential_files(
+            replace(machine, arguments={"apiserver": (flag,)}), credential
+        )
 
 
 def test_only_the_recipient_can_decrypt_the_new_credential() -> None:

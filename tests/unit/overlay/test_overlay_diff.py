@@ -95,9 +95,9 @@ def test_switch_to_host_gw_replaces_the_route_before_removing_the_tunnel() -> No
     direct = tables(lease(2, backend="host-gw"), backend=BackendConfig(type="host-gw"))
     ops = diff(direct, tables(lease(2)))
     assert [type(op).__name__ + type(op.entry).__name__ for op in ops] == [
-        "PutRoute",
-        "DeleteNeigh",
-        "DeleteFdb",
+        "PutEntrySubnetRoute",
+        "DeleteEntryNeigh",
+        "DeleteEntryFdb",
     ]
 
 

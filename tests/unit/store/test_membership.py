@@ -209,7 +209,7 @@ def test_a_new_leader_changes_nothing_before_its_own_term_is_committed() -> None
         split(world, leader)
         new = await other_leader(world, leader)
         raft = core(new)
-        raft._SyncObj__noopIDx = raft.commit + 1
+        raft._SyncObj__noopIDx = raft.commit_index + 1
         assert ask(new, RemoveMember(node(leader).member_id)) == [NoResult.BUSY]
         await world.stop()
 

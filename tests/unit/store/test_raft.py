@@ -156,12 +156,12 @@ def test_acknowledgement_from_an_older_term_is_ignored() -> None:
         await asyncio.sleep(0.05)
         raft: Any = node(leader)._core
         term, last = node(leader).term, raft.last_index
-        before = raft.commit
+        before = raft.commit_index
         for member in others(world, leader):
             stale = msg.Ack(term - 1, 99, last + 1, success=True, reset=False)
             node(leader).receive(member.name, stale)
         await asyncio.sleep(0.05)
-        assert raft.commit == before
+        assert raft.commit_index == before
         assert not got
         await world.stop()
 

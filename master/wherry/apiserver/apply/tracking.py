@@ -94,9 +94,8 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
     def fields_after_create(self, obj: Object) -> list[managed_fields.Entry]:
         """Return `managedFields` for a new object: one manager that owns all its fields."""
         fields = self._changes_in_version({}, obj, self._api_version).changed
-        return managed_fields.encode(
-            {(): ManagedFieldsEntry(self._field_manager(UPDATE), fields, self.now)}
-        )  # type: ignore[dict-item]
+        entry = ManagedFieldsEntry(self._field_manager(UPDATE), fields, self.now)
+        return managed_fields.encode({(): entry})  # type: ignore[dict-item]
 
     def fields_after_update(
         self, old: Object, new: Object, sent: Any

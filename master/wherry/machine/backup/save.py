@@ -35,7 +35,7 @@ from wherry.machine.masters.cluster_file import (
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.remedy import StopMachine
 from wherry.machine.settings.last_start import last_known_start, last_settings, read_last_start
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.process.config_file import Warn
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.wal import SEGMENT_BYTES
@@ -224,7 +224,7 @@ def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None
             raise ConfigError(f"{directory / name} is missing or empty: copy it from a backup")
     if "pki/ca.key" not in files:
         warn(f"{directory / 'pki/ca.key'} is not here: a restore needs it, keep a copy of it")
-    elif not matches_private_key(files["pki/ca.crt"], files["pki/ca.key"]):
+    elif not certificate_matches_key(files["pki/ca.crt"], files["pki/ca.key"]):
         raise ConfigError(
             f"{directory / 'pki/ca.crt'} and ca.key are damaged or do not belong together: copy "
             "them from a backup"

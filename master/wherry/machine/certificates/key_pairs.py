@@ -15,7 +15,7 @@ from typing import Protocol
 
 from wherry.pki.certificates import create_key, is_valid_for_subject
 from wherry.pki.node import LOCAL_NAMES
-from wherry.pki.request import matches_private_key, signed_by
+from wherry.pki.request import certificate_matches_key, signed_by
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write, sync_directory
 
@@ -71,7 +71,7 @@ class KeyPairFiles:
         signed = replace(subject, hosts=tuple(h for h in subject.hosts if h not in LOCAL_NAMES))
         return (
             bool(certificate)
-            and matches_private_key(certificate, self.read(name, "key"))
+            and certificate_matches_key(certificate, self.read(name, "key"))
             and signed_by(certificate, ca, now_s=now_s)
             and any(
                 is_valid_for_subject(certificate, s, now_s=now_s, left_days=0)
@@ -108,9 +108,9 @@ class KeyPairFiles:
         certificate = self.read(name, "crt.next")
         if not certificate:
             return
-        if matches_private_key(certificate, self.read(name, "key.next")):
+        if certificate_matches_key(certificate, self.read(name, "key.next")):
             self._rename(self.path(name, "key.next"), self.path(name, "key"))
-        if matches_private_key(certificate, self.read(name, "key")):
+        if certificate_matches_key(certificate, self.read(name, "key")):
             self._rename(self.path(name, "crt.next"), self.path(name, "crt"))
         else:
             self.path(name, "crt.next").unlink(missing_ok=True)

@@ -24,7 +24,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, Kind
 from wherry.client.backoff import Backoff
 from wherry.pki.node import SIGNER, usages
-from wherry.pki.request import create_request, matches_private_key, request_name
+from wherry.pki.request import certificate_matches_key, create_request, request_name
 from wherry.pki.subject import Subject
 
 TIMEOUT_S: Final = 120.0
@@ -133,7 +133,7 @@ def _issued_certificate(name: str, subject: Subject, status: dict[str, Any]) -> 
 
 
 def _require_matching_key(name: str, certificate: bytes, key: bytes) -> bytes:
-    if not matches_private_key(certificate, key):
+    if not certificate_matches_key(certificate, key):
         raise ConfigError(f"request {name} was answered with a certificate for another key")
     return certificate
 

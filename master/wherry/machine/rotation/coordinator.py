@@ -51,7 +51,7 @@ from wherry.machine.rotation.steps import (
     next_for_nodes,
     nodes_allowed_to_act,
 )
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.pki.tls import TlsFiles
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
@@ -394,7 +394,7 @@ async def open_rotation(
             f"cannot use {socket}: run this on a master while 'wherry up' runs, with its user and "
             "its --data-dir"
         )
-    if not matches_private_key(pairs.read("ca"), pairs.read("ca", "key")):
+    if not certificate_matches_key(pairs.read("ca"), pairs.read("ca", "key")):
         raise ConfigError(
             f"{pairs.path('ca', 'key')} is missing or not the key of ca.crt: every master needs it "
             "for a rotation"

@@ -26,7 +26,7 @@ from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.rest_client import ApiServerAddress, RestClientFactory
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.rotation.files import RECORD, apply_step_to_master
-from wherry.machine.rotation.processes import Restart, check_flags, restart_all
+from wherry.machine.rotation.processes import Restart, refuse_external_credential_files, restart_all
 from wherry.machine.rotation.records import RotationRecords
 from wherry.machine.rotation.retired_credentials import RetiredCredentialsWatcher, held_fingerprints
 from wherry.machine.rotation.sealing import create_private_key, unseal, x25519_public_key
@@ -37,7 +37,7 @@ from wherry.machine.rotation.steps import (
     RotationStep,
 )
 from wherry.pki.certificates import issue
-from wherry.pki.request import matches_private_key
+from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write
 from wherry.store.kv import DeleteRange, Range, Store, prefix_end
@@ -192,9 +192,9 @@ class MasterRotation:
         return None
 
     def _prepare_local_state(self, state: RotationState) -> _LocalRotationState:
-        check_flags(self._machine, state.credential)
+        refuse_external_credential_files(self._machine, state.credential)
         ca = KeyPair(self._pairs.read("ca"), self._pairs.read("ca", "key"))
-        if not matches_private_key(ca.certificate, ca.key):
+        if not certificate_matches_key(ca.certificate, ca.key):
             raise ConfigError(f"{self._pairs.path('ca', 'key')} is not the key of ca.crt")
         token, old = "", KeyPair(b"", b"")
         if state.credential is RotatedCredential.TOKEN:

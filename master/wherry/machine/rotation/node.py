@@ -22,7 +22,7 @@ from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.signing_request import obtain_certificate
 from wherry.machine.process_plan import MachineConfig, agent_identity
 from wherry.machine.rotation.files import update_ca_bundle
-from wherry.machine.rotation.processes import Restart, check_flags
+from wherry.machine.rotation.processes import Restart, refuse_external_credential_files
 from wherry.machine.rotation.sealing import verify_and_decode
 from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by
@@ -114,7 +114,7 @@ class NodeRotation:
 
     async def _perform_step(self, api: Api, state: RotationState) -> None:
         if state.step is RotationStep.PREPARE:
-            check_flags(self._machine, state.credential)
+            refuse_external_credential_files(self._machine, state.credential)
             return
         if state.credential is RotatedCredential.CA:
             if (

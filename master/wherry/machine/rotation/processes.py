@@ -28,7 +28,7 @@ _FILE_FLAGS: Final[Mapping[RotatedCredential, tuple[str, ...]]] = {
 }
 
 
-def check_flags(machine: MachineConfig, credential: RotatedCredential) -> None:
+def refuse_external_credential_files(machine: MachineConfig, credential: RotatedCredential) -> None:
     """Refuse a machine whose processes would go on reading the old credential from another file.
 
     Raises:

@@ -368,14 +368,14 @@ def _check_branch(branch: Sequence[EntryOp]) -> tuple[set[bytes], list[Interval]
             deletes.append((op.key, op.end))
     for op in branch:
         if isinstance(op, TxnOp):
-            _check_nested(op, puts, deletes)
+            _merge_nested_writes(op, puts, deletes)
     for op in branch:
         if isinstance(op, PutOp | UpdateOp):
             _add_unique_put(op.key, puts, deletes)
     return puts, deletes
 
 
-def _check_nested(op: TxnOp, puts: set[bytes], deletes: list[Interval]) -> None:
+def _merge_nested_writes(op: TxnOp, puts: set[bytes], deletes: list[Interval]) -> None:
     """Add the possible writes of a nested transaction to those of the enclosing branch."""
     _check_operands(op.checks)
     before = set(puts)

@@ -214,8 +214,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
         return (
             (self.is_leader or (self.leader is not None and in_touch))
-            and self.applied >= self.commit
-            and self._wal.term_at(self.commit) == self.term
+            and self.applied >= self.commit_index
+            and self._wal.term_at(self.commit_index) == self.term
         )
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
@@ -237,7 +237,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self.is_leader:
             reply(NoResult.NOT_LEADER)
         elif follower is not None and self._forms_quorum_with(follower):
-            reply(self.commit)
+            reply(self.commit_index)
         else:
             self._reads.append(reply)
             return True
@@ -251,7 +251,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             and node in self._other_voters
             and node not in self._unsure
             and len(self._other_voters) <= 2  # two of three
-            and self.commit >= self._noop_index
+            and self.commit_index >= self._noop_index
         )
 
     def transfer_leadership(self, to: str | None = None) -> bool:
@@ -359,8 +359,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _replication_position(self, node: Member) -> tuple[str | None, int, int, int]:
         # A member that only reaches what the majority has already is no reason for a round.
-        matched = max(self._match_index.get(node, 0), self.commit)
-        return self.leader, self.term, self.commit, matched
+        matched = max(self._match_index.get(node, 0), self.commit_index)
+        return self.leader, self.term, self.commit_index, matched
 
     def _is_plain_heartbeat(self, message: msg.Message) -> bool:
         """Whether `message` is a plain heartbeat or ack that needs no tick.
@@ -371,7 +371,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             return self.is_leader and not (message.reset or self._successor)
         if not isinstance(message, msg.Append) or message.entries:
             return False
-        quiet = self._wal.is_durable and not self._wal.fresh and self.commit == self.applied
+        quiet = self._wal.is_durable and not self._wal.fresh and self.commit_index == self.applied
         if quiet:
             self._flush_acks()
         return quiet
@@ -386,8 +386,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._wal.reset(index, term)
         self.restore_configuration(header.members_index, header.members)
         self.applied = index
-        self.commit = max(self.commit, index)
-        self._wal.commit = self.commit
+        self.commit_index = max(self.commit_index, index)
+        self._wal.commit = self.commit_index
         for each in [i for i in self._waiting if i <= index]:
             self._waiting.pop(each)[1](NoResult.UNKNOWN)
         return True
@@ -401,7 +401,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         index = header.index
         self.restore_configuration(header.members_index, header.members)
         self.applied = index
-        self.commit = max(self.commit, index)
+        self.commit_index = max(self.commit_index, index)
 
     # ---- leading, and ceasing to
 
@@ -570,7 +570,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         waits for the leader, which knows whether the member had another disk.
         """
         known = self._wal.fresh and self._wal.member_id and self._caught_up
-        if known and 0 < self.term == self._wal.term_at(self.commit):
+        if known and 0 < self.term == self._wal.term_at(self.commit_index):
             self._wal.become_voter()
 
     def _set_election_deadline(self) -> None:
@@ -652,7 +652,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         entries = message.entries
         decision = match_entries(
             self._wal,
-            commit=self.commit,
+            commit=self.commit_index,
             last=self.last_index,
             prev_index=message.prev_index,
             prev_term=message.prev_term,
@@ -660,7 +660,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         )
         match decision:
             case RejectEntries(next_index):
-                self._record_leader_contact(node, message.term, message.read, self.commit)
+                self._record_leader_contact(node, message.term, message.read, self.commit_index)
                 self._queue_ack(node, next_index, success=False, reset=True)
             case AlreadyMatched(index):
                 self._record_leader_contact(
@@ -668,9 +668,11 @@ class RaftCore(SyncObjMember, Generic[R]):
                 )
                 self._queue_ack(node, index + 1, success=True, reset=False)
             case AppendMissing(prev_index, prev_term, skip):
-                if prev_index < self.commit:
-                    raise AssertionError(f"cut at {prev_index}, committed up to {self.commit}")
-                self._record_leader_contact(node, message.term, message.read, self.commit)
+                if prev_index < self.commit_index:
+                    raise AssertionError(
+                        f"cut at {prev_index}, committed up to {self.commit_index}"
+                    )
+                self._record_leader_contact(node, message.term, message.read, self.commit_index)
                 self._deliver_to_syncobj(
                     node,
                     {
@@ -684,10 +686,10 @@ class RaftCore(SyncObjMember, Generic[R]):
                 )
         if (
             not self._caught_up
-            and self.commit >= message.commit
+            and self.commit_index >= message.commit
             and self.last_index >= message.held
         ):
-            self._caught_up = self._wal.term_at(self.commit) == self.term
+            self._caught_up = self._wal.term_at(self.commit_index) == self.term
 
     def _on_snapshot_traffic(
         self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk
@@ -696,13 +698,13 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         self._detect_log_divergence(node, message)
         # The message compares no log, so it commits nothing.
-        self._record_leader_contact(node, message.term, message.read, self.commit)
+        self._record_leader_contact(node, message.term, message.read, self.commit_index)
         if isinstance(message, msg.SnapshotChunk):
             self._owner.receive_snapshot(str(node.id), message)
         else:
             # The leader's log has everything that is committed here. This repeats the
             # acknowledgement of an installed snapshot, in case it was lost.
-            self._queue_ack(node, self.commit + 1, success=True, reset=False)
+            self._queue_ack(node, self.commit_index + 1, success=True, reset=False)
 
     def _queue_ack(self, node: Member, next_index: int, *, success: bool, reset: bool) -> None:
         """Queue an acknowledgement, to be sent after this round's sync; merge it with earlier ones.
@@ -812,7 +814,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             append = msg.Append(
                 self.term,
                 self._read_number,
-                self.commit,
+                self.commit_index,
                 next_index - 1,
                 prev_term,
                 entries,
@@ -935,7 +937,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         """Return the configuration after a change, or why it cannot be made now."""
         if not self.is_leader:
             return NoResult.NOT_LEADER
-        if self._in_force[0] > self.commit or self.commit < self._noop_index:
+        if self._in_force[0] > self.commit_index or self.commit_index < self._noop_index:
             return NoResult.BUSY
         return apply_change(self.configuration, asked, new_id, self.progress)
 
@@ -1101,7 +1103,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _highest_index_held(self, node: Member) -> int:
         """Return the highest log index that a member is known to have reached."""
         name, matched = str(node.id), self._match_index[node]
-        self._record_index_held(name, min(matched, self.commit))
+        self._record_index_held(name, min(matched, self.commit_index))
         return max(matched, self._held[name])
 
     def _record_index_held(self, name: str, committed: int) -> None:
@@ -1124,7 +1126,7 @@ class RaftCore(SyncObjMember, Generic[R]):
                 self._config.name, self._config.cluster, node.id, self._in_force[1]
             )
         if isinstance(message, msg.Append):
-            index = first_conflict_index(self._wal.entries, self.commit, message)
+            index = first_conflict_index(self._wal.entries, self.commit_index, message)
             if index is not None:
                 raise DivergedError(
                     f"the log of {self._config.name} differs at entry {index} from that of the "
@@ -1149,7 +1151,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def committed_members(self) -> bytes:
         """Return the log's newest committed membership entry, encoded; b"" if there is none."""
         # A configuration is appended only when the one before is committed.
-        index, payload = self.configuration_at(max(self.commit, self._in_force[0] - 1))
+        index, payload = self.configuration_at(max(self.commit_index, self._in_force[0] - 1))
         return payload if index else b""
 
     def check_peer_membership(self, name: str, committed_members: bytes) -> None:
@@ -1225,8 +1227,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         appended = self._append_queued()
         asked = self._begin_reads()
-        if appended or asked or self.commit != self._told:
-            self._told = self.commit
+        if appended or asked or self.commit_index != self._told:
+            self._told = self.commit_index
             self._send_appends()
         self._finish_reads()
         if appended and self._other_voters:
@@ -1249,7 +1251,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return count
 
     def _apply_committed(self) -> None:
-        applied, commit = self.applied, self.commit
+        applied, commit = self.applied, self.commit_index
         if commit <= applied:
             return
         entries = self._wal.entries
@@ -1276,10 +1278,10 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _begin_reads(self) -> bool:
         """Start a round of heartbeats for queued reads, once an entry of this term is committed."""
-        if not self._reads or self.commit < self._noop_index:
+        if not self._reads or self.commit_index < self._noop_index:
             return False
         self._read_number += 1
-        self._confirming.append(_ReadIndexBatch(self._read_number, self.commit, self._reads))
+        self._confirming.append(_ReadIndexBatch(self._read_number, self.commit_index, self._reads))
         self._reads = []
         return True
 

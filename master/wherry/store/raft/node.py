@@ -131,7 +131,7 @@ class RaftNode(Generic[R]):
     @property
     def commit_index(self) -> int:
         """Return the index of the last entry known to be committed."""
-        return self._core.commit if self._core else 0
+        return self._core.commit_index if self._core else 0
 
     @property
     def log_length(self) -> int:

@@ -117,7 +117,7 @@ class Snapshotter(Generic[R]):
             return
         identity = SnapshotId(chunk.index, chunk.snapshot_term)
         if identity.index <= core.applied:
-            core.acknowledge_snapshot(member, core.commit + 1)
+            core.acknowledge_snapshot(member, core.commit_index + 1)
             return
         receiving = self._receiving
         if self._received is not None:  # being installed: one at a time

@@ -293,12 +293,12 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         self._SyncObj__raftLastApplied = index
 
     @property
-    def commit(self) -> int:
+    def commit_index(self) -> int:
         """Return the index of the last entry known to be committed."""
         return self._SyncObj__raftCommitIndex
 
-    @commit.setter
-    def commit(self, index: int) -> None:
+    @commit_index.setter
+    def commit_index(self, index: int) -> None:
         self._SyncObj__raftCommitIndex = index
 
     @property

@@ -107,7 +107,7 @@ class _WriteDiscardingDisk(ReadOnlyDirectory):
         del name, reserve_bytes
         return _NullFile()
 
-    def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
+    def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
         del name, end, reserve_bytes
         return _NullFile()
 

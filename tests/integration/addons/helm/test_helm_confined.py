@@ -28,7 +28,7 @@ WITHOUT_ROOT = """
 import asyncio, sys
 from wherry.addons.helm.helm_cli import HelmError, sandboxed_helm
 with sandboxed_helm() as helm:
-    helm.give({"chart.tgz": sys.stdin.buffer.read()})
+    helm.write_input_files({"chart.tgz": sys.stdin.buffer.read()})
     try:
         asyncio.run(helm.run("template", "chart.tgz"))
     except HelmError as error:

@@ -166,7 +166,7 @@ def test_restricted_namespace_gets_certificates_only_for_hosts_it_routes():
     ] == ["a", "", ""]
     wanted, (warning,) = collect_desired_certificates(ingresses, gateways, fenced)
     assert list(wanted) == ["a/own"]
-    assert "fenced, so shop.test must be" in warning.message
+    assert "fenced, so shop.test must not be a wildcard" in warning.message
 
 
 def test_hosts_of_one_secret_are_merged_and_skipped_entries_get_warnings():

@@ -204,7 +204,7 @@ def test_without_the_optional_package_schemas_have_no_descriptions() -> None:
         "import importlib.util as u; find = u.find_spec\n"
         "u.find_spec = lambda n, *a: None if n == 'kubernetes_validate' else find(n, *a)\n"
         "from support.apiserver.documents import OPENAPI\n"
-        "print(len(OPENAPI.group_version('api/v1').body))\n"
+        "print(len(OPENAPI.v3_group_version('api/v1').body))\n"
         "import sys; assert 'kubernetes_validate' not in sys.modules"
     )
     done = subprocess.run(

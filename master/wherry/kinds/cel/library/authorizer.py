@@ -59,8 +59,8 @@ TABLE: Final[Table] = {
     "<ResourceCheck>.name(string) ResourceCheck": _field_setter("name"),
     "<ResourceCheck>.fieldSelector(string) ResourceCheck": _field_setter("field_selector"),
     "<ResourceCheck>.labelSelector(string) ResourceCheck": _field_setter("label_selector"),
-    "<PathCheck>.check(string) Decision": lambda check, verb: check.authorize(check, verb),
-    "<ResourceCheck>.check(string) Decision": lambda check, verb: check.authorize(check, verb),
+    "<PathCheck>.check(string) Decision": lambda check, verb: check.decide(check, verb),
+    "<ResourceCheck>.check(string) Decision": lambda check, verb: check.decide(check, verb),
     "<Decision>.allowed() bool": lambda decision: decision[0],
     "<Decision>.reason() string": lambda decision: decision[1],
     # The authorizers decide from memory, and cannot fail.
