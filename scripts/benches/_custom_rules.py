@@ -4,7 +4,7 @@ import statistics
 import time
 from typing import Any
 
-from wherry.kinds.custom.resources import served_resources
+from wherry.kinds.custom.served_resources import served_resources
 
 RULES = (
     "self.min <= self.replicas + {}",

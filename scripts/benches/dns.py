@@ -32,7 +32,7 @@ from wherry.dns.dns import DnsConfig, DnsServer
 from wherry.dns.listener import SocketListener
 from wherry.dns.message import build_query
 from wherry.host.file import MemoryFile
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
 
 ROUNDS = 10
 WINDOW = 60

@@ -28,10 +28,10 @@ from wherry.host.file import DiskFile
 from wherry.proxy.checkpoint import Checkpoint
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.conntrack import NetlinkConntrack
-from wherry.proxy.family import FamilyRules
-from wherry.proxy.lost_masters import LostMasterDisconnector, probe_readyz
+from wherry.proxy.host_network import NetlinkNodeHost
+from wherry.proxy.ip_family_rules import FamilyRules
+from wherry.proxy.lost_master_connections import LostMasterDisconnector, probe_readyz
 from wherry.proxy.modes import create_proxiers
-from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.service_port import build_service_ports
 
 FACTS = RuleSettings("10.244.0.0/16")

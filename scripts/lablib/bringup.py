@@ -39,8 +39,8 @@ from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
-from wherry.machine.layout import addon_identity
 from wherry.machine.masters.address_files import write_address_files
+from wherry.machine.pki_layout import addon_identity
 from wherry.machine.ranges import ClusterRanges
 
 READY_S: Final = 180.0

@@ -13,7 +13,7 @@ from lablib import containerd, kubelet, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.machine import addons
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig, PlannedProcess, plan_processes
 
 PYTHON: Final = sys.executable

@@ -8,7 +8,7 @@ from typing import Final
 from lablib import ranges
 from lablib.errors import LabError
 from lablib.names import Host, Role, Runtime, hosts
-from wherry.machine.layout import addon_identity
+from wherry.machine.pki_layout import addon_identity
 from wherry.machine.ranges import ClusterRanges
 
 RUN: Final = Path("/run/wherry")

@@ -220,7 +220,7 @@ def fork_and_wait(order: Order, descriptors: list[int]) -> None:
 
 
 def _become(order: Order, descriptors: list[int]) -> None:
-    from wherry.process.command_line import set_command_line
+    from wherry.process.process_title import set_command_line
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, descriptor in enumerate(descriptors[1:]):

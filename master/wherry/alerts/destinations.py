@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.alerts.message import AlertMessage, neutralize_markdown
-from wherry.system.extras import detect_installation, install_advice
+from wherry.system.pip_extras import detect_installation, install_advice
 
 TIMEOUT_S: Final = 15.0
 _SHOW_TEXT: Final = frozenset(

@@ -19,7 +19,7 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from wherry.alerts.cause import cause_from_problem, format_alert_text
+from wherry.alerts.alert_text import cause_from_problem, format_alert_text
 from wherry.alerts.cluster_cache import ClusterCache, ClusterCacheReader
 from wherry.alerts.decide import AlertCause, UnobservedScope
 from wherry.alerts.settings import AlertSettings
@@ -32,8 +32,8 @@ from wherry.client.interactive.failover import SERVER_NAME, servers_of
 from wherry.client.kubeconfig import ClientConfig
 from wherry.control.explanation import BROKEN, HINT
 from wherry.explain.dispatch import explain_state
+from wherry.explain.problem_scan import SurveyProblem, root_cause_key, run_survey
 from wherry.explain.reader import CachedReader, Source
-from wherry.explain.survey import SurveyProblem, root_cause_key, run_survey
 from wherry.process.failure_log import FailureLogger
 from wherry.system.memory import trim_heap
 

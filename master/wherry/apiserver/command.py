@@ -36,19 +36,19 @@ from wherry.apiserver.serving.retired_credentials import RetiredCredentialGuard
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.space_monitor import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
-from wherry.apiserver.tunnel.agent import Dialer
+from wherry.apiserver.tunnel.agent_dialer import Dialer
 from wherry.http.message import DEFAULT_LIMITS, Limits
-from wherry.kinds.pod_network import initial_network_config
+from wherry.kinds.overlay_network import initial_network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, parse_duration_flag
-from wherry.process.neighbour_metrics import NeighbourFlags
+from wherry.process.metrics_proxy import NeighbourFlags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.supervisor import ChildSpec, Supervisor
 from wherry.store import retired_keys
 from wherry.store.kv import Store
 from wherry.system.memory import set_trim_threshold
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 log = logging.getLogger(__name__)
 

@@ -13,14 +13,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.apiserver.access.gate import AuthGate, effective_user, require_authorized
-from wherry.apiserver.access.sessions import LongRunningSessions
+from wherry.apiserver.access.session_revocation import LongRunningSessions
 from wherry.apiserver.audit.event import DECISION, REASON, AuditRecord
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import Stage
+from wherry.apiserver.cpu_offload import QUEUE
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.flowcontrol.pace import RequestPacer, skips_pacing
+from wherry.apiserver.flowcontrol.event_loop_pacing import RequestPacer, skips_pacing
 from wherry.apiserver.flowcontrol.schemas import Flow
-from wherry.apiserver.offload import QUEUE
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})

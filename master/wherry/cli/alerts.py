@@ -12,7 +12,7 @@ from wherry.alerts import notifier, secrets
 from wherry.alerts.settings import NAMESPACE, SECRET, TEST_ANNOTATION
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, NotFoundError
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.rest import RestApi
 from wherry.explain.answer import printable_line
 from wherry.process.flags import Group

@@ -6,7 +6,7 @@ from typing import Annotated
 import click
 
 from wherry.api.quantity import format_size
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.backup.save import save_backup
 from wherry.machine.default_directory import default_directory

@@ -33,7 +33,7 @@ from wherry.api.objects.cluster_link import (
     LinkSpec,
 )
 from wherry.api.times import format_time
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.machine.process_plan import join_host_port

@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.process.flags import Command
 
 DEFAULT_PORT: Final = 6480
@@ -37,7 +37,7 @@ def command(
     The page is served on this machine only, and has the rights of your kubeconfig.
     """
     if importlib.util.find_spec("nicegui") is None:
-        from wherry.system.extras import detect_installation, install_command
+        from wherry.system.pip_extras import detect_installation, install_command
 
         remedy = install_command(detect_installation(), "dashboard")
         raise ConfigError(f"the dashboard needs the extra 'dashboard'; run: {remedy}")

@@ -15,10 +15,11 @@ from wherry.api.discovery import find_kind
 from wherry.api.errors import BadRequestError, ConfigError, ForbiddenError, NotFoundError
 from wherry.api.history import Change, Gap, Span, parse_moment
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
-from wherry.cli.access import ClusterAccessFlags, Namespace
+from wherry.cli.cluster_access_flags import ClusterAccessFlags, Namespace
 from wherry.client import history
 from wherry.client.rest import RestApi
-from wherry.explain.changes import (
+from wherry.explain.dispatch import parse_object
+from wherry.explain.history_format import (
     diff_between_changes,
     format_headline,
     format_moment,
@@ -26,10 +27,9 @@ from wherry.explain.changes import (
     gap_line,
     is_routine,
 )
-from wherry.explain.dispatch import parse_object
 from wherry.process.flags import Argument, Command, Flag
-from wherry.undo.manifest import crd_kind
 from wherry.undo.target_change import object_of_change
+from wherry.undo.user_written_fields import crd_kind
 
 _LISTED_S: Final = 3600.0
 _COLORS: Final = {"+": "green", "-": "red", "@": "cyan"}

@@ -10,10 +10,10 @@ from typing import Annotated, Final, Literal
 import click
 
 from wherry.api.errors import UnavailableError
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.local.image import saved_image_archive
-from wherry.machine.image_archive import importable_archive, send_to_nodes, uncompressed_archive
-from wherry.machine.image_index import read_images
+from wherry.machine.image_archive_index import read_images
+from wherry.machine.image_upload import importable_archive, send_to_nodes, uncompressed_archive
 from wherry.process.flags import EXISTING_FILE, Argument, Group
 
 _ARCHIVES: Final = (".tar", ".tar.gz", ".tgz")

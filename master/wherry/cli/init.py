@@ -9,8 +9,8 @@ from click.core import ParameterSource
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
-from wherry.machine.certificates.dates import SET_CLOCK, validity_problem
 from wherry.machine.certificates.key_pairs import KeyPairFiles
+from wherry.machine.certificates.validity_period import SET_CLOCK, validity_problem
 from wherry.machine.init import (
     SAN_HELP,
     ClusterInitOptions,
@@ -18,8 +18,8 @@ from wherry.machine.init import (
     parse_host,
     parse_sans,
 )
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.ranges import SERVICE_CIDR, SERVICE_HELP
 from wherry.process.flags import DIRECTORY, Command, Flag
 

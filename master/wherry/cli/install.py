@@ -22,7 +22,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.volumes import rehearsal
-from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
+from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
 from wherry.client.clock import SystemClock
 from wherry.machine import life_cycle
 from wherry.machine.backup import runtime_settings
@@ -30,29 +30,33 @@ from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest
 from wherry.machine.certificates.signing_request import TIMEOUT_S
 from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.install import checks, file_templates, packages, paths, steps, upgrade
-from wherry.machine.install.commands import as_root
 from wherry.machine.install.desired_state import data_directory
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 from wherry.machine.install.install_plan import plan_install
-from wherry.machine.install.observe import observe_installed, observe_machine, read_record
+from wherry.machine.install.machine_inspection import (
+    observe_installed,
+    observe_machine,
+    read_record,
+)
 from wherry.machine.install.record import Record
 from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.install.system_commands import as_root
+from wherry.machine.join.join_entry_point import join_cluster
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.rest_client import parse_address
-from wherry.machine.join.run import join_cluster
 from wherry.machine.life_cycle import Stage
 from wherry.machine.recovery import master_restore as recovered
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
 from wherry.machine.recovery.volume_restore import restore_volumes
+from wherry.machine.settings.flag_merging import NOT_KEPT, Values, as_list
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.settings.values import NOT_KEPT, Values, as_list
-from wherry.machine.step_back.plan import StepBackPlan
+from wherry.machine.step_back.consequences import StepBackPlan
 from wherry.machine.step_back.rollback import pin_pod_security_labels, plan_rollback
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, Argument, Command, Flag
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 
 @click.command(

@@ -8,7 +8,7 @@ import click
 from wherry.machine.certificates.signing_request import TIMEOUT_S
 from wherry.machine.default_directory import installed_directory
 from wherry.machine.install import paths
-from wherry.machine.join.run import join_cluster
+from wherry.machine.join.join_entry_point import join_cluster
 from wherry.machine.settings.files import set_flags
 from wherry.process.flags import DIRECTORY, Command, Flag, Word
 

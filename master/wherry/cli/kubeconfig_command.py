@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.kubeconfig import user_files
 from wherry.machine import kubeconfig_file
 from wherry.machine.default_directory import default_directory

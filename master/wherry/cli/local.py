@@ -9,8 +9,14 @@ from typing import Annotated, Literal
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.local import api_access, cluster, containers, layout, life_cycle
-from wherry.local.cluster import LocalCluster
+from wherry.local import (
+    cluster_inventory,
+    container_specs,
+    containers,
+    kubeconfig_context,
+    life_cycle,
+)
+from wherry.local.cluster_inventory import LocalCluster
 from wherry.local.engine import ContainerEngine, available_engines
 from wherry.local.flags import ClusterFlags, check_edit_allowed, merge_flags, read_flags_file
 from wherry.local.image import (
@@ -72,9 +78,9 @@ def create(
     engine: Program = None,
 ) -> None:
     """Create the cluster NAME (default: local), and make it kubectl's current context."""
-    spec = merge_flags(layout.LocalClusterSpec(name, api_port=0), flags)
+    spec = merge_flags(container_specs.LocalClusterSpec(name, api_port=0), flags)
     usable = list(available_engines(engine))
-    if any(each.name == name for one in usable for each in cluster.list_clusters(one)):
+    if any(each.name == name for one in usable for each in cluster_inventory.list_clusters(one)):
         raise ConfigError(
             f"the cluster {name} exists: run 'wherry local start {name}' or 'wherry local delete "
             f"{name}', or choose another name"
@@ -83,7 +89,7 @@ def create(
     containers.check_host(
         LocalCluster(usable[0], name), record, spec.container_names, "choose another"
     )
-    api_access.check_context(name)
+    kubeconfig_context.check_context(name)
     image, version = _choose_image(usable[0], image, base_image)
     spec = replace(
         spec, api_port=spec.api_port or containers.find_free_port()
@@ -148,7 +154,9 @@ def start(
         return
     admin = life_cycle.await_ready(found, record, parts, timeout_s, _say)
     if machine:
-        click.echo(f"{machine} is ready" if layout.is_machine(machine) else f"started {machine}")
+        click.echo(
+            f"{machine} is ready" if container_specs.is_machine(machine) else f"started {machine}"
+        )
         return
     _announce_ready(record.spec, admin)
     is_built = record.image.startswith(REPOSITORY) and not is_older_release(
@@ -180,7 +188,8 @@ def edit(
     old = life_cycle.settings_of(found)
     has_file = click.get_current_context().default_map is not None
     spec = merge_flags(
-        layout.LocalClusterSpec(found.name, old.spec.api_port) if has_file else old.spec, flags
+        container_specs.LocalClusterSpec(found.name, old.spec.api_port) if has_file else old.spec,
+        flags,
     )
     check_edit_allowed(old.spec, spec)
     _announce_ready(
@@ -230,15 +239,17 @@ def delete(
     engine: Program = None,
 ) -> None:
     """Delete a cluster with its volumes, its network and its context. The node image stays."""
-    deleted = [cluster.delete_cluster(each, name, _say) for each in available_engines(engine)]
-    current, _ = kubeconfig_file.current_context(api_access.kubeconfig_paths())
-    if not api_access.remove_context(name) and not any(deleted):
+    deleted = [
+        cluster_inventory.delete_cluster(each, name, _say) for each in available_engines(engine)
+    ]
+    current, _ = kubeconfig_file.current_context(kubeconfig_context.kubeconfig_paths())
+    if not kubeconfig_context.remove_context(name) and not any(deleted):
         if ignore_not_found:
             return
         raise ConfigError(_no_cluster_message(engine, name))
     click.echo(f"deleted the cluster {name}")
-    fallback = kubeconfig_file.describe_fallback(api_access.kubeconfig_paths())
-    if fallback and current in ("", layout.full_name(name)):
+    fallback = kubeconfig_file.describe_fallback(kubeconfig_context.kubeconfig_paths())
+    if fallback and current in ("", container_specs.full_name(name)):
         click.echo(fallback)
 
 
@@ -257,14 +268,17 @@ def _choose_image(engine: ContainerEngine, given: str, base: str) -> tuple[str, 
     return ensure_node_image(engine, base, _say), own_version()
 
 
-def _announce_ready(spec: layout.LocalClusterSpec, admin: Kubeconfig) -> None:
+def _announce_ready(spec: container_specs.LocalClusterSpec, admin: Kubeconfig) -> None:
     """Say that a cluster is ready, and make it kubectl's current context."""
     click.echo(f"the cluster {spec.name} is ready at https://{spec.api_endpoint}")
     if spec.registry_port:
         click.echo(f"its registry is localhost:{spec.registry_port}")
-    path, context = api_access.add_context(spec.name, admin), layout.full_name(spec.name)
+    path, context = (
+        kubeconfig_context.add_context(spec.name, admin),
+        container_specs.full_name(spec.name),
+    )
     try:
-        kubeconfig_file.use_context(api_access.kubeconfig_paths(), context)
+        kubeconfig_file.use_context(kubeconfig_context.kubeconfig_paths(), context)
         click.echo(f"kubectl uses context {context!r} now ({path})")
     except ConfigError as error:
         _say(f"warning: {error}")
@@ -278,7 +292,11 @@ def _name_with_status(found: LocalCluster, part: str) -> str:
 
 
 def _list_clusters(program: str | None) -> list[LocalCluster]:
-    return [each for engine in available_engines(program) for each in cluster.list_clusters(engine)]
+    return [
+        each
+        for engine in available_engines(program)
+        for each in cluster_inventory.list_clusters(engine)
+    ]
 
 
 def _find_cluster_and_machine(
@@ -288,7 +306,7 @@ def _find_cluster_and_machine(
 
     A machine alone is that of the cluster in the `--config` file, or else of local.
     """
-    if layout.is_container_name(name) and machine == "":
+    if container_specs.is_container_name(name) and machine == "":
         in_file = click.get_current_context().default_map or {}
         name, machine = in_file.get("name", _DEFAULT), name
     found = next((each for each in _list_clusters(program) if each.name == name), None)

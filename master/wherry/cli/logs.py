@@ -25,7 +25,7 @@ from wherry.api.log_search import (
     format_nano_time,
 )
 from wherry.api.times import parse_time
-from wherry.cli.access import ClusterAccessFlags, Namespace
+from wherry.cli.cluster_access_flags import ClusterAccessFlags, Namespace
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search

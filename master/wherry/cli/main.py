@@ -89,6 +89,6 @@ def describe_error(error: WherryError) -> str:
     """Return an error's message, with the remedy if a local cluster refuses the connection."""
     if "Connection refused" not in str(error):
         return str(error)
-    from wherry.local.api_access import start_cluster_hint
+    from wherry.local.kubeconfig_context import start_cluster_hint
 
     return f"{error}{start_cluster_hint(str(error))}"

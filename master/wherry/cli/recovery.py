@@ -8,11 +8,11 @@ from typing import Annotated, Final
 
 import click
 
-from wherry.addons.backup.catalogue import group_into_runs
+from wherry.addons.backup.backup_runs import group_into_runs
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
@@ -20,7 +20,7 @@ from wherry.machine.recovery.master_restore import list_snapshots, newest_archiv
 from wherry.machine.recovery.setup import set_up_backups as set_up
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, File, Flag, Group, Word
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
 _VERIFIES: Final = (

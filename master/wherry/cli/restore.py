@@ -7,7 +7,7 @@ import click
 from click.core import ParameterSource
 
 from wherry.api.times import format_time
-from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
+from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
 from wherry.machine.backup.prepare import (
     PreparedRestore,
     RestoreRequest,
@@ -19,7 +19,7 @@ from wherry.machine.datastore.flags import Datastore
 from wherry.machine.default_directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.step_back.plan import StepBackPlan
+from wherry.machine.step_back.consequences import StepBackPlan
 from wherry.process.flags import DIRECTORY, FILE, Command, File
 
 

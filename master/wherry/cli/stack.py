@@ -15,11 +15,11 @@ import click
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError
 from wherry.api.yaml_text import encode_all
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.process.flags import EXISTING_FILE, Argument, Flag, Group
-from wherry.stack import parser
+from wherry.stack import compose_loader
 from wherry.stack.convert import convert_project
 from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, dns_rewrites_key, list_stack_objects
 from wherry.stack.model import ComposeProject, Stack
@@ -96,7 +96,7 @@ def deploy(
 ) -> None:
     """Create or update a stack, and delete the objects that its Compose files no longer define."""
     parsed, first = _convert_project(
-        parser.ComposeRequest(name=name, **asdict(flags)), _print_escaped
+        compose_loader.ComposeRequest(name=name, **asdict(flags)), _print_escaped
     )
     if unknown := [each for each in change_storage if each not in parsed.model["services"]]:
         raise click.BadParameter(
@@ -129,7 +129,7 @@ def deploy(
 def convert_(name: _Name, flags: _ProjectFlags) -> None:
     """Print a stack's Kubernetes manifests; notes on the conversion go to standard error."""
     say = partial(_print_escaped, err=True)
-    _, stack = _convert_project(parser.ComposeRequest(name=name, **asdict(flags)), say)
+    _, stack = _convert_project(compose_loader.ComposeRequest(name=name, **asdict(flags)), say)
     _raise_refusals(stack.unfilled.values())
     if any(workload.needs for workload in stack.workloads):
         say("depends_on: manifests have no order; only `wherry stack deploy` waits")
@@ -185,11 +185,11 @@ def rm(
 
 
 def _convert_project(
-    request: parser.ComposeRequest, say: Callable[[str], None]
+    request: compose_loader.ComposeRequest, say: Callable[[str], None]
 ) -> tuple[ComposeProject, Stack]:
     if request.node_paths and not request.node:
         raise click.UsageError("--node-path needs --node")
-    project, notes = parser.load_project(request, os.environ)
+    project, notes = compose_loader.load_project(request, os.environ)
     stack = _require_no_refusals(convert_project(project))
     for note in (*notes, *stack.notes):
         say(note)

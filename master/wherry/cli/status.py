@@ -7,7 +7,7 @@ import sys
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.default_directory import default_directory, default_up_directory
 from wherry.machine.status.gather import gather_facts

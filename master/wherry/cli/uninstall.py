@@ -6,15 +6,19 @@ from typing import Annotated
 
 import click
 
-from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags
+from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags
 from wherry.client.clock import SystemClock
 from wherry.machine.install import legacy_provisioning, paths, steps
-from wherry.machine.install.commands import as_root
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.install_plan import initial_record
-from wherry.machine.install.observe import observe_installed, read_record, read_text_or_empty
+from wherry.machine.install.machine_inspection import (
+    observe_installed,
+    read_record,
+    read_text_or_empty,
+)
 from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.install.system_commands import as_root
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.leave import leave_store_members, set_store_aside
 from wherry.machine.step_back.purge import plan_purge

@@ -32,10 +32,10 @@ from wherry.machine.process_plan import (
 )
 from wherry.machine.ranges import ClusterRanges
 from wherry.machine.settings.files import effective_flags
+from wherry.machine.settings.flag_merging import AUTO, as_arguments
 from wherry.machine.settings.flags import MachineSettings, parse_up_arguments
-from wherry.machine.settings.machine import machine_of
-from wherry.machine.settings.values import AUTO, as_arguments
-from wherry.machine.up.address import choose_address
+from wherry.machine.settings.machine_config import machine_of
+from wherry.machine.up.address_detection import choose_address
 from wherry.machine.up.preload import preload
 from wherry.machine.up.prepare import discard_directory
 from wherry.machine.up.supervise import MovedToEtcdError, supervise

@@ -28,7 +28,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
-from wherry.cli.access import ClusterAccessFlags
+from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi

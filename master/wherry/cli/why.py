@@ -31,14 +31,14 @@ from wherry.api.errors import (
 from wherry.api.selectors import parse_labels
 from wherry.api.times import format_time
 from wherry.cli.about import help as help_text
-from wherry.cli.access import ClusterAccessFlags, Namespace
+from wherry.cli.cluster_access_flags import ClusterAccessFlags, Namespace
 from wherry.cli.plugin.terminal import format_for_terminal
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig, Overrides
 from wherry.control.explanation import BROKEN, WAITING, Ref, worst
 from wherry.explain.answer import to_json
 from wherry.explain.answer_format import format_text
-from wherry.explain.cluster.control_plane import describe_store_failure
+from wherry.explain.cluster.store_failure import describe_store_failure
 from wherry.explain.dispatch import explain_with_evidence, parse_object, parse_objects
 from wherry.explain.past_reader import reader_at
 from wherry.explain.reader import CachedReader
@@ -182,7 +182,7 @@ def command(
             warnings.simplefilter("ignore")  # those of libraries, about other people's certificates
             text, document = _explain(words, flags, namespace, server)
         if flags.at is not None:
-            from wherry.explain.changes import format_moment
+            from wherry.explain.history_format import format_moment
 
             text = f"At {format_moment(server.now, None)}:\n{text}"
             document["at"] = format_time(server.now)
@@ -297,7 +297,7 @@ def _explain_objects(
 def _explain_everything(
     types: Sequence[str], flags: _WhyFlags, namespace: str, server: RestReader
 ) -> tuple[str, Json]:
-    from wherry.explain.survey import SurveyFilter, format_survey, run_survey, survey_json
+    from wherry.explain.problem_scan import SurveyFilter, format_survey, run_survey, survey_json
 
     namespace, only = "" if flags.all_namespaces else namespace, None
     if types or flags.selector:
@@ -314,7 +314,7 @@ def _explain_everything(
 
 
 def _explain_connection(flags: _WhyFlags, namespace: str, server: RestReader) -> tuple[str, Json]:
-    from wherry.explain.packet.path import TracedRequest, trace_connection
+    from wherry.explain.packet.connection_trace import TracedRequest, trace_connection
     from wherry.explain.packet.trace_format import format_path, parse_target, path_json
 
     word, name = parse_object((flags.source,))

@@ -17,6 +17,7 @@ from wherry.api.kinds import (
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
 from wherry.control.caches import InformerSet
+from wherry.controllers.aggregated_kind_informer import AggregatedKindInformer
 from wherry.controllers.aggregated_kinds import AGGREGATED_KIND, AggregatedKind
 from wherry.controllers.custom_kinds import (
     EVERY_CUSTOM_KIND,
@@ -26,7 +27,6 @@ from wherry.controllers.custom_kinds import (
     UnservedObject,
     group_kind_index,
 )
-from wherry.controllers.discovery import AggregatedKindInformer
 from wherry.controllers.views import VIEWS
 
 _Defining = CrdView | AggregatedKind

@@ -9,13 +9,16 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.control.framework import Controller
+from wherry.controllers.accounts.namespace_default_objects import (
+    RootCAPublisher,
+    ServiceAccountController,
+)
 from wherry.controllers.accounts.role_aggregation import ClusterRoleAggregationController
-from wherry.controllers.accounts.serviceaccount import RootCAPublisher, ServiceAccountController
 from wherry.controllers.accounts.serviceaccount_token import ServiceAccountTokenController
 from wherry.controllers.accounts.token_cleaner import TokenCleaner
 from wherry.controllers.autoscaler.controller import HorizontalPodAutoscalerController
-from wherry.controllers.certificates.on_demand import LazyCsrController
-from wherry.controllers.certificates.pod_cleaner import PodCertificateCleaner
+from wherry.controllers.certificates.lazy_csr_controllers import LazyCsrController
+from wherry.controllers.certificates.pod_certificate_cleaner import PodCertificateCleaner
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.daemon_set.controller import DaemonSetController
 from wherry.controllers.deployment.controller import DeploymentController
@@ -36,14 +39,14 @@ from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.node.ipam import NodeIpamController
 from wherry.controllers.node.lifecycle import NodeLifecycleController
 from wherry.controllers.node.taint_eviction import TaintEvictionController
-from wherry.controllers.policy.admission_policy import PolicyStatusController
+from wherry.controllers.policy.admission_policy_status import PolicyStatusController
 from wherry.controllers.policy.disruption import DisruptionController
-from wherry.controllers.policy.fence import FenceController
+from wherry.controllers.policy.fenced_namespace_quota import FenceController
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.service_cidr import ServiceCIDRController
 from wherry.controllers.stateful_set.controller import StatefulSetController
-from wherry.controllers.volume import hold, protection
+from wherry.controllers.volume import protection, pvc_hold_expiry
 from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumesController
 from wherry.controllers.volume.binder import ClaimBinder
 from wherry.controllers.volume.ephemeral import EphemeralVolumeController
@@ -385,8 +388,8 @@ CONTROLLERS: Final = (
     ControllerEntry(
         "volume-hold-controller",
         lambda _, clock: (
-            hold.HoldExpiryController(clock.monotonic),
-            hold.DirectorySwitchController(),
+            pvc_hold_expiry.HoldExpiryController(clock.monotonic),
+            pvc_hold_expiry.DirectorySwitchController(),
         ),
         workers=1,
     ),

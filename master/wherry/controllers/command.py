@@ -21,12 +21,12 @@ from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.zones import EvictionRates
 from wherry.controllers.volume.reclaim import RECYCLER_IMAGE
 from wherry.pki.subject import KeyPair
-from wherry.process.client import ClientFlags, ElectionFlags, default_identity
+from wherry.process.api_client_flags import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, parse_duration_flag
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.system.memory import collect_regularly
-from wherry.system.text import decode
+from wherry.system.text_decoding import decode
 
 
 def _parse_duration(text: str) -> float:

@@ -1,7 +1,7 @@
 """ReplicaSet and ReplicationController: create and delete pods until the number is right. Pure.
 
 The two kinds differ in how a selector is written and in nothing else, so both are read
-into a `ReplicaOwner` and decided on here. `workload/ranking.py` says which pods are deleted first.
+into a `ReplicaOwner` and decided on here. `workload/scale_down_order.py` says which pods are deleted first.
 Source of the rules and the events: kubernetes `pkg/controller/replicaset/replica_set.go`.
 """
 
@@ -37,11 +37,11 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.live_reads import confirm_before_delete
+from wherry.controllers.pre_delete_reads import confirm_before_delete
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 from wherry.controllers.workload.availability import count_available
 from wherry.controllers.workload.ownership import adopt_and_release, owner_still_exists
-from wherry.controllers.workload.ranking import scale_down_sort_key
+from wherry.controllers.workload.scale_down_order import scale_down_sort_key
 from wherry.controllers.workload.template import new_pod, template_meta
 
 BURST_REPLICAS: Final = 500

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from wherry.api.errors import WherryError
 from wherry.api.kinds import Kind
 from wherry.dashboard.connection import ClusterConnection
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 
 T = TypeVar("T")
 

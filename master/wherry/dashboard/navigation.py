@@ -9,8 +9,8 @@ from nicegui import ui
 from wherry.api.kinds import Kind
 from wherry.dashboard.connection import ClusterConnection
 from wherry.dashboard.extension import DashboardPage
-from wherry.dashboard.location import ALL_NAMESPACES, PageLocation, object_path
-from wherry.dashboard.views.kinds import is_custom, plural_title
+from wherry.dashboard.urls import ALL_NAMESPACES, PageLocation, object_path
+from wherry.dashboard.views.kind_list_page import is_custom, plural_title
 from wherry.dashboard.widgets import box, icon, text
 
 _GROUPS: Final[Mapping[str, Mapping[str, str]]] = {

@@ -16,8 +16,8 @@ from wherry.client.interactive.failover import follow_masters
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.dashboard.connection import ClusterConnection
-from wherry.dashboard.frame import BrowserTabLayout
 from wherry.dashboard.guard import AccessMiddleware
+from wherry.dashboard.page_layout import BrowserTabLayout
 
 Visits = asyncio.Queue[tuple[str, int] | None]
 STATIC: Final = Path(__file__).with_name("static")

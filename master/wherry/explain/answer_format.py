@@ -16,7 +16,7 @@ from wherry.explain.answer import (
     walk_answers,
 )
 from wherry.explain.fix import format_fix_command
-from wherry.explain.intended import OWN_CAUSES
+from wherry.explain.intended_annotation import OWN_CAUSES
 from wherry.process.text_table import format_columns
 
 _LABELS: Final = {

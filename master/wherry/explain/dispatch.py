@@ -58,20 +58,20 @@ from wherry.controllers.views import (
 )
 from wherry.explain.acme import explain_certificate
 from wherry.explain.answer import Answer, walk_answers
-from wherry.explain.checks import run_checks
+from wherry.explain.checks_by_kind import run_checks
 from wherry.explain.claim import explain_claim
-from wherry.explain.cluster import node_plugin, webhooks
+from wherry.explain.cluster import cni_csi_failure, webhooks
 from wherry.explain.cluster.drain import explain_budget, explain_node_and_drain, with_drain_blockers
 from wherry.explain.custom_resources import list_owned_objects
 from wherry.explain.deletion import blocking_dependents, explain_finalizers
 from wherry.explain.evidence import with_evidence
-from wherry.explain.foreign import actors, dependencies
-from wherry.explain.foreign.rules import apply_evidence_rules, drop_conflicting_fixes
-from wherry.explain.foreign.status import describe_bad_conditions
-from wherry.explain.intended import apply_intended_annotation
+from wherry.explain.foreign import dependencies, other_writers
+from wherry.explain.foreign.evidence_rules import apply_evidence_rules, drop_conflicting_fixes
+from wherry.explain.foreign.generic_status import describe_bad_conditions
+from wherry.explain.intended_annotation import apply_intended_annotation
 from wherry.explain.mesh import with_stale_sidecar_finding
 from wherry.explain.missing_references import explain_missing_references
-from wherry.explain.observe.deleted import not_found_hint
+from wherry.explain.observe.deleted_objects import not_found_hint
 from wherry.explain.other_kinds import (
     IDLE,
     UNREPORTED,
@@ -85,9 +85,9 @@ from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
 from wherry.explain.traffic.failing_backends import failing_backends
-from wherry.explain.traffic.route import controller_of, explain_ingress, explain_route
+from wherry.explain.traffic.http_status_check import with_request_findings
+from wherry.explain.traffic.ingress_and_gateway import controller_of, explain_ingress, explain_route
 from wherry.explain.traffic.service import explain_service
-from wherry.explain.traffic.status_codes import with_request_findings
 from wherry.explain.views import AnyObject, Pod
 from wherry.explain.workloads.autoscaler import explain_autoscaler
 from wherry.explain.workloads.cron import explain_cron_job
@@ -199,8 +199,8 @@ def _with_autoscalers(answer: Answer, reader: CachedReader) -> Answer:
     if about.kind not in (DEPLOYMENT, STATEFUL_SET) or answer.reason != "Ready":
         return answer
     scalers = [
-        *actors.custom_autoscalers(about, reader),
-        *actors.horizontal_autoscalers(about, reader),
+        *other_writers.custom_autoscalers(about, reader),
+        *other_writers.horizontal_autoscalers(about, reader),
     ]
     found = (explain_state(each.kind, each.name, each.namespace, reader) for each in scalers)
     hints = [
@@ -334,8 +334,8 @@ def _follow_causes(answer: Answer, reader: CachedReader, chain: Chain) -> Answer
         return apply_evidence_rules(answer, reader)
     if answer.about.kind == SECRET and answer.reason in _OF_MAKER:
         return _with_secret_producer(answer, reader, chain)
-    if answer.about.kind == POD and answer.reason in node_plugin.REASONS and not answer.because:
-        return node_plugin.with_node_plugin(answer, reader)
+    if answer.about.kind == POD and answer.reason in cni_csi_failure.REASONS and not answer.because:
+        return cni_csi_failure.with_node_plugin(answer, reader)
     if answer.reason == "DiscoveryFailed":
         # With a leftover APIService to delete, the answer's own remedy is the whole story.
         apis = () if answer.fix else undiscoverable_api_services(answer.cause)

@@ -15,14 +15,19 @@ from wherry.api.kinds import POD, STATEFUL_SET
 from wherry.control.explanation import BROKEN, FINE, Ref
 from wherry.controllers.views import StatefulSet
 from wherry.explain.answer import Answer, Evidence
-from wherry.explain.foreign.rules import drop_conflicting_fixes
+from wherry.explain.foreign.evidence_rules import drop_conflicting_fixes
 from wherry.explain.observe import container_log, sockets
-from wherry.explain.observe.clues import Clue, find_clue, find_silent_clue, find_suspicious_setting
+from wherry.explain.observe.blocked_connections import NETWORK_ERROR, find_blocked_call
 from wherry.explain.observe.last_change import last_changes
-from wherry.explain.observe.outbound_calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe.log_error_causes import (
+    Clue,
+    find_clue,
+    find_silent_clue,
+    find_suspicious_setting,
+)
 from wherry.explain.observe.ready_workloads import with_logged_errors
 from wherry.explain.owners import meta_of, owner_chain
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import ContainerStatus, Pod

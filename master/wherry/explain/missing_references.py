@@ -21,7 +21,7 @@ from wherry.explain.fix import Remedy
 from wherry.explain.foreign.dependencies import find_secret_writer
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import HARMLESS, NO_TLS, OPTIONAL, FieldReference, find_references
-from wherry.explain.traffic.route import controller_of
+from wherry.explain.traffic.ingress_and_gateway import controller_of
 
 _NO_CLASS: Final = "StorageClassNotFound"
 _BUILT_IN_BINDINGS: Final = ("system:", "wherry:", "kubeadm:", "eks:")

@@ -27,7 +27,7 @@ from wherry.explain.custom_resources import custom_kinds
 from wherry.explain.deletion import explain_finalizers
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import quote_events, unresolved_warnings
-from wherry.explain.foreign.status import read_status
+from wherry.explain.foreign.generic_status import read_status
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 

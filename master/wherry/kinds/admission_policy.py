@@ -28,7 +28,7 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LIST,
     PRESENT,
     REQUIRED,

@@ -9,7 +9,7 @@ from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     QUALIFIED,
     REQUIRED,
     SEGMENT,

@@ -14,7 +14,7 @@ from wherry.kinds.resource import ALL, STATUS, Conversion, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, POSITIVE, quantity_value
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LABEL,
     NOT_NEGATIVE,
     NUMBER,

@@ -34,7 +34,7 @@ from wherry.kinds.resource import ALL, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
-from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, RuleTable, one_of
+from wherry.kinds.rules.validation_table import NOT_NEGATIVE, REQUIRED, RuleTable, one_of
 from wherry.kinds.workload import TemplatedStrategy, check_labels_selected
 
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")

@@ -12,7 +12,7 @@ from wherry.kinds.pem import key_pair_warnings
 from wherry.kinds.resource import Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import RuleTable
+from wherry.kinds.rules.validation_table import RuleTable
 from wherry.kinds.schema.scalar import json_type
 from wherry.kinds.strategy import Strategy
 

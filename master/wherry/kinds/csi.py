@@ -19,7 +19,7 @@ from wherry.kinds.rules.formats import (
     quantity_value,
 )
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     NOT_NEGATIVE,
     REQUIRED,
     STRUCT,

@@ -13,7 +13,7 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.custom import formats, jsonpath, status
-from wherry.kinds.custom.schema_rules import (
+from wherry.kinds.custom.crd_schema_validation import (
     SubmittedSchema,
     check_schema,
     precheck_schema,
@@ -25,7 +25,7 @@ from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LIST,
     REQUIRED,
     TEXT,
@@ -36,7 +36,7 @@ from wherry.kinds.rules.table import (
     prefix_rows,
 )
 from wherry.kinds.strategy import Strategy
-from wherry.kinds.webhook import check_client_config, check_review_versions
+from wherry.kinds.webhook_and_apiservice import check_client_config, check_review_versions
 
 _MAX_STEPS: Final = 64
 """The greatest depth of a path of the scale subresource; a write creates every missing parent."""

@@ -15,7 +15,7 @@ from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.formats import check_int_or_percent
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import NOT_NEGATIVE, RuleTable, one_of
+from wherry.kinds.rules.validation_table import NOT_NEGATIVE, RuleTable, one_of
 from wherry.kinds.strategy import Strategy
 
 _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")

@@ -18,7 +18,7 @@ from wherry.kinds.rules.formats import (
     parse_ip,
 )
 from wherry.kinds.rules.ratchet import drop_ratcheted_errors
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LABEL,
     NUMBER,
     QUALIFIED,

@@ -13,7 +13,7 @@ from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import check_in_range
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     REQUIRED,
     STRUCT,
     SUBDOMAIN,

@@ -10,7 +10,15 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_not_negative
-from wherry.kinds.rules.table import QUALIFIED, TEXT, MaxItems, Part, Required, RuleTable, one_of
+from wherry.kinds.rules.validation_table import (
+    QUALIFIED,
+    TEXT,
+    MaxItems,
+    Part,
+    Required,
+    RuleTable,
+    one_of,
+)
 
 _MAX_RULES = 20
 _MAX_CODES = 255

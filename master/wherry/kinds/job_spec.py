@@ -11,7 +11,7 @@ from wherry.kinds.job_policy import validate_failure_policy, validate_success_po
 from wherry.kinds.pod.spec import validate_template
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_domain_path
-from wherry.kinds.rules.table import NOT_NEGATIVE, RuleTable
+from wherry.kinds.rules.validation_table import NOT_NEGATIVE, RuleTable
 
 _MAX_INDEXED = 100_000
 """The bound of an indexed Job's `parallelism` and `maxFailedIndexes`. Above this many

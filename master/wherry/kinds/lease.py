@@ -4,7 +4,7 @@ from wherry.api import Object, kinds
 from wherry.kinds.columns import build_columns
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.defaulting import drop_unused_gated_fields
-from wherry.kinds.rules.table import NOT_NEGATIVE, RuleTable, at_least
+from wherry.kinds.rules.validation_table import NOT_NEGATIVE, RuleTable, at_least
 from wherry.kinds.strategy import Strategy
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.api.times import parse_time
-from wherry.kinds.certificate import check_signer, decode_base64
+from wherry.kinds.certificate_signing_request import check_signer, decode_base64
 from wherry.kinds.columns import Obj, build_columns
 from wherry.kinds.pem import parse_pem_blocks
 from wherry.kinds.resource import STATUS, Resource
@@ -121,7 +121,7 @@ class PodCertificateRequestStrategy(Strategy):
 
 
 def _check_public_key(spec: Object) -> list[Cause]:
-    from wherry.pki.pod import requested_key
+    from wherry.pki.pod_certificate_request import requested_key
 
     given = [f for f in ("stubPKCS10Request", "pkixPublicKey", "proofOfPossession") if spec.get(f)]
     if given not in (["stubPKCS10Request"], ["pkixPublicKey", "proofOfPossession"]):
@@ -153,7 +153,7 @@ def _check_conditions(conditions: list[Object]) -> list[Cause]:
 
 
 def _check_issued_certificate(status: Object, spec: Object) -> list[Cause]:
-    from wherry.pki.pod import leaf_validity, requested_key
+    from wherry.pki.pod_certificate_request import leaf_validity, requested_key
 
     chain = status.get("certificateChain", "")
     if len(chain) > _MAX_CHAIN_BYTES:

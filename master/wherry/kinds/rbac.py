@@ -10,7 +10,7 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     REQUIRED,
     SEGMENT,
     SUBDOMAIN,

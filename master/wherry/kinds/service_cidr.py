@@ -10,7 +10,14 @@ from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.address import canonical_cidr_errors, canonical_ip_errors
 from wherry.kinds.rules.formats import parse_cidr
-from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, RuleTable
+from wherry.kinds.rules.validation_table import (
+    PRESENT,
+    REQUIRED,
+    SEGMENT,
+    STRUCT,
+    SUBDOMAIN,
+    RuleTable,
+)
 from wherry.kinds.strategy import Strategy
 
 

@@ -16,7 +16,7 @@ from wherry.kinds.rules.formats import (
     check_int_or_percent,
     check_not_negative,
 )
-from wherry.kinds.rules.table import LABEL, NOT_NEGATIVE, Required, RuleTable, one_of
+from wherry.kinds.rules.validation_table import LABEL, NOT_NEGATIVE, Required, RuleTable, one_of
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 from wherry.kinds.workload import (

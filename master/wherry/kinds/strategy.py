@@ -13,7 +13,7 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
-from wherry.kinds.rules.table import RuleTable
+from wherry.kinds.rules.validation_table import RuleTable
 
 
 class Strategy:

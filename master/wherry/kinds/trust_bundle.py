@@ -7,7 +7,7 @@ from typing import Final
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.certificate import check_signer
+from wherry.kinds.certificate_signing_request import check_signer
 from wherry.kinds.columns import NONE, build_columns
 from wherry.kinds.pem import parse_pem_blocks
 from wherry.kinds.resource import Resource

@@ -18,7 +18,7 @@ from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import check_immutable, quantity_value
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LABEL,
     QUALIFIED,
     REQUIRED,

@@ -11,7 +11,7 @@ from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import quantity_value
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import SUBDOMAIN, Required, Row, RuleTable, one_of
+from wherry.kinds.rules.validation_table import SUBDOMAIN, Required, Row, RuleTable, one_of
 
 _MODES = ("ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod")
 _CLASSIC_SOURCES = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))

@@ -26,7 +26,7 @@ from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.formats import check_int_or_percent, check_not_negative, is_zero
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
-from wherry.kinds.rules.table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, RuleTable
+from wherry.kinds.rules.validation_table import NOT_NEGATIVE, PRESENT, REQUIRED, Check, RuleTable
 from wherry.kinds.strategy import Strategy
 
 _TEMPLATES = "deprecated.daemonset.template.generation"

@@ -10,8 +10,8 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.local import http_proxy, image, network
-from wherry.local.cluster import LocalCluster, Say
-from wherry.local.layout import CLUSTER, FOUNDER, LOOPBACK, full_name, is_machine
+from wherry.local.cluster_inventory import LocalCluster, Say
+from wherry.local.container_specs import CLUSTER, FOUNDER, LOOPBACK, full_name, is_machine
 from wherry.local.settings_record import DIGEST, PROXY, SettingsRecord
 
 _SYSTEM: Final = (

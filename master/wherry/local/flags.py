@@ -8,8 +8,8 @@ from typing import Annotated, Final, TypeVar
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.local import layout
-from wherry.local.layout import HostMount, LocalClusterSpec, UpArg
+from wherry.local import container_specs
+from wherry.local.container_specs import HostMount, LocalClusterSpec, UpArg
 from wherry.machine import addons
 from wherry.process.command import read_flags
 from wherry.process.flags import Flag
@@ -24,11 +24,13 @@ class ClusterFlags:
 
     masters: Annotated[
         int | None,
-        click.IntRange(1, layout.MAX_MASTERS),
+        click.IntRange(1, container_specs.MAX_MASTERS),
         "Number of masters; they run pods too.  [default: 1]",
     ] = None
     nodes: Annotated[
-        int | None, click.IntRange(0, layout.MAX_NODES), "Nodes besides the masters.  [default: 0]"
+        int | None,
+        click.IntRange(0, container_specs.MAX_NODES),
+        "Nodes besides the masters.  [default: 0]",
     ] = None
     enable: Annotated[
         tuple[str, ...],
@@ -82,7 +84,7 @@ def merge_flags(spec: LocalClusterSpec, flags: ClusterFlags) -> LocalClusterSpec
         nodes=spec.nodes if flags.nodes is None else flags.nodes,
         enable=tuple(sorted(set(_extend_list_flag(spec.enable, names, str, str)))),
         publish=_extend_list_flag(
-            spec.publish, flags.publish, layout.parse_publish, lambda p: p.host
+            spec.publish, flags.publish, container_specs.parse_publish, lambda p: p.host
         ),
         mounts=_extend_list_flag(
             spec.mounts, flags.mount, _parse_mount, lambda m: (m.inside, m.machines)
@@ -92,7 +94,7 @@ def merge_flags(spec: LocalClusterSpec, flags: ClusterFlags) -> LocalClusterSpec
         api_port=flags.api_port or spec.api_port,
         api_address=spec.api_address if flags.api_address is None else flags.api_address,
     )
-    layout.validate_spec(merged)
+    container_specs.validate_spec(merged)
     return merged
 
 
@@ -119,7 +121,7 @@ def read_flags_file(create: click.Command, path: Path) -> dict[str, object]:
     found = read_flags(click.Command("", params=[*create.params, click.Option(["--name"])]), path)
     if "mount" in found:
         mounts = (_parse_mount(text, path.absolute().parent) for text in found["mount"])
-        found["mount"] = list(map(layout.format_mount, mounts))
+        found["mount"] = list(map(container_specs.format_mount, mounts))
     return found
 
 
@@ -135,14 +137,14 @@ def _extend_list_flag(
 
 
 def _parse_mount(text: str, folder: Path | None = None) -> HostMount:
-    return layout.parse_mount(text, str(folder or Path.cwd()), str(Path.home()))
+    return container_specs.parse_mount(text, str(folder or Path.cwd()), str(Path.home()))
 
 
 def _parse_up_arg(text: str) -> UpArg:
     """Parse an `--up-arg`, and check it as `wherry up` will; files that it names are a machine's."""
     from wherry.machine.settings import flags as up  # slow to import
 
-    found = layout.parse_up_arg(text)
+    found = container_specs.parse_up_arg(text)
     try:
         values = up.parse_up_arguments([f"--{found.text}"])
         if found.flag != "config" and not found.flag.startswith("datastore-"):

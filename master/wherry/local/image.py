@@ -16,8 +16,8 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.local import http_proxy
 from wherry.local.engine import ContainerEngine, available_engines
-from wherry.machine.image_archive import append_to_archive
-from wherry.machine.install.software import requirements_for_extras, wherry_package_files
+from wherry.machine.image_upload import append_to_archive
+from wherry.machine.install.virtualenv import requirements_for_extras, wherry_package_files
 from wherry.system import release
 
 BASE: Final = "docker.io/library/debian:12-slim"

@@ -9,10 +9,10 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.local import api_access, containers, network
-from wherry.local.cluster import LocalCluster, Say, delete_cluster, list_clusters
+from wherry.local import containers, kubeconfig_context, network
+from wherry.local.cluster_inventory import LocalCluster, Say, delete_cluster, list_clusters
+from wherry.local.container_specs import FOUNDER, LocalClusterSpec, full_name, is_machine, is_master
 from wherry.local.engine import ContainerEngine, EngineError
-from wherry.local.layout import FOUNDER, LocalClusterSpec, full_name, is_machine, is_master
 from wherry.local.settings_record import SettingsRecord, count_machines
 from wherry.machine.kubeconfig import Kubeconfig
 
@@ -162,16 +162,18 @@ def await_ready(
     text = cluster.exec_in_machine(
         master, "cat", "/var/lib/wherry/admin.kubeconfig", timeout_s=timeout_s
     )
-    admin = api_access.with_published_endpoint(text, record.spec.api_endpoint)
+    admin = kubeconfig_context.with_published_endpoint(text, record.spec.api_endpoint)
     if record.spec.entry_container == FOUNDER or cluster.is_running(record.spec.entry_container):
-        asyncio.run(api_access.await_nodes(admin, machines, timeout_s))
+        asyncio.run(kubeconfig_context.await_nodes(admin, machines, timeout_s))
         if record.generation and list(parts) == cluster.container_names:
             host = record.gateway
             if alias := cluster.engine.host_alias:
                 ask = ("sh", "-c", f"getent ahostsv4 {alias} || echo {host}")
                 host = cluster.exec_in_machine(master, *ask, timeout_s=timeout_s).split()[0]
             asyncio.run(
-                api_access.configure_cluster(admin, machines, host, record.spec.registry_port)
+                kubeconfig_context.configure_cluster(
+                    admin, machines, host, record.spec.registry_port
+                )
             )
     return admin
 

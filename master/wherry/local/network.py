@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from wherry.api.errors import ConfigError
+from wherry.local.container_specs import CLUSTER, full_name
 from wherry.local.engine import ContainerEngine, EngineError
-from wherry.local.layout import CLUSTER, full_name
 
 
 def find_subnet(engine: ContainerEngine, cluster: str) -> IPv4Network | None:

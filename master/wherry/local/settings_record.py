@@ -20,8 +20,8 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.local import layout
-from wherry.local.layout import LocalClusterSpec, PublishedPort
+from wherry.local import container_specs
+from wherry.local.container_specs import LocalClusterSpec, PublishedPort
 
 SETTINGS: Final = "io.wherry.settings"
 DIGEST: Final = "io.wherry.digest"
@@ -51,11 +51,11 @@ class SettingsRecord:
 
     @property
     def settings_volume(self) -> str:
-        return layout.full_name(self.spec.name, f"settings-{self.generation}")
+        return container_specs.full_name(self.spec.name, f"settings-{self.generation}")
 
     @property
     def addresses(self) -> dict[str, str]:
-        return layout.container_addresses(self.spec, IPv4Network(self.subnet))
+        return container_specs.container_addresses(self.spec, IPv4Network(self.subnet))
 
     @property
     def gateway(self) -> str:
@@ -63,7 +63,7 @@ class SettingsRecord:
 
     def create_arguments(self, part: str, *, podman: bool) -> list[str]:
         subnet = IPv4Network(self.subnet)
-        return layout.create_arguments(self.spec, part, subnet, self.image, podman=podman)
+        return container_specs.create_arguments(self.spec, part, subnet, self.image, podman=podman)
 
     def container_digest(self, part: str) -> str:
         """Return a text that changes when the part needs a new container."""
@@ -98,7 +98,9 @@ def settings_from_containers(
 
     None if no master's container is left.
     """
-    config = next((c["Config"] for p, c in containers.items() if layout.is_master(p)), None)
+    config = next(
+        (c["Config"] for p, c in containers.items() if container_specs.is_master(p)), None
+    )
     if config is None:
         return None
     variables = dict(each.partition("=")[::2] for each in config["Env"])
@@ -111,7 +113,7 @@ def settings_from_containers(
     ]
     spec = LocalClusterSpec(
         name,
-        api_port=int(config["Labels"][layout.API_PORT]),
+        api_port=int(config["Labels"][container_specs.API_PORT]),
         masters=count_machines(parts, "master"),
         nodes=count_machines(parts, "node"),
         enable=tuple(w.partition("=")[2] for w in config["Cmd"] if w.startswith("--enable=")),

@@ -17,11 +17,11 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.election import LeaderElector
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine.addons import package_of
-from wherry.machine.layout import addon_identity
+from wherry.machine.pki_layout import addon_identity
 from wherry.machine.process_plan import PORTS, join_host_port
 from wherry.pki.tls import TlsFiles
 from wherry.process.addon import MasterContext
-from wherry.process.client import ClientFlags, default_identity
+from wherry.process.api_client_flags import ClientFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
@@ -78,7 +78,7 @@ async def _send_backup_archive(
 
     The import is late, since only the add-on `backup` needs it.
     """
-    from wherry.machine.recovery.backup_hook import send_master_archive
+    from wherry.machine.recovery.master_archive_hook import send_master_archive
 
     await send_master_archive(directory, clock, send)
 

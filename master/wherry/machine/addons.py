@@ -24,15 +24,15 @@ from wherry.api.objects.images import IMAGE_REFERENCE
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.default_directory import service_of
-from wherry.machine.layout import addon_identity, addon_user
 from wherry.machine.masters.address_files import write_if_changed
+from wherry.machine.pki_layout import addon_identity, addon_user
 from wherry.machine.ports import ListenPort, parse_ports
 from wherry.machine.process_plan import Addon, MachineConfig
-from wherry.machine.remedy import SetFlags
+from wherry.machine.remedy_messages import SetFlags
 from wherry.pki.certificates import issue
 from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 log = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")

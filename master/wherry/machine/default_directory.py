@@ -6,7 +6,7 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
 from wherry.machine.install.record import Record, parse_record
-from wherry.machine.remedy import MachineService, StartedBy
+from wherry.machine.remedy_messages import MachineService, StartedBy
 
 
 def default_up_directory() -> Path:

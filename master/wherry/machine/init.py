@@ -19,11 +19,11 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.machine import addons
-from wherry.machine.certificates.dates import validity_problem
 from wherry.machine.certificates.key_pairs import KeyPairFiles
+from wherry.machine.certificates.validity_period import validity_problem
 from wherry.machine.join import token_files
 from wherry.machine.kubeconfig import AdminAccess, Kubeconfig, update_admin_access
-from wherry.machine.layout import ClusterHost, certificate_subjects
+from wherry.machine.pki_layout import ClusterHost, certificate_subjects
 from wherry.machine.ranges import SERVICE_CIDR
 from wherry.pki.certificates import (
     certificate_hosts,
@@ -34,11 +34,11 @@ from wherry.pki.certificates import (
     issue,
     public_key_of,
 )
+from wherry.pki.issuer_check import ClientCaBundle, parse_certificates
 from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
-from wherry.pki.trust import ClientCaBundle, parse_certificates
 from wherry.process.files import atomic_write
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 PRIVATE = 0o600
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from wherry.process.config import format_yaml_error
+from wherry.process.flags_from_yaml import format_yaml_error
 
 SECTIONS: Final = {"clusters": "cluster", "users": "user", "contexts": "context"}
 """Lists of named entries, and the key below which each holds its values."""

@@ -21,7 +21,7 @@ from wherry.machine.kubeconfig import (
     remove_merged_context,
 )
 from wherry.process.files import atomic_write
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 LOCK_S: Final = 10.0
 _RETRY_S: Final = 0.1

@@ -12,9 +12,9 @@ from typing import Any
 import yaml
 
 from wherry.api.yaml_text import original_text
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.settings.values import IDENTITY, Values, as_list
+from wherry.machine.settings.flag_merging import IDENTITY, Values, as_list
 from wherry.process.config_file import parse_config
 
 log = logging.getLogger(__name__)

@@ -11,13 +11,13 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
 from wherry.machine.default_directory import service_of
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.address_files import read_masters, read_or_empty
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import MachineConfig, required_listen_ports
 from wherry.machine.ranges import CLUSTER_CIDR, ClusterRanges
-from wherry.machine.remedy import SetFlags
-from wherry.machine.up.address import has_address
+from wherry.machine.remedy_messages import SetFlags
+from wherry.machine.up.address_detection import has_address
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"

@@ -17,7 +17,7 @@ from typing import Final
 
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.disabled_parts import controller_flags
-from wherry.machine.layout import ClusterHost, addon_identity
+from wherry.machine.pki_layout import ClusterHost, addon_identity
 from wherry.machine.ports import TCP, ListenPort
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 

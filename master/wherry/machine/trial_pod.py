@@ -27,7 +27,7 @@ from wherry.machine import lock
 from wherry.machine.install import paths
 from wherry.machine.install.facts import SmokeTestSettings
 from wherry.machine.install.readiness import StartFailedError
-from wherry.machine.install.services import has_systemd
+from wherry.machine.install.service_control import has_systemd
 
 _NAME: Final = "wherry-install-trial"
 _ATTEMPTS: Final = 8

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.process.client import ClientFlags, ElectionFlags, default_identity
+from wherry.process.api_client_flags import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command, read_flags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.scheduler.component import Scheduler, SchedulerConfig
@@ -21,7 +21,7 @@ from wherry.scheduler.config.configuration import (
 )
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 log = logging.getLogger(__name__)
 _GIVEN: Final = "wherry.scheduler.config.configuration"

@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from wherry.api import Object
-from wherry.stack import https, network
+from wherry.stack import network, tls_ingress
 from wherry.stack.container import build_container, duration_seconds, pod_settings
 from wherry.stack.model import (
     DIGEST,
@@ -101,7 +101,7 @@ def convert_project(project: ComposeProject) -> Stack:
     alone = {name for name, workload in done.items() if _never_runs_two_pods(workload.object)}
     network.publish_not_ready_addresses(stack, alone)
     for name, service in services.items():
-        https.add_ingress(service, name, hosts[name], stack)
+        tls_ingress.add_ingress(service, name, hosts[name], stack)
     network.add_dns_names(project, owners, stack, alone)
     network.add_network_policies(top, owners, stack)
     network.note_docker_resolver(project, stack)

@@ -23,7 +23,7 @@ from wherry.store.members.join import request_admission
 from wherry.store.members.membership import cluster_id
 from wherry.store.metrics import register_metrics
 from wherry.store.mvcc.compaction import CompactionPolicy
-from wherry.store.quota.upkeep import MemberUpkeep, memory_limit_bytes
+from wherry.store.quota.disk_space_monitor import MemberUpkeep, memory_limit_bytes
 from wherry.store.raft.disk import CorruptError, DirectoryDisk
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.state_machine import JoinResult, RaftConfig
@@ -32,13 +32,13 @@ from wherry.store.replica import Replica
 from wherry.store.rpc.certificate_reload import reload_certificates_forever
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import pin_file, read_pin, write_pin
-from wherry.store.rpc.net import SocketNetwork, parse_cluster
+from wherry.store.rpc.framed_connections import SocketNetwork, parse_cluster
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
-from wherry.store.tools.diverged import move_diverged_aside
+from wherry.store.tools.diverged_directory import move_diverged_aside
 from wherry.system.memory import trim_heap
 
 _TIDY_S: Final = 2.0

@@ -18,7 +18,8 @@ from wherry.store.kv import (
     TxnResult,
     WatchBatch,
 )
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.log_commands import (
     NOBODY,
     Command,
     Compact,
@@ -34,7 +35,6 @@ from wherry.store.mvcc.entry import (
     transaction_command,
     txn_result,
 )
-from wherry.store.mvcc.lessor import Lessor
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 

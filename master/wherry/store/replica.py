@@ -30,7 +30,8 @@ from wherry.store.members.membership import (
     UpdateMember,
 )
 from wherry.store.mvcc.compaction import CompactionPolicy, Compactor
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.log_commands import (
     DISK_FULL,
     NO_SPACE,
     NOBODY,
@@ -48,7 +49,6 @@ from wherry.store.mvcc.entry import (
     encode_command,
     validate_command,
 )
-from wherry.store.mvcc.lessor import Lessor
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 from wherry.store.quota.space import (

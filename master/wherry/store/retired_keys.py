@@ -22,10 +22,10 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from wherry.api.errors import ConfigError
-from wherry.pki import trust
+from wherry.pki import issuer_check
 from wherry.pki.bundle import split_pem_bundle
 from wherry.store.kv import Put, Range, Store
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 KEY: Final = b"/wherry/retired"
 Fingerprints = dict[str, str]
@@ -42,7 +42,7 @@ def fingerprints(*, authorities: bytes, signing_keys: bytes, tokens: str) -> Fin
     with suppress(ValueError, UnsupportedAlgorithm):
         found |= {
             _key_fingerprint(each.public_key()): "ca"
-            for each in trust.parse_certificates(authorities)
+            for each in issuer_check.parse_certificates(authorities)
         }
     for entry in split_pem_bundle(signing_keys):
         with suppress(ValueError, TypeError, UnsupportedAlgorithm):

@@ -1,10 +1,10 @@
 """The test kit: a whole cluster for each test (ADR 116).
 
     the test's process                      the cluster's process
-    plugin.py    fixtures                   main.py         lives, forks, cleans up
-    cluster.py   Cluster  --- channel --->  cluster_process.py  the calls of a test
-    client.py    Client   --- HTTPS ----->  components.py   API server, controllers, nodes
-                                            processes.py    the operators, its children
+    plugin.py    fixtures                   main.py                lives, forks, cleans up
+    cluster.py   Cluster  --- channel --->  cluster_process.py     what a test can ask for
+    client.py    Client   --- HTTPS ----->  in_process_cluster.py  API server, controllers, nodes
+                                            processes.py           the operators, its children
 
 Every pytest run imports this package, so its names are loaded at their first use.
 """

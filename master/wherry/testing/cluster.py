@@ -18,10 +18,10 @@ from urllib.parse import quote
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.cluster.asynchronous import AsyncClient
 from wherry.client.cluster.wait import WAIT_S
-from wherry.testing import channel
+from wherry.testing import control_socket
 from wherry.testing.client import Client, WaitError
-from wherry.testing.faults.controls import Faults, call_injector
 from wherry.testing.faults.fault import WRITES, ApiCall
+from wherry.testing.faults.injection_api import Faults, call_injector
 from wherry.testing.no_proxy import no_proxy_variables
 from wherry.testing.processes import clean_up_killed_cluster
 
@@ -193,7 +193,7 @@ class Cluster(Client):
         if not self._unusable:
             self.served()  # once, for all forks
             self._disconnect()
-            self._unusable = channel.FROZEN
+            self._unusable = control_socket.FROZEN
             self.operators.clear()
         control = self._send("fork", {})
         try:
@@ -223,7 +223,10 @@ class Cluster(Client):
         with self._control:
             self._control.settimeout(_END_S)
             try:
-                with suppress(ConnectionError), channel.send_call(self._control, "close", {}):
+                with (
+                    suppress(ConnectionError),
+                    control_socket.send_call(self._control, "close", {}),
+                ):
                     while self._control.recv(4096):
                         pass
             except TimeoutError:
@@ -245,13 +248,13 @@ class Cluster(Client):
 
     def _send(self, call: str, arguments: dict[str, Any]) -> socket.socket:
         try:
-            return channel.send_call(self._control, call, arguments)
+            return control_socket.send_call(self._control, call, arguments)
         except ConnectionError:
             raise self._process_exited_error() from None
 
     def _receive_result(self, answering: socket.socket) -> Any:
         try:
-            return channel.receive_result(answering)
+            return control_socket.receive_result(answering)
         except UnavailableError:
             raise self._process_exited_error() from None
 

@@ -14,14 +14,14 @@ from wherry.api import Json
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.registry import Registry
-from wherry.testing import channel, failures
-from wherry.testing.components import START_S, Components
+from wherry.testing import control_socket, node_container_failures
 from wherry.testing.credentials import ADMIN, write_private
 from wherry.testing.faults.injector import Injector
-from wherry.testing.in_pod import InPodEnvironment
-from wherry.testing.loop import REAL, ClusterLoop
+from wherry.testing.in_cluster_config import InPodEnvironment
+from wherry.testing.in_process_cluster import START_S, Components
 from wherry.testing.processes import GRACE_S, OperatorProcess
 from wherry.testing.stand_ins.handler import StandIn, StandInHandler
+from wherry.testing.virtual_time_loop import REAL, ClusterLoop
 
 Call = tuple[socket.socket, str, Json]
 CALLS: Final = frozenset(
@@ -98,7 +98,7 @@ class ClusterProcess:
             await readable.wait()
             self.loop.remove_reader(control)
             readable.clear()
-            call = channel.accept_call(control)
+            call = control_socket.accept_call(control)
             if call is None:
                 return None
             if call[1] in ("fork", "close"):
@@ -116,9 +116,9 @@ class ClusterProcess:
                     raise ConfigError(f"a cluster has no call {name!r}")
                 answer = {"result": await getattr(self, name)(**arguments)}
             except WherryError as error:
-                answer = channel.error_reply(error)
+                answer = control_socket.error_reply(error)
             with suppress(ConnectionError):  # the caller was interrupted
-                caller.sendall(channel.encode_line(answer))
+                caller.sendall(control_socket.encode_line(answer))
 
     async def open(
         self,
@@ -287,13 +287,19 @@ class ClusterProcess:
             self.components.beside.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
 
     async def stop_node(self, name: str) -> None:
-        await failures.require_fleet_node(self.components.beside.fleet, name).stop_node(name)
+        await node_container_failures.require_fleet_node(
+            self.components.beside.fleet, name
+        ).stop_node(name)
 
     async def start_node(self, name: str) -> None:
-        failures.require_fleet_node(self.components.beside.fleet, name).start_node(name)
+        node_container_failures.require_fleet_node(self.components.beside.fleet, name).start_node(
+            name
+        )
 
     async def crash(self, namespace: str, pod: str, container: str, exit_code: int) -> None:
-        await failures.crash(self.components.beside.fleet, namespace, pod, container, exit_code)
+        await node_container_failures.crash(
+            self.components.beside.fleet, namespace, pod, container, exit_code
+        )
 
     async def stand_in(
         self,

@@ -5,11 +5,11 @@ import json
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.layout import ClusterHost, certificate_subjects
+from wherry.machine.pki_layout import ClusterHost, certificate_subjects
 from wherry.pki.certificates import create_ca, create_signing_key, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles
-from wherry.testing.loop import REAL
+from wherry.testing.virtual_time_loop import REAL
 
 LOOPBACK: Final = "127.0.0.1"
 ADMIN: Final = "kubernetes-admin"

@@ -24,11 +24,11 @@ from typing import NoReturn
 
 gc.disable()  # imports make no garbage, and searching for it takes a tenth of their time
 
-from wherry.testing import channel  # noqa: E402
+from wherry.testing import control_socket  # noqa: E402
 from wherry.testing.cluster_process import Call, ClusterProcess  # noqa: E402
-from wherry.testing.components import START_S  # noqa: E402
-from wherry.testing.loop import ClusterLoop  # noqa: E402
+from wherry.testing.in_process_cluster import START_S  # noqa: E402
 from wherry.testing.processes import kill_groups  # noqa: E402
+from wherry.testing.virtual_time_loop import ClusterLoop  # noqa: E402
 
 _GC_THRESHOLDS = (50_000, 20, 50)
 
@@ -56,7 +56,7 @@ def main(control: socket.socket) -> NoReturn:
             control = copy
             inside.directory = Path(tempfile.mkdtemp(prefix="fork-", dir=inside.directory))
             loop.resume()
-            control.sendall(channel.encode_line({"result": os.getpid()}))
+            control.sendall(control_socket.encode_line({"result": os.getpid()}))
     except BaseException:  # noqa: BLE001  # the last frame: the test is told
         with suppress(OSError):
             control.sendall(traceback.format_exc(limit=-20).encode()[-4000:])
@@ -94,13 +94,13 @@ def _fork_on_demand(control: socket.socket, call: Call | None) -> socket.socket 
         caller, name, _ = call
         if name != "fork":
             with suppress(OSError):
-                caller.sendall(channel.encode_line({"error": channel.FROZEN}))
+                caller.sendall(control_socket.encode_line({"error": control_socket.FROZEN}))
         elif os.fork() == 0:
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             control.close()
             return caller
         caller.close()
-        call = channel.accept_call(control)
+        call = control_socket.accept_call(control)
     return None
 
 

@@ -31,7 +31,7 @@ def wherry_cluster(
     request: pytest.FixtureRequest, wherry_template: "Cluster"
 ) -> Iterator["Cluster"]:
     """A Kubernetes cluster of this test's own: a `wherry.testing.Cluster`."""
-    from wherry.testing.default_cluster import default_cluster
+    from wherry.testing.client_library_defaults import default_cluster
 
     with wherry_template.fork() as cluster, default_cluster(cluster.kubeconfig):
         request.node.stash[_CLUSTER] = cluster

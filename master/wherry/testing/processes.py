@@ -13,7 +13,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 
 if TYPE_CHECKING:
-    from wherry.testing.in_pod import InPodEnvironment
+    from wherry.testing.in_cluster_config import InPodEnvironment
 
 GRACE_S: Final = 5.0
 """How long an operator has between SIGTERM and SIGKILL."""

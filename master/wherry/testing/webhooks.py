@@ -19,17 +19,17 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.outbound import (
+from wherry.apiserver.tunnel.route_resolver import NetworkRoute
+from wherry.apiserver.tunnel.webhook_https_client import (
     Headers,
     OutboundBackend,
     OutboundClient,
     backend_tls_context,
     pem_certificates,
 )
-from wherry.apiserver.tunnel.routes import NetworkRoute
-from wherry.testing.faults.operators import OperatorSupervisor
-from wherry.testing.faults.verbs import BY_OPERATOR
-from wherry.testing.loop import REAL, ClusterLoop
+from wherry.testing.faults.faulty_verbs import BY_OPERATOR
+from wherry.testing.faults.operator_restarts import OperatorSupervisor
+from wherry.testing.virtual_time_loop import REAL, ClusterLoop
 
 _RETRY_S: Final = 0.05
 _SHUTDOWN_S: Final = 30.0

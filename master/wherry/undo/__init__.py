@@ -1,9 +1,10 @@
 """`wherry undo`: writes objects of the history back through the API (docs/undo.md).
 
-    read.py     history and present -> UndoState      target_change.py, secret_values.py
-    plan.py     UndoState -> UndoPlan                 manifest.py, consent.py, claims.py
-    report.py   UndoPlan -> text
-    write.py    UndoPlan -> requests                  volumes.py
+    state_reader.py  history and present -> UndoState  target_change.py, secret_values.py
+    plan.py          UndoState -> UndoPlan             user_written_fields.py, risky_steps.py,
+                                                       pvc_data_source.py
+    report.py        UndoPlan -> text
+    write.py         UndoPlan -> requests              pvc_restore.py
 
 Nothing is remembered between two runs. Each compares the past with the present anew, so a run that
 was interrupted is simply repeated. See docs/adr/0170-undo.md.

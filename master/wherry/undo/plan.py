@@ -26,8 +26,9 @@ from wherry.control.explanation import Ref, Write
 from wherry.explain import fix
 from wherry.explain.observe.change_history import change_author
 from wherry.explain.reader import CachedReader
-from wherry.undo import claims
-from wherry.undo.consent import (
+from wherry.undo import pvc_data_source
+from wherry.undo.report import undo_command_line
+from wherry.undo.risky_steps import (
     BINDINGS,
     Consent,
     Risk,
@@ -35,7 +36,9 @@ from wherry.undo.consent import (
     restricts_namespace,
     subject_user_name,
 )
-from wherry.undo.manifest import (
+from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
+from wherry.undo.target_change import MANAGER
+from wherry.undo.user_written_fields import (
     TOKEN,
     UNDONE,
     has_finished,
@@ -43,9 +46,6 @@ from wherry.undo.manifest import (
     is_terminating,
     mutable_fields,
 )
-from wherry.undo.report import undo_command_line
-from wherry.undo.state import UndoPlan, UndoState, UndoStep
-from wherry.undo.target_change import MANAGER
 
 _HELM_RELEASE: Final = "helm.sh/release.v1"
 _ORDER: Final[Sequence[Sequence[Kind]]] = (
@@ -103,7 +103,11 @@ def make_plan(situation: UndoState) -> UndoPlan:
             plan.steps.append(step)
     lost = {s.ref: desired[s.ref] for s in plan.steps if s.data}
     for index, step in enumerate(plan.steps if lost else ()):
-        needs = (r for r in lost if claims.would_recreate_claim(step.ref, step.desired, r, lost[r]))
+        needs = (
+            r
+            for r in lost
+            if pvc_data_source.would_recreate_claim(step.ref, step.desired, r, lost[r])
+        )
         plan.steps[index] = replace(step, needs=tuple(needs))
     if situation.target.kind in (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION):
         since = ((ref, obj) for ref, obj in situation.actual.items() if ref not in desired)
@@ -183,9 +187,9 @@ def _blocking_reason(situation: UndoState, ref: Ref) -> str:
     if is_same or volume in (None, actual["spec"].get("volumeName")):
         return ""
     data = _claim_data_source(situation, ref)
-    if isinstance(data, claims.RetainedVolume):
+    if isinstance(data, pvc_data_source.RetainedVolume):
         source = f"its retained volume {data.volume['metadata']['name']}"
-    elif isinstance(data, claims.BackupSource):
+    elif isinstance(data, pvc_data_source.BackupSource):
         source = f"its backup of {format_time(data.time)}"
     else:
         return (
@@ -199,9 +203,11 @@ def _blocking_reason(situation: UndoState, ref: Ref) -> str:
 
 def _claim_data_source(
     situation: UndoState, ref: Ref
-) -> claims.RetainedVolume | claims.BackupSource | claims.LostData | None:
+) -> (
+    pvc_data_source.RetainedVolume | pvc_data_source.BackupSource | pvc_data_source.LostData | None
+):
     claim, volume = situation.last.get(ref, situation.desired[ref]), situation.volumes.get(ref, {})
-    return claims.data_source(ref, claim, volume, has_backups=situation.has_backups)
+    return pvc_data_source.data_source(ref, claim, volume, has_backups=situation.has_backups)
 
 
 def _removed_subjects(situation: UndoState, desired: Json, actual: Json | None) -> list[Json]:
@@ -283,9 +289,9 @@ def _is_owned_by_undo(obj: Json) -> bool:
 def _with_data_source(situation: UndoState, step: UndoStep) -> UndoStep:
     ref = step.ref
     data = _claim_data_source(situation, ref)
-    if isinstance(data, claims.LostData):
+    if isinstance(data, pvc_data_source.LostData):
         return replace(step, data=data, risk=Risk(Consent.EMPTY_VOLUMES, data.reason))
-    if isinstance(data, claims.BackupSource) and situation.volumes.get(ref, {}) is None:
+    if isinstance(data, pvc_data_source.BackupSource) and situation.volumes.get(ref, {}) is None:
         note = "if its volume was retained, an administrator's undo gets newer data from there"
         return replace(step, data=data, notes=(*step.notes, note))
     return replace(step, data=data)

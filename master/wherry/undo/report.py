@@ -12,15 +12,15 @@ from wherry.api.history import Change
 from wherry.api.objects.secret_copy import may_be_copy
 from wherry.api.times import format_micro_time, format_time
 from wherry.control.explanation import Ref
-from wherry.explain.changes import diff_between_changes, format_moment
+from wherry.explain.history_format import diff_between_changes, format_moment
 from wherry.explain.observe.change_history import change_author, is_deletion
-from wherry.explain.observe.deleted import undo_command
+from wherry.explain.observe.deleted_objects import undo_command
 from wherry.explain.workloads.dry_reconcile import format_duration
-from wherry.undo.claims import BackupSource, RetainedVolume
-from wherry.undo.consent import Consent
-from wherry.undo.manifest import creation_manifest, mutable_fields
-from wherry.undo.state import UndoPlan, UndoState, UndoStep
+from wherry.undo.pvc_data_source import BackupSource, RetainedVolume
+from wherry.undo.risky_steps import Consent
+from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
 from wherry.undo.target_change import time_just_before
+from wherry.undo.user_written_fields import creation_manifest, mutable_fields
 
 RISKS: Final = {
     Consent.ACCESS: "Access is restored, or a protection is removed",

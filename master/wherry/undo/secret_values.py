@@ -32,10 +32,10 @@ from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive
-from wherry.machine.backup.contents import BEFORE_UPGRADE
+from wherry.machine.backup.archive_metadata import BEFORE_UPGRADE
 from wherry.machine.backup.encryption import encryption_config_in_backup
 from wherry.machine.backup.last_backup import read_last_backup
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.default_directory import installed_record
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.settings.last_start import last_settings
@@ -43,11 +43,11 @@ from wherry.machine.step_back.current_state import read_machine
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range, Store
 from wherry.store.raft.snapshot import MAGIC
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
-from wherry.store.tools import stopped_member
+from wherry.store.rpc.framed_connections import SocketNetwork
+from wherry.store.tools import offline_state_copy
 from wherry.store.tools.inspection import load_snapshot
 from wherry.store.tools.snapshot_file import open_parent_directory
-from wherry.undo.read import get_object
+from wherry.undo.state_reader import get_object
 
 Version = tuple[str, str]
 """A Secret's uid and resourceVersion."""
@@ -95,7 +95,7 @@ class SecretValueSearch:
         async with AsyncExitStack() as stack:
             store: Store
             if datastore := read_masters(directory).datastore:
-                store = await stack.enter_async_context(keys.open_etcd(datastore))
+                store = await stack.enter_async_context(etcd_key_copy.open_etcd(datastore))
             elif os.path.exists(socket := directory / "store.sock"):  # noqa: ASYNC240, PTH110
                 store = StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
                 stack.push_async_callback(store.close)
@@ -135,7 +135,7 @@ class SecretValueSearch:
                 encryptions.append(encryption_config_in_backup(archive).encryption)
                 header, state = load_snapshot(archive.store, SNAPSHOT)
                 if LOG in archive.store.file_names():
-                    stopped_member.replay(state, header.cluster, archive.store, LOG)
+                    offline_state_copy.replay(state, header.cluster, archive.store, LOG)
         for version, key in list(self._keys.items()):
             self._decrypt_if_matching(
                 version, state.peek_version(key, int(version[1])), encryptions

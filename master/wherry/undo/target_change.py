@@ -21,10 +21,10 @@ from wherry.api.errors import ConfigError
 from wherry.api.history import Change, Span
 from wherry.api.times import format_micro_time
 from wherry.control.explanation import Ref
-from wherry.explain.changes import format_moment
+from wherry.explain.history_format import format_moment
 from wherry.explain.observe.change_history import is_deletion
-from wherry.explain.observe.deleted import last_deletion
-from wherry.undo.manifest import mutable_fields
+from wherry.explain.observe.deleted_objects import last_deletion
+from wherry.undo.user_written_fields import mutable_fields
 
 MANAGER: Final = "wherry-undo"
 MANAGER_WITH_TIME: Final = "wherry-undo-to"

@@ -35,9 +35,13 @@ from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.undo import claims, target_change
-from wherry.undo.consent import BINDINGS, restricts_namespace
-from wherry.undo.manifest import (
+from wherry.undo import pvc_data_source, target_change
+from wherry.undo.plan import lost_cluster_ip, write_stage
+from wherry.undo.pvc_restore import ClaimRestore
+from wherry.undo.risky_steps import BINDINGS, restricts_namespace
+from wherry.undo.state_plan_types import UndoPlan, UndoStep
+from wherry.undo.state_reader import get_object, rest_path, run_concurrently
+from wherry.undo.user_written_fields import (
     UNDONE,
     UNDONE_BACKUP,
     creation_manifest,
@@ -45,10 +49,6 @@ from wherry.undo.manifest import (
     mutable_fields,
     patch_between,
 )
-from wherry.undo.plan import lost_cluster_ip, write_stage
-from wherry.undo.read import get_object, rest_path, run_concurrently
-from wherry.undo.state import UndoPlan, UndoStep
-from wherry.undo.volumes import ClaimRestore
 
 _PATIENCE_S: Final = 45.0
 """Passing refusals are tried again until nothing has succeeded for this long."""
@@ -179,7 +179,7 @@ class PlanWriter:
             self.failed[step.ref] = str(error)
 
     async def _write(self, step: UndoStep) -> Json:
-        if isinstance(step.data, claims.BackupSource):
+        if isinstance(step.data, pvc_data_source.BackupSource):
             return await self._restore_claim(step, step.data)
         if step.actual and step.verb == "update":
             return await self._update(step, step.actual)
@@ -191,7 +191,7 @@ class PlanWriter:
         ref, body = step.ref, creation_manifest(step.ref.kind, step.desired)
         if ref.kind == k.PERSISTENT_VOLUME_CLAIM:
             body["metadata"].setdefault("annotations", {})[UNDONE] = step.desired["metadata"]["uid"]
-            if isinstance(step.data, claims.RetainedVolume):
+            if isinstance(step.data, pvc_data_source.RetainedVolume):
                 body["spec"]["volumeName"] = await self._reserve_volume(ref, step.data.volume)
             elif step.data is None and (volume := step.desired["spec"].get("volumeName")):
                 body["spec"]["volumeName"] = volume  # it was waiting for that one
@@ -251,11 +251,11 @@ class PlanWriter:
         await self._send("PATCH", rest_path(ref), patch)
         return ref.name
 
-    async def _restore_claim(self, step: UndoStep, source: claims.BackupSource) -> Json:
+    async def _restore_claim(self, step: UndoStep, source: pvc_data_source.BackupSource) -> Json:
         ref = step.ref
         post = partial(self._send, "POST", backup.BACKUP_TASK.path(ref.namespace))
         await ClaimRestore(self._api, ref, post, self._say).run(
-            claims.restore_task_name(step.desired), source
+            pvc_data_source.restore_task_name(step.desired), source
         )
         # The add-on has created the claim as it was at the backup.
         if (made := await get_object(self._api, ref)) is None:
@@ -276,7 +276,7 @@ class PlanWriter:
     async def _inheriting_backups(self, stage: Sequence[UndoStep]) -> AsyncIterator[None]:
         """Let a namespace that came back read its predecessors' backups, during the block."""
         target = self._plan.situation.target
-        backups = [(s, s.data) for s in stage if isinstance(s.data, claims.BackupSource)]
+        backups = [(s, s.data) for s in stage if isinstance(s.data, pvc_data_source.BackupSource)]
         actual = (
             await get_object(self._api, target) if backups and target.kind == k.NAMESPACE else None
         )

@@ -14,7 +14,7 @@ import click
 
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.images.node_registries import RegistryFlags
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.node.shutdown.graceful import ShutdownFlags
 from wherry.agent.plugins.sidecar import PilotEndpoints
@@ -22,21 +22,21 @@ from wherry.agent.pod.isolation.sysctls import parse_allowed
 from wherry.agent.real_node import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.cri.client import CriRuntime
-from wherry.agent.runtime.cri.netns import LeakedNetnsCleaner
-from wherry.agent.runtime.cri.shims import LeakedShimCleaner
+from wherry.agent.runtime.cri.leaked_netns_cleanup import LeakedNetnsCleaner
+from wherry.agent.runtime.cri.leaked_shim_cleanup import LeakedShimCleaner
 from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.agent.runtime.hollow.rules_file import RulesFile
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.process.client import ClientFlags
+from wherry.process.api_client_flags import ClientFlags
+from wherry.process.certificate_reload import TlsContextReloader
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag
-from wherry.process.neighbour_metrics import NeighbourFlags
-from wherry.process.reload import TlsContextReloader
+from wherry.process.metrics_proxy import NeighbourFlags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
-from wherry.process.side_task import keep_running
+from wherry.process.task_restart import keep_running
 from wherry.system.memory import collect_regularly
 
 

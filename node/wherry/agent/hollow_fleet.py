@@ -18,16 +18,16 @@ from typing import Any, Protocol
 
 from wherry.agent.node.agent import Agent, AgentConfig, AgentDependencies
 from wherry.agent.node.heartbeat import HeartbeatScheduler
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.plugins.events import Event
 from wherry.agent.pod.checkpoint import NoCheckpoint
-from wherry.agent.pod.configure import NodePodSettings
-from wherry.agent.pod.hollow import RuleBasedPodHost
-from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.configmap_secret_cache import ReferenceCache
+from wherry.agent.pod.hollow_rules import RuleBasedPodHost
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import HollowProbeRunner
 from wherry.agent.resources.allocatable import machine_capacity
-from wherry.agent.resources.machine import HollowMachine
+from wherry.agent.resources.machine_info import HollowMachine
 from wherry.agent.runtime.hollow.load import SharedLoad
 from wherry.agent.runtime.hollow.rules import HollowRule
 from wherry.agent.runtime.hollow.runtime import HollowRuntime

@@ -14,35 +14,35 @@ from wherry.agent.logs.archive import LogArchive
 from wherry.agent.node.agent import Agent, AgentConfig, AgentDependencies
 from wherry.agent.node.heartbeat import HeartbeatScheduler
 from wherry.agent.node.known_services import ServiceCache
-from wherry.agent.node.objects import NodeIdentity, pressure_problem
+from wherry.agent.node.node_and_lease import NodeIdentity, pressure_problem
 from wherry.agent.node.orphans import OrphanCleaner
-from wherry.agent.node.resources import NodeResources, ResourceSettings
+from wherry.agent.node.resource_housekeeping import NodeResources, ResourceSettings
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.node.shutdown.logind import Logind
 from wherry.agent.node.static.mirror import MirrorPods, NonMirrorPodSource
 from wherry.agent.node.static.pods import StaticPods
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.plugins.policy_gate import PolicyGate
-from wherry.agent.plugins.rehearsal import RehearsalGate
+from wherry.agent.plugins.recovery_rehearsal_gate import RehearsalGate
 from wherry.agent.plugins.sidecar import PilotEndpoints, SidecarPlugin
 from wherry.agent.pod.checkpoint import DiskCheckpoint
-from wherry.agent.pod.configure import NodePodSettings
-from wherry.agent.pod.host import LinuxPodHost
+from wherry.agent.pod.configmap_secret_cache import ReferenceCache
+from wherry.agent.pod.host_resources import LinuxPodHost
 from wherry.agent.pod.isolation.plugin import has_apparmor
-from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.resources.cgroups.values import pod_cgroup
-from wherry.agent.resources.dra.claims import ResourceClaims
+from wherry.agent.resources.cgroups.resource_conversion import pod_cgroup
+from wherry.agent.resources.dra.claim_preparation import ResourceClaims
 from wherry.agent.resources.dra.drivers import DraDrivers
-from wherry.agent.resources.machine import LinuxMachine, Machine
+from wherry.agent.resources.machine_info import LinuxMachine, Machine
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.server.routes import create_server
-from wherry.agent.server.volume_files import VolumeFiles
+from wherry.agent.server.volume_transfer import VolumeFiles
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.resources import STORAGE
 from wherry.agent.spec.views import Pod, decode_pod
@@ -58,9 +58,9 @@ from wherry.api.objects import Node, Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
-from wherry.host.resolver import ResolvConf
+from wherry.host.resolv_conf import ResolvConf
 from wherry.process.health import Health
-from wherry.process.side_task import keep_running
+from wherry.process.task_restart import keep_running
 from wherry.system.memory import HeapTrimmer
 
 _STATUS_GATHER_S: Final = 0.0001

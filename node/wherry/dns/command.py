@@ -14,10 +14,10 @@ from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream, UpstreamServers
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
+from wherry.host.netns_thread import HostThread
 from wherry.host.nft import NftCommand
-from wherry.host.resolver import ResolvConf
-from wherry.host.thread import HostThread
-from wherry.process.client import ClientFlags
+from wherry.host.resolv_conf import ResolvConf
+from wherry.process.api_client_flags import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.run import ProcessOptions, ProcessRuntime, run

@@ -17,7 +17,7 @@ from wherry.client.events import EventRecorder, reference
 from wherry.client.informer import Informer
 from wherry.dns import metrics
 from wherry.host.file import AtomicFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.process.config_file import single_document, warn_duplicate_keys
 
 log = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from wherry.dns.address import Server, parse_address, parse_server
 from wherry.dns.answer import Name, Rcode, RecordType
-from wherry.dns.server_block import ForwardRule, RewriteRule, ServerBlock, Template
+from wherry.dns.corefile_server_block import ForwardRule, RewriteRule, ServerBlock, Template
 from wherry.dns.settings import add_hosts, parse_name
 
 _TOKEN: Final = re.compile(r'"((?:\\.|[^"\\])*)"|#.*|(\S+)')

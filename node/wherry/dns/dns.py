@@ -34,7 +34,7 @@ from wherry.dns.settings import DnsSettings, parse_settings
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import ServiceRecord, service_record
 from wherry.host.file import AtomicFile, MemoryFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)

@@ -29,9 +29,9 @@ from wherry.dns.address import Server
 from wherry.dns.firewall import OWNED_CHAINS, input_rules
 from wherry.dns.redirect import DNS_PORT, SOCKET_PORT, TABLE, render
 from wherry.host.iptables import Iptables
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import Nft, delete_table_script
 from wherry.host.ruleset import diff
-from wherry.host.thread import HostError, HostThread
 
 log = logging.getLogger(__name__)
 _IN_FLIGHT: Final = 1000

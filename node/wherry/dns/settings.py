@@ -19,7 +19,13 @@ import msgspec
 from wherry.api.families import IpAddress
 from wherry.dns.address import Server, format_server, parse_address, parse_server
 from wherry.dns.answer import DnsAnswer, Name, split_labels
-from wherry.dns.server_block import HOSTS_TTL_S, Hosts, ServerBlock, address_answer, hosts_answer
+from wherry.dns.corefile_server_block import (
+    HOSTS_TTL_S,
+    Hosts,
+    ServerBlock,
+    address_answer,
+    hosts_answer,
+)
 
 _DOMAIN: Final = re.compile(r"(?=.{1,254}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
 

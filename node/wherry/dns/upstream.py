@@ -18,8 +18,8 @@ from wherry.api.errors import UnavailableError
 from wherry.dns import metrics
 from wherry.dns.address import Server, format_server, parse_address
 from wherry.dns.message import TCP_BYTES, same_question
-from wherry.host.resolver import name_servers
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
+from wherry.host.resolv_conf import name_servers
 
 _SILENT_S: Final = 10.0
 _MAX_OPEN: Final = 400

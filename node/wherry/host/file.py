@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Protocol
 
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.process.files import atomic_write
 
 

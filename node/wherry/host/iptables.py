@@ -4,8 +4,8 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.ruleset import Chain, Rule, RuleSet, diff, jump_target, parse_save
-from wherry.host.thread import HostError, HostThread
 
 BUILTIN = {
     "filter": ("INPUT", "FORWARD", "OUTPUT"),

@@ -11,7 +11,7 @@ import socket
 import sys
 from typing import Final, Protocol
 
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
 
 _POD_PAUSE_S = 0.1
 """The pause after a message about a pod, which brings a dozen; each would wake the process."""

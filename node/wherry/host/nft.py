@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
 
 
 class Nft(Protocol):

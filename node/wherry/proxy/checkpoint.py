@@ -8,7 +8,7 @@ from contextlib import suppress
 import msgspec
 
 from wherry.host.file import AtomicFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.proxy.service_port import ServicePortal
 
 log = logging.getLogger(__name__)

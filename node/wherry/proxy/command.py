@@ -14,9 +14,9 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import family_of, parse_ranges
 from wherry.host.file import DiskFile
 from wherry.host.netlink import NetlinkEvents
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand, delete_table_script
-from wherry.host.thread import HostError, HostThread
-from wherry.process.client import ClientFlags
+from wherry.process.api_client_flags import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.health import Health
@@ -25,9 +25,9 @@ from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.conntrack_limits import ConntrackLimits
-from wherry.proxy.link_switch import run_gateway_while_enabled
+from wherry.proxy.host_network import NetlinkNodeHost
+from wherry.proxy.link_gateway_toggle import run_gateway_while_enabled
 from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes, remove_rules
-from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.policy.component import enforce_policies
 from wherry.proxy.policy.enforcer import PolicyConfig
 from wherry.proxy.policy.render import TABLE as POLICY_TABLE

@@ -23,8 +23,8 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
 )
 
 from wherry.api.families import IPV4, family_of
-from wherry.host.thread import HostError, HostThread
-from wherry.proxy.node_host import ADDRESS_FAMILIES
+from wherry.host.netns_thread import HostError, HostThread
+from wherry.proxy.host_network import ADDRESS_FAMILIES
 from wherry.proxy.service_port import PROTOCOL_NUMBERS
 from wherry.proxy.stale_conntrack import Flow
 from wherry.proxy.syn_ack import syn_ack

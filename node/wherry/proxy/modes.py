@@ -9,11 +9,11 @@ from typing import Final
 
 from wherry.api.families import IPV4, IPV6
 from wherry.host.iptables import IptablesCommand
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand
-from wherry.host.thread import HostError, HostThread
+from wherry.proxy.host_network import ROUTE_LOCALNET
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.nftables.proxier import NftablesProxier
-from wherry.proxy.node_host import ROUTE_LOCALNET
 from wherry.proxy.proxier import Proxier
 
 log = logging.getLogger(__name__)

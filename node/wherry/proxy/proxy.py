@@ -30,16 +30,21 @@ from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
 from wherry.host.file import AtomicFile
 from wherry.host.netlink import HostEvents
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.proxy.address import parse_addresses
 from wherry.proxy.checkpoint import Checkpoint, CheckpointData
-from wherry.proxy.cluster_ports import may_shadow_cluster_port, without_shadowing_ips
 from wherry.proxy.config import ProxyConfig, RuleSettings
 from wherry.proxy.conntrack import Conntrack
-from wherry.proxy.family import FamilyRules
-from wherry.proxy.health import HealthCheck, HealthServers, health_check
-from wherry.proxy.lost_masters import SERVICE, LostMasterDisconnector, Probe, probe_readyz
-from wherry.proxy.node_host import NodeHost
+from wherry.proxy.external_ip_guard import may_shadow_cluster_port, without_shadowing_ips
+from wherry.proxy.health_check_nodeport import HealthCheck, HealthServers, health_check
+from wherry.proxy.host_network import NodeHost
+from wherry.proxy.ip_family_rules import FamilyRules
+from wherry.proxy.lost_master_connections import (
+    SERVICE,
+    LostMasterDisconnector,
+    Probe,
+    probe_readyz,
+)
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.service_port import ServicePortal, build_service_ports, slice_service_key
 

@@ -14,14 +14,14 @@ from wherry.client.grpc_channel import RARE_PING_S
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.network import BACKENDS
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS, HostOptions
-from wherry.process.client import ClientFlags
+from wherry.overlay.probe_sockets import SocketPacketSender
+from wherry.process.api_client_flags import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag
 from wherry.process.run import ProcessOptions, ProcessRuntime, run

@@ -15,7 +15,7 @@ from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.host.addresses import addresses
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.overlay.devices import (
     VTEP_PREFIX,
     Bridge,

@@ -13,7 +13,7 @@ from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.file import AtomicFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.devices import Underlay
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import SubnetLease

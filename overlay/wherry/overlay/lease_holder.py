@@ -28,7 +28,7 @@ from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.host.file import AtomicFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import (
     LIFETIME_S,

@@ -25,7 +25,7 @@ from wherry.client.events import EventRecorder
 from wherry.host.file import AtomicFile
 from wherry.host.iptables import Iptables, ensure_chains
 from wherry.host.netlink import HostEvents
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.diff import diff
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import parse_lease_name

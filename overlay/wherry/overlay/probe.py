@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from wherry.api.families import IpAddress
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.lease_cache import wait_for_event
 from wherry.overlay.peers import OverlayPeer
 from wherry.overlay.plan import HostNetworkPlan

@@ -14,7 +14,7 @@ from ipaddress import ip_address, ip_network
 from struct import Struct
 from typing import Final
 
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.devices import MacAddress
 from wherry.overlay.diff import DeleteEntry, Fdb, ForwardingTables, Neigh, Op, PutEntry, SubnetRoute
 

@@ -19,7 +19,7 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.api.times import parse_time
 from wherry.client.clock import SystemClock
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 EXEC_VERSIONS: Final = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
 

@@ -32,7 +32,7 @@ from wherry.client.credentials import (
     StaticCredentials,
     read_pem,
 )
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _SECTIONS: Final = {"clusters": "cluster", "users": "user", "contexts": "context"}

@@ -6,7 +6,7 @@ A process package has a `command.py` with
     def command(process: ProcessOptions, flags: Flags) -> None:
         run(main, process)
 
-`--config FILE` reads the same flags from YAML (`log-level: debug`; `wherry.process.config`); the
+`--config FILE` reads the same flags from YAML (`log-level: debug`; `wherry.process.flags_from_yaml`); the
 command line wins.
 """
 
@@ -18,10 +18,10 @@ from typing import Any
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.process.config import parse_flags
 from wherry.process.flags import PORT, with_flags
+from wherry.process.flags_from_yaml import parse_flags
 from wherry.process.run import ProcessOptions
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 
 def process_command(

@@ -25,8 +25,8 @@ from wherry.api import yaml_text
 from wherry.api.errors import ConfigError
 from wherry.api.objects.view import null_free
 from wherry.api.yaml_text import Document
-from wherry.system.documents import Warn, parse_documents, warn_duplicate_keys
-from wherry.system.text import decode, read_text
+from wherry.system.text_decoding import decode, read_text
+from wherry.system.yaml_documents import Warn, parse_documents, warn_duplicate_keys
 
 __all__ = [
     "Warn",

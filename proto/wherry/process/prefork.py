@@ -23,8 +23,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wherry.process.command_line import set_command_line
-from wherry.process.parent import die_with_parent
+from wherry.process.parent_death import die_with_parent
+from wherry.process.process_title import set_command_line
 
 _MAX_BYTES: Final = 1 << 20
 _MAX_DESCRIPTORS: Final = 16

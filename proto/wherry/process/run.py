@@ -31,7 +31,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.times import format_micro_time
 from wherry.client.clock import SystemClock
 from wherry.process.health import Health
-from wherry.process.parent import watch_parent
+from wherry.process.parent_death import watch_parent
 
 log = logging.getLogger(__name__)
 DRAIN_S: Final = 15.0

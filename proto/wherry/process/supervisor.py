@@ -14,7 +14,7 @@ they have ended: clients, API server, store. Nothing is started from then on, al
 ends by itself (by default systemd sends SIGTERM to all processes of a unit). Whatever children
 do, all of them have ended after `STOP_ALL_S`.
 
-If the supervisor is killed, its children get SIGTERM (`parent.py`), so that nothing is left behind.
+If the supervisor is killed, its children get SIGTERM (`parent_death.py`), so that nothing is left behind.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from typing import Any, Final
 from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
 from wherry.process.log_file import LogFile
-from wherry.process.parent import child_environment, die_with_parent
+from wherry.process.parent_death import child_environment, die_with_parent
 from wherry.process.prefork import SpareProcess
 
 log = logging.getLogger(__name__)

@@ -4,7 +4,7 @@
     /etc     copies of the master's `hosts` and `resolv.conf`
     /tmp     the only place that its user owns
 
-`confine.py` enters that directory, and drops the privileges.
+`chroot_exec.py` enters that directory, and drops the privileges.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from wherry.system import confine
+from wherry.system import chroot_exec
 
 HOME: Final = "/tmp"  # noqa: S108
 _BUNDLES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
@@ -60,7 +60,7 @@ class Jail:
 
         The status is `confine.FAILED` if the program could not be started.
         """
-        script = (confine.__file__, str(os.getpid()), str(self.root), self.program)
+        script = (chroot_exec.__file__, str(os.getpid()), str(self.root), self.program)
         # Files, not pipes: the limit of the program's file size then bounds its output too.
         self._in.write_bytes(stdin)
         with self._in.open("rb") as source, self.out.open("wb") as out, self.err.open("wb") as err:
@@ -70,7 +70,7 @@ class Jail:
                 stdin=source,
                 stdout=out,
                 stderr=err,
-                env={confine.PREFIX + name: value for name, value in environment.items()},
+                env={chroot_exec.PREFIX + name: value for name, value in environment.items()},
                 start_new_session=True,
             )
         try:
@@ -92,7 +92,7 @@ def temporary_jail(program: str) -> Iterator[Jail]:
             path.mkdir()
             path.chmod(0o755)
         if not os.geteuid():
-            os.chown(made.root / "tmp", confine.USER, confine.USER)
+            os.chown(made.root / "tmp", chroot_exec.USER, chroot_exec.USER)
         for name in ("/etc/hosts", "/etc/resolv.conf"):
             with contextlib.suppress(FileNotFoundError):
                 made.add_file(name, Path(name).read_bytes())

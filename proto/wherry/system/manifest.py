@@ -7,7 +7,7 @@ fields that it needs.
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from wherry.system.documents import Warn, is_json, parse_documents, warn_duplicate_keys
+from wherry.system.yaml_documents import Warn, is_json, parse_documents, warn_duplicate_keys
 
 
 class ManifestItem(NamedTuple):

@@ -11,7 +11,7 @@ from store.rig import Pair
 from wherry.store.kv import Put, Range, Store
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import Connection, SocketNetwork
+from wherry.store.rpc.framed_connections import Connection, SocketNetwork
 
 VALUE = bytes(1024)
 KEYS = 1000

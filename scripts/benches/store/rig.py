@@ -16,7 +16,7 @@ from support.store.real.process import Processes, cluster
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 
 async def wait_for(condition: Callable[[], bool], *, within_s: float, what: str) -> None:

@@ -21,7 +21,7 @@ from store.rig import Pair
 
 from wherry.store.kv import Put
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 WATCHERS = 200
 WRITES_PER_S = 500

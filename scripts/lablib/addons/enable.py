@@ -18,7 +18,7 @@ from lablib.processes import Processes
 from lablib.steps import Steps
 from wherry.api.errors import ConfigError
 from wherry.machine import addons
-from wherry.machine.layout import addon_identity
+from wherry.machine.pki_layout import addon_identity
 
 
 def choose(given: Iterable[str], nodes: int, runtime: Runtime) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ from lablib.images.applications import APPLICATIONS
 from lablib.kubectl import Kubectl
 from lablib.names import Host, Role
 from lablib.waiting import CLOCK
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
 
 MANIFEST: Final = Path(__file__).with_name("applications.yaml")
 ROWS_PROGRAM: Final = Path(__file__).with_name("rows_program.py")

@@ -20,8 +20,8 @@ from wherry.agent.runtime.config import (
     SandboxConfig,
 )
 from wherry.agent.runtime.cri.client import CriRuntime
-from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, RUN_SECONDS
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.hollow.simulated_exit import EXIT_CODE, OOM, RUN_SECONDS
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,
@@ -32,7 +32,7 @@ from wherry.agent.runtime.interface import (
     RuntimeRefusedError,
 )
 from wherry.client.clock import SystemClock
-from wherry.host.program import output_of
+from wherry.host.subprocess_runner import output_of
 
 Scenario = Callable[["Bench"], Awaitable[None]]
 

@@ -36,7 +36,7 @@ from wherry.store.kv import (
     prefix_end,
 )
 from wherry.store.memory import MemoryStore
-from wherry.store.mvcc.entry import LeaseExistsError
+from wherry.store.mvcc.log_commands import LeaseExistsError
 from wherry.store.paging import iter_pages
 
 Body = Callable[[Store], Awaitable[None]]

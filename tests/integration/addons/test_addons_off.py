@@ -48,5 +48,5 @@ def test_wherry_up_processes_do_not_import_disabled_add_ons(tmp_path):
 
 def test_node_processes_do_not_import_disabled_add_ons(tmp_path):
     loaded = subprocess.check_output([sys.executable, "-c", NODE, tmp_path], text=True).split()
-    assert "wherry.proxy.link_switch" in loaded
+    assert "wherry.proxy.link_gateway_toggle" in loaded
     assert not [*filter(THEIRS.fullmatch, loaded)]

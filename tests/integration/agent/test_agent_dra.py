@@ -18,8 +18,8 @@ from support.objects.agent import pod, ready
 from support.objects.claims import DRIVER, uses
 from support.waiting import eventually
 from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.plugins.watcher import PluginInfo
-from wherry.agent.resources.dra.claims import ResourceClaims
+from wherry.agent.plugins.registration_watcher import PluginInfo
+from wherry.agent.resources.dra.claim_preparation import ResourceClaims
 from wherry.agent.resources.dra.drivers import DraDrivers
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.hollow.runtime import HollowRuntime

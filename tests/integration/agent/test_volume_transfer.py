@@ -13,7 +13,7 @@ from support.file_trees import below, described, varied
 from support.pki.certificates import TestPki
 from wherry.agent.server.routes import AgentServer
 from wherry.agent.server.streaming import SWITCHED
-from wherry.agent.server.volume_files import VolumeFiles
+from wherry.agent.server.volume_transfer import VolumeFiles
 from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME

@@ -52,7 +52,7 @@ from wherry.http import HttpServer
 from wherry.http.client import ClientConnection, send_request
 from wherry.http.message import Request, Response
 from wherry.pki.certificates import create_key, create_signing_key
-from wherry.pki.node import API_CLIENT, SIGNER
+from wherry.pki.node_subjects import API_CLIENT, SIGNER
 from wherry.pki.request import create_request
 from wherry.pki.subject import Subject
 from wherry.pki.tls import server_context

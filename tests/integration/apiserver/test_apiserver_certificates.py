@@ -18,7 +18,7 @@ from support.pki.authority import Authority
 from support.pki.certificates import TestPki
 from support.pki.renewed_files import renew
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
-from wherry.agent.node.objects import LEASE_NAMESPACE, NodeIdentity
+from wherry.agent.node.node_and_lease import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
 from wherry.apiserver.access.access import AccessGate
@@ -29,9 +29,9 @@ from wherry.client.api import ObjectList
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
+from wherry.pki.issuer_check import ClientCaBundle
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.pki.trust import ClientCaBundle
 from wherry.store.memory import MemoryStore
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub

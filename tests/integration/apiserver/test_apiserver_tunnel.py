@@ -279,7 +279,7 @@ ACCEPTED = SWITCH + b"".join(
 
 
 def test_websocket_v5_does_not_forward_client_pings(tmp_path, monkeypatch):
-    monkeypatch.setattr("wherry.apiserver.tunnel.translator._SILENT_S", 3600)
+    monkeypatch.setattr("wherry.apiserver.tunnel.websocket_spdy_translator._SILENT_S", 3600)
 
     async def story(w: World) -> None:
         reader, writer = await w.send(V5_EXEC)
@@ -293,7 +293,7 @@ def test_websocket_v5_does_not_forward_client_pings(tmp_path, monkeypatch):
 
 
 def test_v5_ends_when_containerd_is_stuck_on_unread_input(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("wherry.apiserver.tunnel.translator._SILENT_S", 0.1)
+    monkeypatch.setattr("wherry.apiserver.tunnel.websocket_spdy_translator._SILENT_S", 0.1)
 
     async def story(w: World) -> None:
         reader, writer = await w.send(V5_EXEC)

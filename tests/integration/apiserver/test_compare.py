@@ -63,8 +63,8 @@ def test_cel_comparison_detects_an_injected_evaluation_bug(tmp_path):
     engine = tmp_path / "master/wherry/kinds/cel/engine.py"
     engine.write_text(engine.read_text().replace("_make_binds_eager(parsed.expr)", "pass"))
     # The bind around the whole expression hides the engine's fault too.
-    rewrite = engine.with_name("rewrite.py")
-    rewrite.write_text(rewrite.read_text().replace('_for_python("A")', '"A"'))
+    rewrite = engine.with_name("ast_rewrite.py")
+    rewrite.write_text(rewrite.read_text().replace('_reject_optionals("A")', '"A"'))
     done = compare(*SMALL_CEL_RUN, f"--source={tmp_path}", module="comparelib.cel")
     assert done.returncode == 1, done.stdout + done.stderr
     assert "=> false <> true" in done.stdout or "=> true <> false" in done.stdout, done.stdout

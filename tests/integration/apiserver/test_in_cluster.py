@@ -19,11 +19,11 @@ from support.agent.node_storage import node_storage
 from support.clusters.hollow import HollowCluster
 from support.waiting import until
 from wherry.agent.pod.checkpoint import DiskCheckpoint
-from wherry.agent.pod.configure import NodePodSettings
-from wherry.agent.pod.host import LinuxPodHost
-from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.configmap_secret_cache import ReferenceCache
+from wherry.agent.pod.host_resources import LinuxPodHost
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.resources.cgroups.values import PodCgroup
+from wherry.agent.resources.cgroups.resource_conversion import PodCgroup
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.views import Pod

@@ -28,11 +28,11 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.process.health import fetch, fetch_problems
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put
+from wherry.store.quota.disk_space_monitor import MemberUpkeep
 from wherry.store.quota.space import ESSENTIAL
-from wherry.store.quota.upkeep import MemberUpkeep
 from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools.inspection import inspect
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 

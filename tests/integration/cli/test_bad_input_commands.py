@@ -15,7 +15,7 @@ from support.waiting import until
 from wherry.cli.about.commands import SUBCOMMANDS
 from wherry.client.clock import SystemClock
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 
 WITH_CONFIG = sorted(
     set(SUBCOMMANDS)

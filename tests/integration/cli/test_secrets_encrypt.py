@@ -14,12 +14,12 @@ from support.pki.certificates import TestPki
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import TransformingStore
 from wherry.cli.main import wherry
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, format_cluster
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import ports_from
 from wherry.store.kv import Put
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 HIDDEN = b"dGhlIHBhc3N3b3Jk"
 SECRET = (

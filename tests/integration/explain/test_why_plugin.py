@@ -24,10 +24,10 @@ from wherry.api.kinds import KINDS, Kind
 from wherry.apiserver.rest.health import health_response
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import ClientConfig
-from wherry.explain.cluster.control_plane import describe_store_failure
+from wherry.explain.cluster.store_failure import describe_store_failure
+from wherry.explain.problem_scan import run_survey
 from wherry.explain.reader import MAX_REQUESTS, CachedReader
 from wherry.explain.rest_reader import RestReader
-from wherry.explain.survey import run_survey
 from wherry.http.message import QueryParameters
 from wherry.testing.client import Client
 

@@ -7,7 +7,7 @@ import pytest
 from support.clusters.hollow import hollow_cluster
 from wherry.api.errors import ConfigError
 from wherry.machine.settings.flags import build_settings
-from wherry.machine.settings.machine import machine_of
+from wherry.machine.settings.machine_config import machine_of
 
 LATER = "192.0.2.77"
 """Stands for the address of a VPN that is still down; nothing is sent there."""

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from wherry.machine.install import software
+from wherry.machine.install import virtualenv
 from wherry.system import release
 
 INSTALLER = """
 import signal, sys
-from wherry.machine.install.commands import run_uninterruptible
+from wherry.machine.install.system_commands import run_uninterruptible
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 run_uninterruptible("sh", "-c", 'read line < "$0"; echo unpacking; touch "$0.done"', sys.argv[1], say=print)
@@ -58,7 +58,7 @@ def test_pip_fetches_the_tested_version_or_warns(tmp_path: Path, monkeypatch) ->
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
 
     def fetched() -> str:
-        software.pip_install(copy, ["kubernetes-validate"], warnings.append)
+        virtualenv.pip_install(copy, ["kubernetes-validate"], warnings.append)
         [about] = copy.glob("lib/*/site-packages/kubernetes_validate-*")
         return about.stem.partition("-")[2]
 

@@ -28,7 +28,7 @@ from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer
 from wherry.machine.machine_file import parse_machine
 from wherry.pki.certificates import certificate_hosts, create_key, identity
-from wherry.pki.node import API_CLIENT, node_certificate_subjects
+from wherry.pki.node_subjects import API_CLIENT, node_certificate_subjects
 from wherry.pki.request import certificate_matches_key, create_request, signed_by, validity
 from wherry.pki.subject import Subject
 

@@ -22,7 +22,7 @@ from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.datastore.health import probe_etcd
-from wherry.machine.recovery.backup_hook import send_master_archive
+from wherry.machine.recovery.master_archive_hook import send_master_archive
 from wherry.pki.certificates import create_ca
 from wherry.pki.tls import TlsFiles
 

@@ -8,7 +8,7 @@ import pytest
 PROGRAM = """
 import pathlib, sys
 import wherry.cli.up
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
 from wherry.machine.up.preload import preload
 preload(MachineConfig(ClusterHost("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.machine.certificates.sockets import CertificateReloadingNetwork
+from wherry.machine.certificates.reloading_store_connections import CertificateReloadingNetwork
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 pytestmark = pytest.mark.usefixtures("real_loop")
 

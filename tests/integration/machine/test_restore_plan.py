@@ -17,7 +17,7 @@ from support.store.real.process import Processes
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
 from wherry.store.kv import KeyValue, Put, Range
-from wherry.store.tools import rebuild
+from wherry.store.tools import data_directory_builder
 from wherry.store.tools.inspection import inspect
 
 BOB, TODAY = user("bob"), "configmaps/default/today"
@@ -79,7 +79,7 @@ def test_removed_user_stays_out_after_two_restores(master, backup, flags):
 
 def test_removed_user_stays_out_after_an_interrupted_restore(master, backup, monkeypatch):
     with monkeypatch.context() as planted:
-        planted.setattr(rebuild, "put_in_place", lambda *_: sys.exit(9))
+        planted.setattr(data_directory_builder, "put_in_place", lambda *_: sys.exit(9))
         assert master.attempt("restore", backup)[0] == 9
     assert not master.store.exists()
     master.run("restore", backup)

@@ -4,7 +4,13 @@ import json
 
 from support.clusters.hollow import hollow_cluster
 from support.waiting import until
-from wherry.machine.step_back.plan import ENFORCE, Consequence, PlanEffect, PlanTopic, StepBackPlan
+from wherry.machine.step_back.consequences import (
+    ENFORCE,
+    Consequence,
+    PlanEffect,
+    PlanTopic,
+    StepBackPlan,
+)
 from wherry.machine.step_back.rollback import pin_pod_security_labels
 
 NAMESPACES = "/api/v1/namespaces"

@@ -8,13 +8,13 @@ import pytest
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
-from wherry.machine.rotation.files import create_credential
+from wherry.machine.rotation.credential_files import create_credential
 from wherry.machine.rotation.master import MasterRotation
-from wherry.machine.rotation.records import RotationRecords
-from wherry.machine.rotation.sealing import seal
+from wherry.machine.rotation.signing_and_encryption import seal
 from wherry.machine.rotation.steps import STEPS, RotatedCredential, RotationState
+from wherry.machine.rotation.stored_state import RotationRecords
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.store.memory import MemoryStore
 

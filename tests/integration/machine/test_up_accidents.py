@@ -20,9 +20,9 @@ from support.waiting import until
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.validity_watch import PeerClockChecker
-from wherry.machine.layout import ClusterHost
 from wherry.machine.lock import current_holder, lock_data_directory
 from wherry.machine.masters.address_files import write_address_files
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.problems import ProblemLogger
 from wherry.machine.process_plan import MachineConfig, plan_processes, ports_from
 from wherry.machine.up.supervise import to_supervisor_child

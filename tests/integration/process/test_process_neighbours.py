@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from wherry.api.errors import ConfigError
 from wherry.process.health import Health
-from wherry.process.neighbour_metrics import NeighbourFlags, with_neighbour_metrics
+from wherry.process.metrics_proxy import NeighbourFlags, with_neighbour_metrics
 
 
 def page(**values):

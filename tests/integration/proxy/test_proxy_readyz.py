@@ -5,7 +5,7 @@ import asyncio
 from support.apiserver.scripted_server import NONSENSE, ScriptedServer
 from support.pki.certificates import TestPki
 from wherry.pki.tls import server_context
-from wherry.proxy.lost_masters import probe_readyz
+from wherry.proxy.lost_master_connections import probe_readyz
 from wherry.proxy.service_port import ServiceBackend
 
 
@@ -17,7 +17,7 @@ def test_readyz_returns_the_status_or_none_if_the_server_does_not_answer(tmp_pat
         async with server.listening(tls):
             backend = ServiceBackend("127.0.0.1", server.port)
             with monkeypatch.context() as patient:
-                patient.setattr("wherry.proxy.lost_masters._PROBE_S", 120)
+                patient.setattr("wherry.proxy.lost_master_connections._PROBE_S", 120)
                 for code in (200, 500):
                     server.answer = b"HTTP/1.1 %d x\r\nContent-Length: 0\r\n\r\n" % code
                     assert (await probe_readyz(backend), server.target) == (code, "/readyz")

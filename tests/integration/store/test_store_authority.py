@@ -10,7 +10,7 @@ from support.pki.renewed_files import renew
 from support.ports import claim
 from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.store.rpc.net import Connection, SocketNetwork
+from wherry.store.rpc.framed_connections import Connection, SocketNetwork
 from wherry.store.rpc.peer_trust import PeerTrust
 
 pytestmark = pytest.mark.usefixtures("real_loop")

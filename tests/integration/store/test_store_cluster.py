@@ -12,7 +12,7 @@ from support.store.real.process import Processes, cluster
 from support.store.real.recorder import ELECTION_PAUSE_S, leader
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 
 class Writer:

@@ -7,7 +7,7 @@ import pytest
 
 from support.pki.certificates import TestPki
 from wherry.pki.tls import client_context, server_context
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 
 @pytest.mark.usefixtures("real_loop")

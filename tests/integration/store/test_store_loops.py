@@ -18,7 +18,7 @@ from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.server import StoreServer
 

@@ -15,7 +15,7 @@ from support.clusters.kit import QuickCluster
 from support.faults import app_suite
 from support.faults.app_operator import CONFIG_MAPS, Operator
 from wherry.api.errors import ConfigError
-from wherry.testing.faults.controls import call_injector
+from wherry.testing.faults.injection_api import call_injector
 
 MINE = f"{CONFIG_MAPS}?labelSelector=mine"
 

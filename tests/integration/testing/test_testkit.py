@@ -29,7 +29,7 @@ from wherry.api.times import parse_time
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.testing import Client, Cluster, WaitError
-from wherry.testing.loop import REAL
+from wherry.testing.virtual_time_loop import REAL
 
 FOR_EVER = ["sleep", "1000"]
 JOB = {

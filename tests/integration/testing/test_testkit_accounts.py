@@ -29,7 +29,7 @@ print(answer["status"]["userInfo"]["username"], open("{FILES}/namespace").read()
 ENTER = """
 import ctypes, os, subprocess, sys
 from pathlib import Path
-from wherry.testing.in_pod import InPodEnvironment
+from wherry.testing.in_cluster_config import InPodEnvironment
 from wherry.testing.processes import OperatorProcess
 
 if os.geteuid() == 0:
@@ -75,7 +75,7 @@ def test_operator_gets_in_cluster_credentials_without_changing_the_host(cluster)
 
 IN_A_POD_OF_THE_USUAL_CLUSTER = """
 import kopf, kr8s, lightkube, os, pathlib, sys
-from wherry.testing.default_cluster import default_cluster
+from wherry.testing.client_library_defaults import default_cluster
 
 usual = kr8s.api()
 with default_cluster(pathlib.Path(sys.argv[1])):

@@ -10,7 +10,7 @@ from support.waiting import until
 from wherry.api.errors import ConfigError, NotFoundError, StatusError
 from wherry.api.times import parse_time
 from wherry.testing import Cluster
-from wherry.testing.loop import REAL
+from wherry.testing.virtual_time_loop import REAL
 
 APP = [{"name": "app", "image": "app"}]
 JOB = {"template": {"spec": {"restartPolicy": "Never", "containers": APP}}}

@@ -27,7 +27,7 @@ from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.undo.plan import make_plan
-from wherry.undo.read import read_undo_state
+from wherry.undo.state_reader import read_undo_state
 from wherry.undo.write import PlanWriter
 
 FENCED = {"metadata": {"labels": {"wherry.io/fenced": "true"}}}

@@ -13,7 +13,7 @@ from support.clusters.undo import config_map, new_shop, secret
 from wherry.cli.main import wherry
 from wherry.store.kv import Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.testing.client import Client
 
 

@@ -28,7 +28,7 @@ V1 = {
 }
 READ = """
 import json, pathlib
-from wherry.agent.resources.machine import LinuxMachine
+from wherry.agent.resources.machine_info import LinuxMachine
 machine = LinuxMachine(pathlib.Path("/"))
 info, memory = machine.info(), machine.memory()
 print(json.dumps({

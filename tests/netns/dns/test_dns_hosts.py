@@ -23,8 +23,8 @@ from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
 from wherry.host.file import AtomicFile, DiskFile, MemoryFile
 from wherry.host.iptables import IptablesCommand
+from wherry.host.netns_thread import HostError
 from wherry.host.nft import NftCommand
-from wherry.host.thread import HostError
 
 pytestmark = pytest.mark.needs("dig", "nft")
 ADDRESS = "10.96.0.10"

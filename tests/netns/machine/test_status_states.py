@@ -23,7 +23,7 @@ from support.clusters.watched import API_ADDRESS, MASTERS, Owner
 from support.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.pki.certificates import CA_DAYS, create_ca
-from wherry.pki.trust import parse_certificates
+from wherry.pki.issuer_check import parse_certificates
 
 Story = Generator[None, str, None]
 BEFORE_RECORDS = released.THIRD

@@ -121,13 +121,14 @@ def changed(machines: Machines, name: str, file: str, old: str, new: str) -> str
     installer = machines.installer(name=name)
     path = machines.site_packages(name) / "wherry" / file
     assert old in path.read_text()
+    assert old in path.read_text()
     path.write_text(path.read_text().replace(old, new, 1))
     return installer
 
 
 def with_api_server(machines: Machines, name: str, first_line: str) -> str:
     """Return the installer of a version whose API server begins with this line."""
-    start = "    async def main(runtime: Runtime) -> None:\n"
+    start = "    async def main(runtime: ProcessRuntime) -> None:\n"
     return changed(machines, name, "apiserver/command.py", start, f"    {first_line}\n{start}")
 
 

@@ -22,8 +22,8 @@ from wherry.overlay.devices import vtep_mac
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.plan import HostOptions
+from wherry.overlay.probe_sockets import SocketPacketSender
 
 
 class Node:

@@ -14,12 +14,12 @@ from support.waiting import eventually
 from wherry.host.addresses import ipv6_of_same_interface
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import diff
-from wherry.host.thread import HostError
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.plan import OWNED_CHAINS, HostNetworkPlan
 from wherry.overlay.probe import paths_to_probe, probe
+from wherry.overlay.probe_sockets import SocketPacketSender
 
 
 async def both(made: Lab, **options) -> list[HostNetworkPlan]:

@@ -10,8 +10,8 @@ from support.network.fakes import FakeIptables
 from support.network.netns_lab import lab
 from support.objects.portals import every_feature
 from wherry.host.iptables import Iptables, IptablesCommand
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain, RuleSet, diff
-from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS
 from wherry.overlay.plan import HostOptions, host_rules
 from wherry.proxy.config import RuleSettings

@@ -12,10 +12,10 @@ import pytest
 
 from support.network.netns_lab import Place, lab
 from support.objects.portals import FACTS, every_feature
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
 from wherry.proxy.conntrack_limits import ConntrackLimits
+from wherry.proxy.host_network import ROUTE_LOCALNET, NetlinkNodeHost
 from wherry.proxy.modes import PROGRAMS, create_proxiers, remove_other_modes
-from wherry.proxy.node_host import ROUTE_LOCALNET, NetlinkNodeHost
 
 SWEEP = re.compile(r"add table|(flush|delete) .* (hairpin-.*|(service|endpoints)-[a-z]+-\d+)$")
 """What nftables mode leaves to the next sync: shared chains and elements that nothing uses."""

@@ -17,8 +17,8 @@ from support import ROOT
 from support.network.ingress_rig import Connection, echo, ingress_rig
 from support.network.netns_lab import Lab, Place, lab
 from support.network.service_hosts import World, cluster
+from wherry.proxy.host_network import NetlinkNodeHost
 from wherry.proxy.modes import PROGRAMS, remove_other_modes
-from wherry.proxy.node_host import NetlinkNodeHost
 
 PAGE = (ROOT / "docs/services.md").read_text()
 HEAD, _, *ROWS = (

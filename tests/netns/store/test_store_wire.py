@@ -12,7 +12,7 @@ from wherry.pki.tls import client_context
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 pytestmark = pytest.mark.needs("tcpdump")
 SECRET = b"correct-horse-battery-staple"

@@ -18,7 +18,7 @@ from support.agent.containerd_host import BUSYBOX, ContainerdHost
 from support.apiserver.http_answer import parse
 from support.pki.certificates import TestPki
 from support.waiting import eventually
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.real_node import NodeAgent, NodeConfig
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.api.errors import NotFoundError, UnavailableError

@@ -11,7 +11,7 @@ from support import virtual_loop
 from support.waiting import eventually
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.agent import Agent
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import EVENT, POD
 from wherry.client.fake import FakeApi

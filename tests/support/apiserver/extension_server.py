@@ -15,7 +15,7 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError
-from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
+from wherry.apiserver.tunnel.agent_dialer import AgentAddress, TcpDialer
 from wherry.apiserver.tunnel.streams import relay_streams
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock

@@ -16,8 +16,8 @@ from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.tunnel.agent import TcpDialer
-from wherry.apiserver.tunnel.usage import ResourceMetricsApi
+from wherry.apiserver.tunnel.agent_dialer import TcpDialer
+from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.kinds.catalogue import Catalogue

@@ -12,7 +12,7 @@ from support.apiserver.rest_front import RestFront, running
 from support.apiserver.scripted_server import ScriptedServer
 from wherry.agent.server.streaming import dial
 from wherry.api.errors import StatusError
-from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
+from wherry.apiserver.tunnel.agent_dialer import AgentAddress, TcpDialer
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Reply, Request, Response, Upgrade
 from wherry.http.client import ClientConnection

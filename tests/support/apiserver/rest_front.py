@@ -18,10 +18,10 @@ from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
+from wherry.apiserver.rest.non_resource_handler import NonResourceHandler
 from wherry.apiserver.rest.request_info import is_long_running
-from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
+from wherry.apiserver.tunnel.agent_dialer import Dialer, TlsDialer
 from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import client_context, server_context

@@ -12,9 +12,9 @@ from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
-from wherry.apiserver.tunnel.agent import AgentAddress
+from wherry.apiserver.rest.non_resource_handler import NonResourceHandler
+from wherry.apiserver.tunnel.agent_dialer import AgentAddress
 from wherry.apiserver.verbs import User
 from wherry.http.client import ClientConnection
 from wherry.http.message import RemoteClient, Reply, Request, Response

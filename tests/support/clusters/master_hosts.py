@@ -24,7 +24,7 @@ from support.store.real.hosts import Hosts
 from support.waiting import until
 from wherry.api.errors import UnavailableError
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.rpc.probe import ProbedStore, probe
 
 HERE = Path(__file__)

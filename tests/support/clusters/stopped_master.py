@@ -11,17 +11,17 @@ from support.clusters.hollow import first_port
 from wherry.api.errors import WherryError
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.cli.main import wherry
-from wherry.machine.backup.contents import LAST_START, LastStart
+from wherry.machine.backup.archive_metadata import LAST_START, LastStart
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.pki_layout import ClusterHost
 from wherry.store.kv import DeleteRange, Put
 from wherry.store.members import membership
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
+from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
-from wherry.store.tools import rebuild
+from wherry.store.tools import data_directory_builder
 from wherry.store.tools.inspection import inspect, replay_to_state
 
 Objects = dict[str, Any]
@@ -85,12 +85,12 @@ class StoppedMaster:
             op = Put(key, value) if body else DeleteRange(key)
             self._state.apply(encode_command(transaction_command(NOBODY, (), [op], ())))
         members = membership.initial_configuration(CLUSTER, ["m1"], [f"127.0.0.1:{self.port}"])
-        origin = rebuild.SourceState(self._state, self._state.revision, 1)
-        rebuild.build_directory(
+        origin = data_directory_builder.SourceState(self._state, self._state.revision, 1)
+        data_directory_builder.build_directory(
             self.store,
             origin,
             "m1",
-            rebuild.NewClusterConfig(CLUSTER, members),
+            data_directory_builder.NewClusterConfig(CLUSTER, members),
             bump=0,
             fresh=False,
         )

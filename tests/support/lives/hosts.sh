@@ -64,10 +64,10 @@ plan_rollback() {
   on "$1" "$python" - "$("$(previous_release)" -m wherry.cli --version | awk '{print $NF}')" << 'END'
 import pathlib, sys
 from wherry.machine.install.facts import InstalledRelease
-from wherry.machine.step_back import report, rollback
+from wherry.machine.step_back import plan_format, rollback
 plan = rollback.plan_rollback(pathlib.Path("/var/lib/wherry"), InstalledRelease(sys.argv[1]))
-print(*report.format_plan(plan), sep="\n")
-report.raise_refusal(plan)
+print(*plan_format.format_plan(plan), sep="\n")
+plan_format.raise_refusal(plan)
 END
 }
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 from wherry.overlay.devices import Bridge, Tunnel, Underlay
 from wherry.overlay.diff import Fdb, ForwardingTables, Neigh, Op, PutEntry, SubnetRoute
 

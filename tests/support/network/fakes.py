@@ -7,8 +7,8 @@ from wherry.api.errors import UnavailableError
 from wherry.api.families import IPV4, family_of
 from wherry.dns.address import Server
 from wherry.host.iptables import BUILTIN_CHAINS, TABLES
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain, Rule, jump_target
-from wherry.host.thread import HostError
 from wherry.proxy.stale_conntrack import Flow
 
 

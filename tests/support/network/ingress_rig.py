@@ -21,7 +21,7 @@ from support.waiting import eventually
 from wherry.addons.ingress import views
 from wherry.addons.ingress.command import serve
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
-from wherry.addons.ingress.haproxy.local import LocalHaproxy
+from wherry.addons.ingress.haproxy.in_pod_runner import LocalHaproxy
 from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.api import kinds
 from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE, REFERENCE_GRANT

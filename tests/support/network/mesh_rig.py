@@ -27,7 +27,7 @@ from support.ports import claim
 from support.waiting import eventually
 from wherry.addons.mesh.identity.root_ca import create_root, issue_svid
 from wherry.addons.mesh.pilot import Pilot
-from wherry.agent.plugins import redirect
+from wherry.agent.plugins import sidecar_iptables
 from wherry.api import kinds, mesh
 from wherry.api.errors import NotFoundError
 from wherry.client.clock import SystemClock
@@ -201,9 +201,23 @@ class Rig:
         stored = orjson.loads(await self.api.create(kinds.POD, orjson.dumps(made.body)))
         made.uid = stored["metadata"]["uid"]
         if sidecar:
-            sh("ip", "netns", "exec", place.name, "iptables-restore", stdin=redirect.render({}, 4))
-            sh("ip", "netns", "exec", place.name, "ip6tables-restore", stdin=redirect.render({}, 6))
-            await place.sh("ip", "address", "add", redirect.SOURCES[6], "dev", "lo")
+            sh(
+                "ip",
+                "netns",
+                "exec",
+                place.name,
+                "iptables-restore",
+                stdin=sidecar_iptables.render({}, 4),
+            )
+            sh(
+                "ip",
+                "netns",
+                "exec",
+                place.name,
+                "ip6tables-restore",
+                stdin=sidecar_iptables.render({}, 6),
+            )
+            await place.sh("ip", "address", "add", sidecar_iptables.SOURCES[6], "dev", "lo")
             if start:
                 await made.start_envoy()
         return made

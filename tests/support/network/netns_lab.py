@@ -18,7 +18,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
 
 PREFIX = "wn"
 ANY = ""

@@ -11,8 +11,8 @@ from wherry.client.clock import SystemClock
 from wherry.host.file import MemoryFile
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
+from wherry.proxy.host_network import NetlinkNodeHost
 from wherry.proxy.modes import create_proxiers
-from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.proxy import Proxy
 
 

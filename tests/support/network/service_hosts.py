@@ -19,8 +19,8 @@ from wherry.host.file import MemoryFile
 from wherry.host.netlink import NetlinkEvents
 from wherry.proxy.config import ProxyConfig, RuleSettings
 from wherry.proxy.conntrack import NetlinkConntrack
+from wherry.proxy.host_network import NetlinkNodeHost
 from wherry.proxy.modes import create_proxiers
-from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.proxier import Proxier
 from wherry.proxy.proxy import Proxy
 from wherry.proxy.service_port import ServiceBackend, ServicePortal

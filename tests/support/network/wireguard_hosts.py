@@ -7,8 +7,8 @@ from pathlib import Path
 
 from support.network.netns_lab import Lab, lab
 from support.network.overlay_hosts import programmed
-from wherry.overlay.packets import SocketPacketSender
 from wherry.overlay.probe import paths_to_probe, probe
+from wherry.overlay.probe_sockets import SocketPacketSender
 
 PSK = "B" * 42 + "A="
 ONLY_WIREGUARD = """table inet underlay { chain in {

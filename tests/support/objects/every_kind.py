@@ -14,7 +14,7 @@ from cryptography.x509.oid import NameOID
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.pki.certificates import create_ca
-from wherry.pki.pod import create_request
+from wherry.pki.pod_certificate_request import create_request
 
 SERVED = tuple(row for row in BUILT_IN.values() if row.answered_by == "registry")
 RESOURCES = tuple(row for row in SERVED if row.stored_as is None)

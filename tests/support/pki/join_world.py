@@ -30,7 +30,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info_config_map
-from wherry.controllers.certificates.policy import (
+from wherry.controllers.certificates.approval_policy import (
     CertificateOrder,
     certificate_to_issue,
     judge_node_csr,
@@ -40,7 +40,7 @@ from wherry.machine.certificates.signing_request import CreateGetApi
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
 from wherry.machine.join.rest_client import ApiServerAddress
 from wherry.pki.certificates import create_ca, identity, sign
-from wherry.pki.node import BOOTSTRAPPERS
+from wherry.pki.node_subjects import BOOTSTRAPPERS
 from wherry.process.files import atomic_write
 
 RESERVED = frozenset({"10.0.0.1", "10.0.0.2", "10.96.0.1"})

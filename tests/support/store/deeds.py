@@ -23,7 +23,7 @@ from support.store.memory import read_back
 from support.store.network import SimNetwork
 from support.store.sim import SimDisk
 from support.store.world import StoreWorld
-from wherry.store.mvcc.entry import NOBODY, Outcome, Txn, encode_command
+from wherry.store.mvcc.log_commands import NOBODY, Outcome, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.state_machine import NoResult, RaftConfig

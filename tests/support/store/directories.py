@@ -11,7 +11,12 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.rebuild import DEFAULT_BUMP, NewClusterConfig, SourceState, build_directory
+from wherry.store.tools.data_directory_builder import (
+    DEFAULT_BUMP,
+    NewClusterConfig,
+    SourceState,
+    build_directory,
+)
 
 RESTORED = "0123456789abcdef"
 """The id of a restored cluster."""

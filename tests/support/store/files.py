@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.store.mvcc.entry import NOBODY, Txn, encode_command
+from wherry.store.mvcc.log_commands import NOBODY, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot

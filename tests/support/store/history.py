@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from wherry.store.kv import Event, KeyValue
-from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.state_machine import FrozenStateView, Restorer
 

@@ -5,7 +5,7 @@ from random import Random
 
 from support.store.sim import SimDisk
 from wherry.store.members.membership import MemberConfiguration
-from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.entry import Entry

@@ -21,7 +21,7 @@ from support.store import scenarios_rollback as rollback
 from support.store.fuzz import Plan, fuzz
 from support.store.world import StoreWorld
 from wherry.store.members import membership
-from wherry.store.mvcc.entry import Command, CommandOrigin, Done, Outcome
+from wherry.store.mvcc.log_commands import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.store.raft import core, snapshot, wal, wal_format

@@ -14,7 +14,7 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.members.membership import AddMember, RemoveMember
-from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_command
+from wherry.store.mvcc.log_commands import NOBODY, Expire, Grant, Revoke, encode_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm

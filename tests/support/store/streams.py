@@ -14,7 +14,13 @@ import hashlib
 from collections.abc import Sequence
 from random import Random
 
-from wherry.store.rpc.net import Accept, Connection, ConnectionHandler, Listener, PeerIdentity
+from wherry.store.rpc.framed_connections import (
+    Accept,
+    Connection,
+    ConnectionHandler,
+    Listener,
+    PeerIdentity,
+)
 
 
 class SimStreams:

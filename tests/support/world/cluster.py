@@ -28,7 +28,7 @@ from support.waiting import eventually
 from support.world.net import Door, Life, Network, Process, RemoteApi
 from support.world.store import MemberLink, Streams
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api import kinds
 from wherry.api.errors import StatusError, UnavailableError

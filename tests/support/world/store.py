@@ -1,4 +1,4 @@
-"""`wherry.store.rpc.net.Network` on the simulated wires: ordered streams that take time and break."""
+"""`wherry.store.rpc.framed_connections.Network` on the simulated wires: ordered streams that take time and break."""
 
 import asyncio
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from support.world.net import Life, Network
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Message
-from wherry.store.rpc.net import Accept, Connection, ConnectionHandler, PeerIdentity
+from wherry.store.rpc.framed_connections import Accept, Connection, ConnectionHandler, PeerIdentity
 
 APISERVER: Final = PeerIdentity("system:apiserver", ("system:masters",))
 BREAK_S: Final = 3.0

@@ -10,11 +10,11 @@ from wherry.api.errors import ConfigError
 from wherry.cli.up import command
 from wherry.controllers.manifests.parsing import parse_manifests
 from wherry.machine import addons
-from wherry.machine.backup.contents import BackupContents
+from wherry.machine.backup.archive_metadata import BackupContents
 from wherry.machine.backup.file_collection import BackupFileCollection
 from wherry.machine.backup.restore_plan import plan_restored_files
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes, ports_from
 from wherry.machine.settings import flags as settings
 from wherry.machine.settings.last_start import last_known_start, write_last_start

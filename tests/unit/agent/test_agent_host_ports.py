@@ -4,7 +4,7 @@ import pytest
 
 from support.objects.agent import pod
 from wherry.agent.node.admission import admit
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from support.objects.agent import phase, pod, ready
 from support.virtual_loop import VirtualClock, run
 from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.checkpoint import RETRY_S, DiskCheckpoint
-from wherry.agent.pod.host import HollowPodHost
+from wherry.agent.pod.host_resources import HollowPodHost
 from wherry.agent.pod.volumes import REFRESH_S, PodVolumes
 from wherry.agent.runtime.hollow.images import HollowImages
 from wherry.agent.runtime.hollow.runtime import HollowRuntime

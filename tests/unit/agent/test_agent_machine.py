@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from wherry.agent.resources.machine import LinuxMachine
-from wherry.host.resolver import ResolvConf
+from wherry.agent.resources.machine_info import LinuxMachine
+from wherry.host.resolv_conf import ResolvConf
 
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.org\n"
 

@@ -10,24 +10,24 @@ from support.objects.agent import pod
 from wherry.agent.images.puller import pull_policy
 from wherry.agent.node.admission import admit
 from wherry.agent.node.eviction.garbage import ImageGcPolicy, images_to_remove
-from wherry.agent.node.objects import NodeIdentity
-from wherry.agent.pod.configure import (
+from wherry.agent.node.node_and_lease import NodeIdentity
+from wherry.agent.pod.isolation.security import effective_security
+from wherry.agent.pod.lifecycle.sync_types import StartContainer
+from wherry.agent.pod.runtime_config import (
     NodePodSettings,
     container_config,
     dns_settings,
     hosts_file,
     sandbox_config,
 )
-from wherry.agent.pod.isolation.security import effective_security
-from wherry.agent.pod.lifecycle.plan import StartContainer
 from wherry.agent.probe.results import ProbeCounter
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.resources.cgroups.resource_conversion import (
     container_resources,
     cpu_quota_us,
     cpu_shares,
     pod_cgroup,
 )
-from wherry.agent.resources.machine import Filesystem, ResourceSupply, parse_resolv_conf
+from wherry.agent.resources.machine_info import Filesystem, ResourceSupply, parse_resolv_conf
 from wherry.agent.runtime.config import CgroupDriver, DnsSettings
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import (

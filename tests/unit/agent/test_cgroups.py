@@ -15,8 +15,7 @@ from wherry.agent.node.orphans import OrphanCleaner
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.resources.cgroups.systemd import SystemdError
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.resources.cgroups.resource_conversion import (
     NodeLimits,
     PodCgroup,
     candidate_cgroup_paths,
@@ -24,6 +23,7 @@ from wherry.agent.resources.cgroups.values import (
     pod_cgroup,
     qos_class_cgroups,
 )
+from wherry.agent.resources.cgroups.systemd import SystemdError
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.cri.values import ContainerdConfig, cgroup_driver, configuration, features
 from wherry.agent.runtime.hollow.runtime import HollowRuntime

@@ -7,7 +7,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import user_named
 from support.objects.claims import DRIVER, devices
-from wherry.agent.plugins.watcher import PluginInfo
+from wherry.agent.plugins.registration_watcher import PluginInfo
 from wherry.agent.resources.dra.drivers import WIPE_AFTER_S, DraDrivers
 from wherry.api.kinds import RESOURCE_SLICE
 from wherry.apiserver.registry.local_api import LocalApi

@@ -22,10 +22,10 @@ from wherry.agent.node.eviction.victims import (
     rank_for_eviction,
     storage_limit_message,
 )
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.resources.machine import Filesystem, ResourceSupply
+from wherry.agent.resources.machine_info import Filesystem, ResourceSupply
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.stats.inspector import StatsInspector
 from wherry.agent.stats.model import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.agent.runtime.hollow.lifetime import (
+from wherry.agent.runtime.hollow.simulated_exit import (
     EXIT_CODE,
     OOM,
     RUN_SECONDS,

@@ -12,7 +12,6 @@ import pytest
 from support import virtual_loop
 from support.agent.hollow_bench import Bench, Json, container, play
 from wherry.agent.runtime.hollow.flags import HollowFlags
-from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.runtime.hollow.rules import (
     KIT_RULES,
     checks_references,
@@ -21,10 +20,11 @@ from wherry.agent.runtime.hollow.rules import (
     parse_rules,
 )
 from wherry.agent.runtime.hollow.rules_file import READ_S, RulesFile
+from wherry.agent.runtime.hollow.simulated_exit import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.spec.views import Pod
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP, EVENT, NODE, POD, SECRET
-from wherry.apiserver.tunnel.pod import decode_node
+from wherry.apiserver.tunnel.pod_stream_requests import decode_node
 
 WEB = {
     "name": "web-5d9c-x7k2p",

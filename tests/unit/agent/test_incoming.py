@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.agent.storage.incoming import INCOMING, IncomingTree
+from wherry.agent.storage.volume_import import INCOMING, IncomingTree
 from wherry.system.file_tree import TreeReader
 
 

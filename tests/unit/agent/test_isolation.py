@@ -4,12 +4,12 @@ import pytest
 
 from support.objects.agent import pod
 from wherry.agent.node.admission import admit
-from wherry.agent.node.objects import NodeIdentity
-from wherry.agent.pod.configure import NodePodSettings, container_config, sandbox_config
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.pod.isolation.plugin import with_isolation
 from wherry.agent.pod.isolation.security import apparmor_profile
 from wherry.agent.pod.isolation.sysctls import parse_allowed, why_forbidden
-from wherry.agent.pod.lifecycle.plan import StartContainer
+from wherry.agent.pod.lifecycle.sync_types import StartContainer
+from wherry.agent.pod.runtime_config import NodePodSettings, container_config, sandbox_config
 from wherry.agent.runtime.config import ROOT_ID_ANNOTATION, CgroupDriver, Mount
 from wherry.agent.runtime.cri.requests import container_message, sandbox_message
 from wherry.agent.runtime.interface import Image

@@ -16,15 +16,15 @@ from hypothesis import strategies as st
 from support import virtual_loop
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.logs.archive import ArchivePolicy, LogArchive
+from wherry.agent.logs.line_matching import MAX_LINE_BYTES, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.pod_metadata import build_pod_filter, pod_log_metadata
-from wherry.agent.logs.records import MAX_LINE_BYTES, Pattern, Scanner, record_time_ns
 from wherry.agent.logs.retention import ArchivedFile, files_to_remove
 from wherry.agent.logs.search import BLOCK_BYTES, LogSearch
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
-from wherry.agent.resources.machine import Filesystem, ResourceSupply
+from wherry.agent.resources.machine_info import Filesystem, ResourceSupply
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.log_files import LogFiles, rotate
 from wherry.agent.spec.views import Pod, decode_pod

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.pod.configure import NodePodSettings, dns_settings
+from wherry.agent.pod.runtime_config import NodePodSettings, dns_settings
 from wherry.agent.runtime.config import DnsSettings
 
 DEFAULT = {"dnsPolicy": "Default"}

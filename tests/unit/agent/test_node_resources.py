@@ -10,7 +10,7 @@ from support.objects.agent import pod
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.resources.allocatable import format_quantities
 from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.resources.cgroups.resource_conversion import (
     NodeLimits,
     PodCgroup,
     container_resources,
@@ -18,7 +18,7 @@ from wherry.agent.resources.cgroups.values import (
     pod_cgroup,
     qos_class_cgroups,
 )
-from wherry.agent.resources.machine import HollowMachine, hugepages
+from wherry.agent.resources.machine_info import HollowMachine, hugepages
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.spec.environment import NodeFacts, resource_value
 from wherry.agent.stats.kernel import KernelCounters

@@ -13,12 +13,12 @@ from support.waiting import eventually
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.probe.runner import LinuxProbeRunner
-from wherry.agent.runtime.cri.calls import wait_for_exit
+from wherry.agent.runtime.cri.grpc_errors import wait_for_exit
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import ExecResult
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
-from wherry.process.side_task import keep_running
+from wherry.process.task_restart import keep_running
 from wherry.wire.cri import runtime_pb2 as pb
 
 
@@ -289,7 +289,7 @@ def test_exit_during_start_is_reported_once_the_cri_shows_it() -> None:
 
 
 def test_failed_background_task_is_restarted(monkeypatch, caplog) -> None:
-    monkeypatch.setattr("wherry.process.side_task.RESTART_S", 0)
+    monkeypatch.setattr("wherry.process.task_restart.RESTART_S", 0)
     run = AsyncMock(side_effect=[KeyError("spec"), None])
     asyncio.run(keep_running(run))
     assert run.await_count == 2

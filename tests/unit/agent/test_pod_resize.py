@@ -6,15 +6,6 @@ from typing import Any
 import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
-from wherry.agent.pod.lifecycle.plan import (
-    ActionFailure,
-    KillContainer,
-    PodSnapshot,
-    RemoveContainer,
-    ResizeContainer,
-    StartContainer,
-    SyncPlan,
-)
 from wherry.agent.pod.lifecycle.resize import (
     DEFERRED_S,
     RESOURCES_ANNOTATION,
@@ -23,6 +14,15 @@ from wherry.agent.pod.lifecycle.resize import (
     resources_annotation,
 )
 from wherry.agent.pod.lifecycle.sync import sync_pod
+from wherry.agent.pod.lifecycle.sync_types import (
+    ActionFailure,
+    KillContainer,
+    PodSnapshot,
+    RemoveContainer,
+    ResizeContainer,
+    StartContainer,
+    SyncPlan,
+)
 from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, ContainerStats

@@ -8,7 +8,7 @@ import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.pod.lifecycle.plan import ActionFailure, PodSnapshot
+from wherry.agent.pod.lifecycle.sync_types import ActionFailure, PodSnapshot
 from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.views import Pod, PodStatus

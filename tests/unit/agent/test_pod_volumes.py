@@ -6,7 +6,7 @@ import pytest
 
 from support.virtual_loop import VirtualClock, run
 from wherry.agent.plugins.events import PodEvents
-from wherry.agent.pod.host import HollowPodHost
+from wherry.agent.pod.host_resources import HollowPodHost
 from wherry.agent.pod.volumes import REFRESH_S, PodVolumes
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import Sandbox

@@ -5,7 +5,7 @@ from random import Random
 
 from support.virtual_loop import VirtualClock, run
 from wherry.agent.pod.checkpoint import NoCheckpoint
-from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.configmap_secret_cache import ReferenceCache
 from wherry.agent.storage.projection import ReferencedNames
 from wherry.client.fake import FakeApi
 

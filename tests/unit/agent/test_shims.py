@@ -4,7 +4,7 @@ import contextlib
 import signal
 import subprocess
 
-from wherry.agent.runtime.cri.shims import LeakedShimCleaner
+from wherry.agent.runtime.cri.leaked_shim_cleanup import LeakedShimCleaner
 
 
 def test_only_idle_shims_of_removed_sandboxes_are_killed(tmp_path):

@@ -11,7 +11,11 @@ from hypothesis import strategies as st
 from support.objects.agent import REF, exited, has, pod, running, sandbox
 from support.search import sized
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.pod.lifecycle.plan import (
+from wherry.agent.pod.lifecycle.state import is_initialized
+from wherry.agent.pod.lifecycle.sync import (
+    sync_pod,
+)
+from wherry.agent.pod.lifecycle.sync_types import (
     Action,
     ActionFailure,
     KillContainer,
@@ -23,10 +27,6 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
     SyncPlan,
-)
-from wherry.agent.pod.lifecycle.state import is_initialized
-from wherry.agent.pod.lifecycle.sync import (
-    sync_pod,
 )
 from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, IMAGE_ANNOTATION

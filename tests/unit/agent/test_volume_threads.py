@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 
 DEAD, OTHER = Path("/mnt/nas"), Path("/mnt/disk")
 

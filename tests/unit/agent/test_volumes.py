@@ -18,15 +18,15 @@ from wherry.agent.runtime.config import ContainerConfig, Mount, SecurityConfig
 from wherry.agent.runtime.interface import HandlerFeatures, Image, RuntimeFeatures
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.views import Container, Pod
-from wherry.agent.storage import tree
+from wherry.agent.storage import directory_tree
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError, VolumeFile
 from wherry.agent.storage.runtime_mounts import (
     mount_annotations,
     mount_statuses,
     resolve_runtime_mounts,
 )
-from wherry.agent.storage.volumes import Volumes
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 from wherry.client.clock import SystemClock
@@ -287,8 +287,8 @@ def test_very_deep_directory_tree_can_be_measured_and_removed(tmp_path: Path) ->
         above.mkdir()
         top.rename(above / "below")
         above.rename(top)
-    assert tree.measure_tree(top)[1] == 1200
-    tree.remove_tree(top)
+    assert directory_tree.measure_tree(top)[1] == 1200
+    directory_tree.remove_tree(top)
     assert not top.exists()
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from support.controllers.why_reader import MemoryReader
-from wherry.alerts.cause import format_alert_text
+from wherry.alerts.alert_text import format_alert_text
 from wherry.alerts.decide import CLUSTER, AlertCause
 from wherry.alerts.scanner import scan_nodes, scan_objects
 from wherry.alerts.settings import AlertSettings
@@ -14,8 +14,8 @@ from wherry.api.errors import UnavailableError
 from wherry.api.kinds import DEPLOYMENT
 from wherry.control.explanation import BROKEN, Ref
 from wherry.explain.answer import Answer, Evidence
+from wherry.explain.problem_scan import SurveyProblem
 from wherry.explain.reader import CachedReader
-from wherry.explain.survey import SurveyProblem
 
 
 def obj(kind, name, namespace="shop", api_version="v1", **fields):

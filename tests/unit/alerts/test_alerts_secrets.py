@@ -1,6 +1,6 @@
 """Which words of a Secret are hidden in alerts."""
 
-from wherry.alerts.cause import strings_to_redact
+from wherry.alerts.alert_text import strings_to_redact
 
 
 def test_the_password_of_each_url_is_hidden():

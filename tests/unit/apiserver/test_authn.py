@@ -26,8 +26,8 @@ from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import create_ca, create_signing_key, issue
+from wherry.pki.issuer_check import ClientCaBundle
 from wherry.pki.subject import Subject
-from wherry.pki.trust import ClientCaBundle
 
 TOKENS = TokenConfig(signing_key=create_signing_key())
 CONFIG = RegistryConfig(tokens=TOKENS)

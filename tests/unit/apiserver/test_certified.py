@@ -5,7 +5,7 @@ import pytest
 from support.pki.authority import Authority
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.client_certificates import ClientCertificateVerifier
-from wherry.pki.trust import ClientCaBundle
+from wherry.pki.issuer_check import ClientCaBundle
 
 NOW = 1_790_000_000.0
 OLD = Authority("old", now_s=NOW)

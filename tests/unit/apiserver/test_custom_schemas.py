@@ -17,7 +17,7 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.formats import FORMATS
 from wherry.kinds.custom.jsonpath import syntax_error
 from wherry.kinds.custom.printer import columns_of
-from wherry.kinds.custom.resources import served_resources
+from wherry.kinds.custom.served_resources import served_resources
 from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, StructuralSchema
 from wherry.kinds.custom.validation import json_equal, validate
 from wherry.kinds.schema.type_errors import TypeCheckReport

@@ -21,13 +21,13 @@ from support.waiting import eventually
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SECRET
 from wherry.apiserver.encryption.config import EncryptionPolicy
-from wherry.apiserver.encryption.rewrite import count_stale_in_file, reencrypt_stale_objects
+from wherry.apiserver.encryption.reencryption import count_stale_in_file, reencrypt_stale_objects
 from wherry.apiserver.encryption.store import TransformingStore
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.store.kv import Put, Range, Store
 from wherry.store.memory import MemoryStore
-from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
+from wherry.store.mvcc.log_commands import MAX_COMMAND_BYTES
 
 KEY = b"/registry/secrets/a/s"
 VALUE = b'{"metadata":{"name":"s"}}'

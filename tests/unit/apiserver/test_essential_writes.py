@@ -6,7 +6,7 @@ import pytest
 
 from wherry.api import kinds
 from wherry.apiserver.cache.entry_codec import encode
-from wherry.apiserver.registry.essential_writes import is_allowed_when_store_full
+from wherry.apiserver.registry.full_store_writes import is_allowed_when_store_full
 from wherry.apiserver.rest.health import health_response
 from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import QueryParameters

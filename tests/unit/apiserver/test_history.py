@@ -25,12 +25,12 @@ from wherry.api.errors import (
 from wherry.api.history import Change
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, SECRET, Kind
 from wherry.apiserver.encryption.config import EncryptionPolicy
-from wherry.apiserver.history.block import VersionBlock, unpack_block
 from wherry.apiserver.history.database import FILE_NAME, HistoryDatabase
 from wherry.apiserver.history.flags import HistoryFlags
-from wherry.apiserver.history.keys import locate_key
 from wherry.apiserver.history.reader import HistoryReader, HistoryWindow
+from wherry.apiserver.history.recorded_keys import locate_key
 from wherry.apiserver.history.recorder import HistoryRecorder
+from wherry.apiserver.history.version_blocks import VersionBlock, unpack_block
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
@@ -40,7 +40,7 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.rotation.reencryption import check_files
 from wherry.store.kv import DeleteRange, Put
 from wherry.store.memory import MemoryStore
-from wherry.store.mvcc.entry import NOSPACE
+from wherry.store.mvcc.log_commands import NOSPACE
 
 DAY_S = 86400
 

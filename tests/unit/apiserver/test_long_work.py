@@ -17,8 +17,8 @@ from support.waiting import eventually
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import AuditRecord
+from wherry.apiserver.cpu_offload import offload_if_long
 from wherry.apiserver.filters import RequestFilters
-from wherry.apiserver.offload import offload_if_long
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN

@@ -8,7 +8,7 @@ from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ConflictError, InvalidError
 from wherry.apiserver.cache.entry_codec import EntryCodec
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.registry import deletion
+from wherry.apiserver.registry import graceful_deletion
 from wherry.apiserver.registry.read import decode_continue_token
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.query import parse_watch_options
@@ -55,7 +55,9 @@ def test_namespace_delete_precondition_failure_has_its_own_message():
 
 
 def deleted(kind, old, propagation="Orphan"):
-    return deletion.decide_deletion(kind, old, DeleteOptions(propagation=propagation), now=9).object
+    return graceful_deletion.decide_deletion(
+        kind, old, DeleteOptions(propagation=propagation), now=9
+    ).object
 
 
 def test_deleted_crd_gets_cleanup_finalizer_and_no_grace_period():

@@ -3,7 +3,7 @@
 from typing import Any
 
 from wherry.api.objects import ObjectMeta
-from wherry.apiserver.tunnel.usage_objects import node_metrics, pod_metrics
+from wherry.apiserver.tunnel.resource_metrics_objects import node_metrics, pod_metrics
 
 AT = "2026-09-21T14:13:20Z"
 

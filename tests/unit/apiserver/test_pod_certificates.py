@@ -28,7 +28,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.controllers.caches import SharedInformers
 from wherry.pki.certificates import create_ca, issue
-from wherry.pki.pod import create_request
+from wherry.pki.pod_certificate_request import create_request
 from wherry.pki.subject import Subject
 
 SIGNER = "example.com/pods"

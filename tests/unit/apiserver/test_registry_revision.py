@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from wherry.api.errors import UnavailableError
-from wherry.apiserver.registry.revision import RevisionReader
+from wherry.apiserver.registry.current_revision import RevisionReader
 from wherry.store.kv import Range, RangeResult
 from wherry.store.memory import MemoryStore
 

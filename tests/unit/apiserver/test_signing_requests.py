@@ -24,7 +24,7 @@ from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pem import certificates_error
 from wherry.pki.certificates import create_ca, create_key, issue
-from wherry.pki.node import API_CLIENT, SIGNER
+from wherry.pki.node_subjects import API_CLIENT, SIGNER
 from wherry.pki.request import create_request, parse_request
 from wherry.pki.subject import Subject
 

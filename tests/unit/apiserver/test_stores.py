@@ -11,7 +11,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.serving.stores import open_store
 from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles
-from wherry.process.reload import TlsContextReloader
+from wherry.process.certificate_reload import TlsContextReloader
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.apiserver.tunnel.outbound import OutboundBackend
+from wherry.apiserver.tunnel.webhook_https_client import OutboundBackend
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from wherry.cli.up import _temporary_context
 from wherry.client.kubeconfig import load, user_files
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 
 THEIRS = """\
 apiVersion: v1

@@ -11,8 +11,8 @@ import pytest
 from support.ports import claim_row
 from wherry.api.errors import ConfigError
 from wherry.cli.up import command
-from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, format_machine
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.preflight import check_ports, parse_endpoint, run_preflight, why_no_runtime
 from wherry.machine.process_plan import PORTS, MachineConfig, ports_from
 from wherry.machine.up.node_upkeep import finish_interrupted_renewal

@@ -10,7 +10,7 @@ import pytest
 from support import virtual_loop
 from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.api import local_path
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import NODE, POD

@@ -25,10 +25,10 @@ from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
-from wherry.apiserver.serving.certificate_names import sync_certificate_names
+from wherry.apiserver.serving.san_publisher import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.certificates import cleaner
-from wherry.controllers.certificates.policy import (
+from wherry.controllers.certificates.approval_policy import (
     CertificateOrder,
     certificate_to_issue,
     judge_node_csr,
@@ -38,14 +38,14 @@ from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.layout import ClusterHost, certificate_subjects
+from wherry.machine.pki_layout import ClusterHost, certificate_subjects
 from wherry.pki.bundle import subject_of
 from wherry.pki.certificates import certificate_hosts as hosts_of
 from wherry.pki.certificates import create_ca, create_key, identity, issue
-from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
+from wherry.pki.node_subjects import API_CLIENT, HELPERS, SIGNER, node_subject, usages
 from wherry.pki.request import certificate_matches_key, create_request, signed_by, validity
 from wherry.pki.subject import Subject
-from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.framed_connections import PeerIdentity
 from wherry.store.rpc.server import may_use_store
 
 KEY = create_key()
@@ -561,7 +561,9 @@ def test_a_client_certificate_has_all_names_of_its_request(tmp_path: Path) -> No
 
 
 def test_a_request_that_cannot_be_encoded_fails(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("wherry.controllers.certificates.policy._requested_hosts", lambda _: ("ä",))
+    monkeypatch.setattr(
+        "wherry.controllers.certificates.approval_policy._requested_hosts", lambda _: ("ä",)
+    )
     assert approved(MINIO, tmp_path, signer=SERVING).startswith("cannot sign: ")
 
 

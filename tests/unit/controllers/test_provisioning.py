@@ -16,7 +16,7 @@ from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, clai
 from support.objects.agent import ready
 from support.objects.claims import volume as volume_manifest
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.api import local_path
 from wherry.api.kinds import DEPLOYMENT, NODE, POD, SECRET, STORAGE_CLASS, VOLUME_ATTACHMENT
 from wherry.api.objects import ObjectMeta
@@ -34,8 +34,8 @@ from wherry.control.driver import Pass
 from wherry.controllers.volume.provisioning import csi_parameters
 from wherry.controllers.volume.provisioning.backend import BackendError, ProvisionRequest
 from wherry.controllers.volume.provisioning.csi import CSIBackend
-from wherry.controllers.volume.provisioning.lifecycle import Provisioner, VolumeDeleter
 from wherry.controllers.volume.provisioning.local_path import LocalPathBackend
+from wherry.controllers.volume.provisioning.volume_controllers import Provisioner, VolumeDeleter
 from wherry.controllers.volume.reclaim import is_abandoned
 
 

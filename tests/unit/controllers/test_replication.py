@@ -24,7 +24,7 @@ from wherry.controllers.replication import (
 )
 from wherry.controllers.views import ReplicaSet, ReplicationController
 from wherry.controllers.workload.ownership import adopt_and_release
-from wherry.controllers.workload.ranking import DELETION_COST
+from wherry.controllers.workload.scale_down_order import DELETION_COST
 
 COUNTED = {"observedGeneration": 1, "terminatingReplicas": 0}
 

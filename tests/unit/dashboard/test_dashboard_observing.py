@@ -5,8 +5,8 @@ import pytest
 from wherry.api.history import Change, Member, Raft
 from wherry.api.log_search import SECOND
 from wherry.dashboard.inside.call_graph import arrange_in_columns
-from wherry.dashboard.inside.causes import changes_caused_by, group_into_commands
-from wherry.dashboard.inside.elections import describe_quorum, detect_raft_events
+from wherry.dashboard.inside.raft_descriptions import describe_quorum, detect_raft_events
+from wherry.dashboard.inside.user_write_effects import changes_caused_by, group_into_commands
 from wherry.dashboard.observe.log_lines import (
     LINE_CHARACTERS,
     MAX_CHARACTERS,

@@ -5,9 +5,9 @@ import pytest
 
 from wherry.api.discovery import parse_served
 from wherry.api.kinds import CLUSTER_ROLE, DEPLOYMENT, NETWORK_POLICY, POD, Kind
-from wherry.dashboard.location import object_path, parse_location
 from wherry.dashboard.rows import health_tone, parse_columns, parse_rows, summarize_row
-from wherry.dashboard.views.kinds import plural_title
+from wherry.dashboard.urls import object_path, parse_location
+from wherry.dashboard.views.kind_list_page import plural_title
 from wherry.dashboard.views.manifest import hide_values, to_yaml
 from wherry.dashboard.views.overview import LAST_APPLIED
 from wherry.dashboard.views.ownership_tree import MAX_CHILDREN, TreeNode, build_tree

@@ -23,7 +23,7 @@ from wherry.dns.listener import AtOnce, QueryHandler
 from wherry.dns.message import build_query
 from wherry.dns.upstream import Upstream
 from wherry.host.file import MemoryFile
-from wherry.host.thread import HostError
+from wherry.host.netns_thread import HostError
 
 WEB = "web.ns.svc.cluster.local"
 

@@ -8,8 +8,8 @@ from wherry.api.kinds import POD, SERVICE
 from wherry.api.objects.service import IMPORT_LABEL, derived_name
 from wherry.control.explanation import Ref
 from wherry.explain.dispatch import explain_with_evidence
-from wherry.explain.packet import path
-from wherry.explain.survey import run_survey
+from wherry.explain.packet import connection_trace
+from wherry.explain.problem_scan import run_survey
 
 NAME, DERIVED = "web.shop.svc.clusterset.local", derived_name("web")
 CLIENT, WEB = o.running("client", "10.244.1.5", "a"), o.running("web", "10.244.2.7", "b", 8080)
@@ -76,13 +76,13 @@ FAR = imported(peer=True)
 )  # fmt: skip
 def test_path_to_an_imported_service_ends_with_the_expected_reason(objects, reason, words):
     reader = o.reader(*o.NETWORK, CLIENT, *objects)
-    last = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]
+    last = connection_trace.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]
     assert (last.reason, words in last.text) == (reason, True), last
 
 
 def test_forbidden_cluster_links_are_reported_in_the_path():
     reader = o.reader(*o.NETWORK, CLIENT, *FAR, link(), forbidden=("ClusterLink",))
-    found = path.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80)
+    found = connection_trace.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80)
     assert (found.state, found.steps[-1].reason) == ("waiting", "Forbidden")
 
 

@@ -13,7 +13,7 @@ from wherry.api.volumes import backup
 from wherry.explain.answer import walk_answers
 from wherry.explain.answer_format import format_text
 from wherry.explain.dispatch import explain_with_evidence
-from wherry.explain.survey import run_survey
+from wherry.explain.problem_scan import run_survey
 
 ON = made("ClusterRoleBinding", "wherry:backup") | {"apiVersion": "rbac.authorization.k8s.io/v1"}
 NOW = o.reader().now

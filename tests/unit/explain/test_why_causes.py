@@ -26,9 +26,9 @@ from wherry.api.times import format_time
 from wherry.explain.answer import to_json
 from wherry.explain.answer_format import format_text
 from wherry.explain.dispatch import explain_with_evidence
+from wherry.explain.problem_scan import format_survey, run_survey
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
-from wherry.explain.survey import format_survey, run_survey
 
 Json = dict[str, Any]
 BY_NAME = {kind.kind: kind for kind in (*KINDS, GATEWAY, HTTP_ROUTE)}

@@ -14,8 +14,8 @@ from wherry.explain import fix
 from wherry.explain.answer import to_json
 from wherry.explain.answer_format import format_text
 from wherry.explain.dispatch import explain_with_evidence
-from wherry.explain.pods.manifest import ContainerManifest
-from wherry.explain.survey import format_survey, run_survey
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
+from wherry.explain.problem_scan import format_survey, run_survey
 from wherry.explain.views import Pod
 
 WEB = Ref(SERVICE, "web", "shop")

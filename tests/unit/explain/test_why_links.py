@@ -10,7 +10,7 @@ from support.controllers import why_managed as m
 from support.controllers import why_objects as o
 from support.controllers.why_questions import autoscaler, ingress, job, made, service, workload
 from wherry.explain.answer_format import format_text
-from wherry.explain.survey import format_survey, run_survey
+from wherry.explain.problem_scan import format_survey, run_survey
 
 Json = dict[str, Any]
 WEB = o.running("web", "10.244.2.7", "a", 8080)

@@ -42,10 +42,10 @@ from wherry.explain.answer_format import format_text
 from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.fix import format_fix_command
 from wherry.explain.observe.container_log import pick_informative_lines, split_log_lines
-from wherry.explain.packet.path import trace_connection
+from wherry.explain.packet.connection_trace import trace_connection
+from wherry.explain.problem_scan import format_survey, run_survey
 from wherry.explain.reader import MAX_REQUESTS, CachedReader
 from wherry.explain.references import HTTP_ROUTE
-from wherry.explain.survey import format_survey, run_survey
 
 Json = dict[str, Any]
 DB = o.running("db", "10.244.2.7", "b", 8080)

@@ -14,7 +14,7 @@ from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import CONFIG_MAP, POD, SERVICE
 from wherry.cli.why import command
 from wherry.control.explanation import Ref
-from wherry.explain.packet import path
+from wherry.explain.packet import connection_trace
 from wherry.explain.packet.trace_format import format_path, parse_target, path_json
 
 Json = dict[str, Any]
@@ -26,10 +26,10 @@ FROM, TO = Ref(POD, "client", "shop"), Ref(SERVICE, "web", "shop")
 
 def follow(
     *objects: Json, to: Ref | str = TO, port: int | str = 80, forbidden: tuple[str, ...] = ()
-) -> path.ConnectionTrace:
+) -> connection_trace.ConnectionTrace:
     """Later objects replace earlier ones of their name."""
     reader = o.reader(*o.NETWORK, CLIENT, *SERVED, *objects, forbidden=forbidden)
-    return path.trace_connection(reader, FROM, to, port)
+    return connection_trace.trace_connection(reader, FROM, to, port)
 
 
 def test_working_connection_lists_every_step() -> None:

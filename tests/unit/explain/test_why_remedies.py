@@ -9,7 +9,7 @@ from support.controllers import why_objects as o
 from support.controllers.why_questions import MOUNTS, claim, made, pod, volume, workload
 from wherry.explain.answer_format import format_text
 from wherry.explain.fix import format_fix_command
-from wherry.explain.survey import run_survey
+from wherry.explain.problem_scan import run_survey
 
 Json = dict[str, Any]
 PROTECTION = "kubernetes.io/pv-protection"

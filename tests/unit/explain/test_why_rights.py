@@ -6,7 +6,7 @@ from support.controllers import why_objects as o
 from support.controllers.why_questions import made, pod
 from wherry.api.objects import ObjectMeta
 from wherry.explain.observe.rbac_denial import explain_rbac_denial
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 
 LINE = 'User "system:serviceaccount:shop:dns" cannot list resource "services" in API group "" at the cluster scope'
 

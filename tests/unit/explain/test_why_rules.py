@@ -21,7 +21,7 @@ from support.controllers.why_questions import (
 )
 from wherry.explain.answer import walk_answers
 from wherry.explain.answer_format import format_text
-from wherry.explain.survey import run_survey
+from wherry.explain.problem_scan import run_survey
 
 Json = dict[str, Any]
 WEB = o.running("web", "10.244.2.7", "a", 8080)

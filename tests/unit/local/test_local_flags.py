@@ -9,8 +9,8 @@ import pytest
 from wherry.api.errors import ConfigError
 from wherry.cli.local import create
 from wherry.local import http_proxy
+from wherry.local.container_specs import LocalClusterSpec, PublishedPort
 from wherry.local.flags import ClusterFlags, check_edit_allowed, merge_flags, read_flags_file
-from wherry.local.layout import LocalClusterSpec, PublishedPort
 from wherry.local.settings_record import (
     SettingsRecord,
     decode_settings_label,

@@ -6,7 +6,7 @@ from ipaddress import IPv4Network
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.local.layout import (
+from wherry.local.container_specs import (
     LocalClusterSpec,
     PublishedPort,
     container_addresses,

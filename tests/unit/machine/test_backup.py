@@ -20,22 +20,22 @@ from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.machine import lock
-from wherry.machine.backup.contents import LAST_START, LastStart
+from wherry.machine.backup.archive_metadata import LAST_START, LastStart
 from wherry.machine.backup.file_collection import is_input_file_key
 from wherry.machine.backup.restore_plan import first_revision
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import read_masters, write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.settings.values import Values
-from wherry.store.mvcc.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.settings.flag_merging import Values
+from wherry.store.mvcc.log_commands import NOBODY, NOSPACE, Alarm, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.inspection import inspect, replay_to_state
-from wherry.store.tools.read_only import lock_directory
+from wherry.store.tools.read_only_directory import lock_directory
 
 HOST = ClusterHost("m", "127.0.0.1")
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.machine.backup.contents import LastStart
+from wherry.machine.backup.archive_metadata import LastStart
 from wherry.machine.backup.file_collection import BackupFileCollection
 
 ALWAYS = (

@@ -11,25 +11,25 @@ from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.backup.credentials import OUTDATED
+from wherry.machine.backup.archive_metadata import LAST_START, LastStart
 from wherry.machine.backup.prepare import RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
+from wherry.machine.backup.retired_credentials import OUTDATED
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.recovery.backup_hook import send_master_archive
-from wherry.machine.step_back.stores import apply_writes
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.recovery.master_archive_hook import send_master_archive
+from wherry.machine.step_back.store_state import apply_writes
 from wherry.pki.certificates import create_signing_key
 from wherry.store import retired_keys
 from wherry.store.kv import Put
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
+from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.wal_format import read_wal_meta
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.tools.inspection import inspect
-from wherry.store.tools.read_only import ReadOnlyDirectory
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory
 
 HOSTS = (ClusterHost("m", "127.0.0.1"), ClusterHost("m2", "127.0.0.2"))
 

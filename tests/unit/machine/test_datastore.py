@@ -7,7 +7,7 @@ import pytest
 from wherry.api.errors import ConfigError
 from wherry.machine.process_plan import plan_processes
 from wherry.machine.settings.flags import build_settings, parse_up_arguments
-from wherry.machine.settings.machine import machine_of
+from wherry.machine.settings.machine_config import machine_of
 from wherry.machine.status.etcd import EtcdMemberStatus, EtcdStatus, etcd_rows
 from wherry.machine.status.rows import Severity
 

@@ -10,8 +10,8 @@ from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.install import file_templates
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.settings.flags import build_settings
-from wherry.machine.settings.machine import machine_of
-from wherry.machine.shared.handover import SHARED, collect_handover_files, parse_handover
+from wherry.machine.settings.machine_config import machine_of
+from wherry.machine.shared.inherited_settings import SHARED, collect_handover_files, parse_handover
 
 OLD, NEW = "docker.io/library/haproxy:2.6", "docker.io/library/haproxy:3.0"
 WITH_IMAGE = [

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.peer_check import peer_problem
+from wherry.machine.pki_layout import ClusterHost
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
 from wherry.store.rpc.probe import ProbedStore, ProbeFailure

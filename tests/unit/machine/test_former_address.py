@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from wherry.apiserver.serving.certificate_names import is_from_earlier_address
+from wherry.apiserver.serving.san_publisher import is_from_earlier_address
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.pki.certificates import certificate_hosts
 
 NOW_S = 1.8e9

@@ -8,12 +8,12 @@ import pytest
 
 from support.agent import oci_image
 from wherry.api.errors import ConfigError
-from wherry.machine.image_archive import (
+from wherry.machine.image_archive_index import read_images
+from wherry.machine.image_upload import (
     append_to_archive,
     importable_archive,
     platform_mismatch_error,
 )
-from wherry.machine.image_index import read_images
 
 
 def test_the_index_of_a_copy_lists_only_the_saved_platform(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.machine.certificates.validity_watch import keep_certificates_issued
 from wherry.machine.init import ClusterInitOptions, initialise_cluster, parse_host, parse_sans
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.pki.certificates import LEAF_DAYS, RENEW_DAYS, certificate_hosts, identity
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles, client_context, server_context

@@ -11,11 +11,11 @@ from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.cli.init import command
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.join.join_token import find_pinned_ca, parse_token
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.pki_layout import ClusterHost
+from wherry.pki.issuer_check import ClientCaBundle, parse_certificates
 from wherry.pki.request import certificate_matches_key
-from wherry.pki.trust import ClientCaBundle, parse_certificates
 
 NOW_S = 1_790_000_000.0
 DAY_S = 86_400.0

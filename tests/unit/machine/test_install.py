@@ -17,20 +17,19 @@ from wherry.cli import install, up
 from wherry.host.ruleset import parse_save
 from wherry.kinds.schema import descriptions
 from wherry.machine import preflight
-from wherry.machine.backup.contents import LastStart
+from wherry.machine.backup.archive_metadata import LastStart
 from wherry.machine.default_directory import installed_directory
 from wherry.machine.install import (
     file_templates,
-    filter_rules,
     firewall,
+    leftover_netfilter_rules,
     legacy_provisioning,
     packages,
     paths,
-    software,
+    virtualenv,
 )
 from wherry.machine.install import steps as do
 from wherry.machine.install.checks import run_preflight_checks
-from wherry.machine.install.commands import run
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import (
     DesiredInstallation,
@@ -41,13 +40,14 @@ from wherry.machine.install.facts import (
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.record import InstalledNode, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
+from wherry.machine.install.system_commands import run
+from wherry.machine.settings.flag_merging import format_settings, merge_given_flags
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.install_settings import (
     settings_from_manual_start,
     with_install_defaults,
 )
-from wherry.machine.settings.values import format_settings, merge_given_flags
-from wherry.process.config import parse_flags
+from wherry.process.flags_from_yaml import parse_flags
 from wherry.store.tools import recovery, rejoin
 
 GIB = 1 << 30
@@ -352,7 +352,7 @@ def test_only_our_chains_are_removed(podman) -> None:
     actual, expected, others = FakeIptables(), FakeIptables(), ["podman"] * podman
     actual.take(saved := table("wherry", *others, overlay=True))
     expected.take(table(*others))
-    for text in filter_rules.iptables_removal_input(parse_save(saved)):
+    for text in leftover_netfilter_rules.iptables_removal_input(parse_save(saved)):
         actual.take(text)
     assert actual.chains == expected.chains
 
@@ -369,7 +369,7 @@ def test_empty_nft_tables_are_removed_unless_preexisting_or_filtering() -> None:
         "table inet mine {\n}\n"
         f"table ip wherry-dns {{\n{chain('in', 'drop')}}}\n"
     )
-    assert filter_rules.leftover_nft_objects(
+    assert leftover_netfilter_rules.leftover_nft_objects(
         ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]
     ) == [
         "table ip wherry-dns",
@@ -387,10 +387,10 @@ def test_settings_are_rolled_back_if_the_service_fails_to_start() -> None:
 
 @pytest.mark.release
 def test_installed_copy_is_self_contained_and_includes_extras(tmp_path) -> None:
-    found = software.plan_software_copy()
+    found = virtualenv.plan_software_copy()
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
-    software.create_environment(replace(found, directory=tmp_path / "copy"), print)
+    virtualenv.create_environment(replace(found, directory=tmp_path / "copy"), print)
     script = f"from {descriptions.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
     file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
     assert Path(file).is_relative_to(tmp_path)

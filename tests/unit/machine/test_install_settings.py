@@ -16,7 +16,7 @@ from wherry.api.errors import ConfigError
 from wherry.cli import up
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.machine import addons, lock, ports
-from wherry.machine.backup.contents import LastStart
+from wherry.machine.backup.archive_metadata import LastStart
 from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.file_ownership import other_files, own_files
@@ -26,13 +26,13 @@ from wherry.machine.install.desired_state import desired_installation as wanted_
 from wherry.machine.install.facts import Installed, MachineFacts, SoftwareEnvironment
 from wherry.machine.install.record import Record
 from wherry.machine.install.removal import plan_removal
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.settings.files import merge_machine_yaml
 from wherry.machine.settings.flags import parse_up_arguments
-from wherry.machine.up.address import choose_address
+from wherry.machine.up.address_detection import choose_address
 
 JOINED = """\
 # Written by 'wherry join'
@@ -142,7 +142,7 @@ def test_only_the_remedy_module_advises_starting_wherry_up():
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Constant) and advises.search(str(node.value))
     }
-    assert found == {"remedy.py"}
+    assert found == {"remedy_messages.py"}
 
 
 def test_data_dir_that_ran_real_containers_refuses_a_hollow_start(tmp_path):

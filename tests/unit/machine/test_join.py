@@ -16,15 +16,15 @@ from wherry.machine.join.cluster_info import parse_cluster_info
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint, find_pinned_ca, parse_token
 from wherry.machine.join.node import JoinNode
 from wherry.machine.join.rest_client import ApiServerAddress, parse_address
-from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     JoinedMachine,
     format_machine,
     grpc_endpoints,
     parse_machine,
 )
+from wherry.machine.pki_layout import ClusterHost
 from wherry.pki.certificates import create_ca, identity
-from wherry.pki.node import node_certificate_subjects
+from wherry.pki.node_subjects import node_certificate_subjects
 from wherry.pki.request import certificate_matches_key, signed_by
 
 N1 = ClusterHost("n1", "10.0.0.11")

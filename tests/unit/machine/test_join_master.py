@@ -15,9 +15,9 @@ from wherry.machine.join.join_token import JoinToken
 from wherry.machine.join.master import JoinMaster
 from wherry.machine.join.master_files import PUBLIC, encrypt_files
 from wherry.machine.join.new_token import token_secret
-from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import JoinedMachine, parse_machine
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.pki_layout import ClusterHost
 from wherry.pki.certificates import identity
 from wherry.pki.request import certificate_matches_key, signed_by
 from wherry.store.members.membership import MemberInfo

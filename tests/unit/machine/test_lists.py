@@ -1,7 +1,7 @@
 """The files from which a machine's processes read the masters' addresses."""
 
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_address_files
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
 
 

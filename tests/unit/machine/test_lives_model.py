@@ -7,8 +7,8 @@ import pytest
 from support.lives.model import KEY, UNKNOWN, Fact, Kind, StepBack, allowed_values, parse_plan
 from support.lives.owner import Step, ViolationError
 from support.lives.search import Life, shrink
-from wherry.machine.step_back.plan import Consequence, PlanEffect, PlanTopic, StepBackPlan
-from wherry.machine.step_back.report import format_plan
+from wherry.machine.step_back.consequences import Consequence, PlanEffect, PlanTopic, StepBackPlan
+from wherry.machine.step_back.plan_format import format_plan
 
 SECRET, BOB = Fact(Kind.SECRET, "s1"), Fact(Kind.USER_TOKEN, "bob-1")
 ADMIN, FENCE = Fact(Kind.CERTIFICATE, "c1"), Fact(Kind.FENCE, "blog")

@@ -8,9 +8,8 @@ import pytest
 
 from support import virtual_loop
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.masters.member import StoreMembership
+from wherry.machine.masters.learner_promotion import StoreMembership
 from wherry.machine.masters.membership import (
     MemberStatus,
     StartingMasters,
@@ -20,6 +19,7 @@ from wherry.machine.masters.membership import (
     why_not_join,
     why_unhealthy,
 )
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, ports_from
 from wherry.store.members.membership import (
     NOT_IN_SYNC,

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import (
     PORTS,
     MachineConfig,

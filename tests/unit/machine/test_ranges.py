@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.preflight import check_ranges
 from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, ClusterRanges

@@ -11,15 +11,15 @@ from support.store.files import write_member
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.cli import install
 from wherry.client.clock import SystemClock
-from wherry.machine.backup import contents
+from wherry.machine.backup import archive_metadata
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.data_directory import ARCHIVE_FOLDER
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts, SoftwareEnvironment
-from wherry.machine.layout import ClusterHost
-from wherry.machine.recovery.backup_hook import send_master_archive
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
+from wherry.machine.recovery.master_archive_hook import send_master_archive
 from wherry.machine.recovery.master_restore import needs_store_restore
 
 HOST = ClusterHost("m", "127.0.0.1")
@@ -32,8 +32,8 @@ RECOVERY = RecoveryFile(
 def master(tmp_path):
     initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=1_800_000_000)
     write_member(tmp_path / "store", count=9, snapshot_at=5)
-    start = contents.LastStart({"name": "m", "address": HOST.address}, str(tmp_path), "/")
-    (tmp_path / contents.LAST_START).write_bytes(msgspec.json.encode(start))
+    start = archive_metadata.LastStart({"name": "m", "address": HOST.address}, str(tmp_path), "/")
+    (tmp_path / archive_metadata.LAST_START).write_bytes(msgspec.json.encode(start))
     return tmp_path
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from support.objects.agent import pod
 from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.plugins.rehearsal import RehearsalGate
+from wherry.agent.plugins.recovery_rehearsal_gate import RehearsalGate
 from wherry.api.errors import ConfigError
 from wherry.api.volumes.backup import POD_LABEL
 from wherry.api.volumes.rehearsal import MARKER, NAMESPACES

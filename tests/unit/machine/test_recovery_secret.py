@@ -3,8 +3,8 @@
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.volumes.backup import NAMESPACE, VOLUMES_SECRET
+from wherry.machine.recovery.backup_secrets import read_secret, write_secrets
 from wherry.machine.recovery.file import RecoveryFile
-from wherry.machine.recovery.secret import read_secret, write_secrets
 
 
 def at(location: str, access: dict[str, str]) -> RecoveryFile:

@@ -7,7 +7,7 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.machine import addons
-from wherry.machine.remedy import (
+from wherry.machine.remedy_messages import (
     MachineService,
     RestartMachine,
     SetFlags,
@@ -15,8 +15,8 @@ from wherry.machine.remedy import (
     StartMachine,
     StopMachine,
 )
+from wherry.machine.settings.flag_merging import merge_given_flags
 from wherry.machine.settings.flags import build_settings, parse_up_arguments
-from wherry.machine.settings.values import merge_given_flags
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from support.waiting import eventually
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer, renewal_time_s
 from wherry.pki.certificates import issue
-from wherry.pki.node import NODES, node_certificate_subjects
+from wherry.pki.node_subjects import NODES, node_certificate_subjects
 from wherry.pki.request import certificate_matches_key, validity
 
 DAY_S = 86_400.0

@@ -22,13 +22,12 @@ from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import ca_fingerprint, parse_token
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig
-from wherry.machine.rotation.files import RECORD, apply_step_to_master, create_credential
+from wherry.machine.rotation.credential_files import RECORD, apply_step_to_master, create_credential
 from wherry.machine.rotation.master import MasterRotation
-from wherry.machine.rotation.processes import refuse_external_credential_files
-from wherry.machine.rotation.records import STATE, RotationRecords
-from wherry.machine.rotation.sealing import (
+from wherry.machine.rotation.process_restarts import refuse_external_credential_files
+from wherry.machine.rotation.signing_and_encryption import (
     create_private_key,
     seal,
     sign,
@@ -49,6 +48,7 @@ from wherry.machine.rotation.steps import (
     next_for_nodes,
     nodes_allowed_to_act,
 )
+from wherry.machine.rotation.stored_state import STATE, RotationRecords
 from wherry.machine.up.prepare import prepare_machine
 from wherry.pki.bundle import issued_by, split_pem_bundle, subject_of
 from wherry.pki.certificates import create_ca

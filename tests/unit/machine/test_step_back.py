@@ -15,23 +15,23 @@ from wherry.machine import addons
 from wherry.machine.data_directory import SAVED
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.shared.settings import EncryptionKey, EncryptionRule
-from wherry.machine.step_back.features import BY_SETTING, FEATURES
-from wherry.machine.step_back.plan import (
+from wherry.machine.step_back.consequences import (
     ENFORCE,
     Refusal,
     RefusalReason,
     StepBackPlan,
     plan_step_back,
 )
-from wherry.machine.step_back.report import format_plan, raise_refusal
-from wherry.machine.step_back.revocations import keys_to_report, revocations
-from wherry.machine.step_back.state import (
+from wherry.machine.step_back.plan_format import format_plan, raise_refusal
+from wherry.machine.step_back.plan_inputs import (
     ClusterState,
     RestoreEnvironment,
     StoreState,
     summarize_object,
 )
-from wherry.machine.step_back.stores import edit_store
+from wherry.machine.step_back.revocations import keys_to_report, revocations
+from wherry.machine.step_back.stateful_features import BY_SETTING, FEATURES
+from wherry.machine.step_back.store_state import edit_store
 
 BLOG = {"namespaces/blog": stored()}
 FENCED = {"namespaces/blog": stored(labels={"wherry.io/fenced": "true"})}
@@ -171,7 +171,7 @@ def test_every_stored_setting_is_in_the_feature_table():
     }
     for column, names in actual.items():
         declared = [name for each in FEATURES for name in getattr(each, column).split()]
-        assert sorted(declared) == sorted(names), "see machine/step_back/features.py"
+        assert sorted(declared) == sorted(names), "see machine/step_back/stateful_features.py"
 
 
 @pytest.mark.parametrize("revision", released.ALL[2:])

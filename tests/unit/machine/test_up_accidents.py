@@ -16,19 +16,19 @@ from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.cli import join
 from wherry.machine.certificates.validity_watch import keep_certificates_issued, why_not_valid
-from wherry.machine.disk import RetriedWrite, retry_until_writable
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
-from wherry.machine.layout import ClusterHost
 from wherry.machine.lock import LockHolder, current_holder, lock_data_directory
 from wherry.machine.machine_file import JoinedMachine, format_machine
+from wherry.machine.machine_name import resolve_machine_name
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.own_name import resolve_machine_name
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.preflight import check_master_files, why_no_address
 from wherry.machine.problems import diff_problems
 from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.settings.flags import build_settings, parse_up_arguments
-from wherry.machine.settings.machine import machine_of
+from wherry.machine.settings.machine_config import machine_of
+from wherry.machine.unwritable_disk import RetriedWrite, retry_until_writable
 from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0

@@ -19,8 +19,8 @@ from wherry.machine.install.facts import (
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.readiness import FAILING_S, ReadinessTracker, ReadinessVerdict
 from wherry.machine.install.record import Record, digest
-from wherry.machine.layout import ClusterHost
-from wherry.store.mvcc import entry, snapshot
+from wherry.machine.pki_layout import ClusterHost
+from wherry.store.mvcc import log_commands, snapshot
 from wherry.store.raft import wal_format as log_record
 from wherry.store.raft.snapshot import MAGIC
 from wherry.system.release import DATA_FORMAT
@@ -142,7 +142,7 @@ def test_a_rollback_keeps_the_snapshot_from_before_the_upgrade() -> None:
 
 def test_the_data_format_is_raised_with_the_stores_formats() -> None:
     """If this fails, earlier releases cannot read the store: raise DATA_FORMAT, too."""
-    formats = (log_record.FORMAT, snapshot.FORMAT, MAGIC, len(get_args(entry.Command)))
+    formats = (log_record.FORMAT, snapshot.FORMAT, MAGIC, len(get_args(log_commands.Command)))
     assert (DATA_FORMAT, formats) == (1, (1, 1, b"wherry snapshot 1\n", 9))
 
 

@@ -21,8 +21,8 @@ from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.api.times import parse_time
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain
-from wherry.host.thread import HostError
 from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import ForwardingTables
 from wherry.overlay.lease_cache import OverlayConfig

@@ -4,7 +4,7 @@ import pytest
 
 from support.pki.authority import Authority
 from wherry.pki.certificates import BACKDATE_S
-from wherry.pki.trust import ClientCaBundle, parse_certificates
+from wherry.pki.issuer_check import ClientCaBundle, parse_certificates
 
 NOW = 1_790_000_000.0
 ROOT = Authority("root", now_s=NOW)

@@ -7,7 +7,7 @@ import click
 import pytest
 
 from wherry.process.command import process_command
-from wherry.process.config import parse_flags
+from wherry.process.flags_from_yaml import parse_flags
 
 
 @process_command("test")

@@ -23,7 +23,7 @@ from wherry.scheduler.config.configuration import (
     read_document,
 )
 from wherry.scheduler.config.profiles import profiles_of
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 POLICY = """\
 apiVersion: audit.k8s.io/v1

@@ -14,7 +14,7 @@ from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, identity, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.process.reload import TlsContextReloader
+from wherry.process.certificate_reload import TlsContextReloader
 
 NOW_S = SystemClock().now()
 CA = create_ca("ca", now_s=NOW_S)

@@ -8,8 +8,8 @@ import pytest
 
 from support.network.fakes import FakeConntrack
 from support.virtual_loop import VirtualClock, run
-from wherry.host.thread import HostError
-from wherry.proxy.lost_masters import LostMasterDisconnector
+from wherry.host.netns_thread import HostError
+from wherry.proxy.lost_master_connections import LostMasterDisconnector
 from wherry.proxy.service_port import ServiceBackend, ServicePortal
 from wherry.proxy.stale_conntrack import Flow
 from wherry.proxy.syn_ack import syn_ack

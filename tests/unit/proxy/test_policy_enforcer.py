@@ -15,9 +15,9 @@ from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
+from wherry.host.netns_thread import HostError
 from wherry.host.nft import delete_table_script
 from wherry.host.policy_request import ENFORCED, PolicyRequest
-from wherry.host.thread import HostError
 from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
 from wherry.proxy.policy.render import TABLE
 

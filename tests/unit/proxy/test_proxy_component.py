@@ -18,9 +18,9 @@ from wherry.api.errors import UnavailableError
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain
-from wherry.host.thread import HostError
-from wherry.proxy.balancer.candidates import CandidateIpTracker
+from wherry.proxy.balancer.announceable_ips import CandidateIpTracker
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.proxier import IptablesProxier
 from wherry.proxy.iptables.render import chain_name

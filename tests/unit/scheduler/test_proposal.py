@@ -10,8 +10,8 @@ from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, Unschedulable, schedule
-from wherry.scheduler.explain.obstacle import find_obstacles
-from wherry.scheduler.explain.proposal import propose_changes
+from wherry.scheduler.explain.minimal_change_search import propose_changes
+from wherry.scheduler.explain.rejection_details import find_obstacles
 from wherry.scheduler.explain.verdicts import node_verdicts
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 

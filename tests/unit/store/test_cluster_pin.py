@@ -20,7 +20,7 @@ from wherry.store.members.join import request_admission
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, read_pin, write_pin
-from wherry.store.rpc.net import Connection
+from wherry.store.rpc.framed_connections import Connection
 from wherry.store.rpc.peer import Welcome
 from wherry.store.tools import rejoin
 

@@ -14,7 +14,7 @@ from wherry.store.raft.divergence import (
 )
 from wherry.store.raft.entry import NOOP, Entry
 from wherry.store.rpc.peer import Hello
-from wherry.store.tools.diverged import diverged_directory_warning
+from wherry.store.tools.diverged_directory import diverged_directory_warning
 
 
 def members(voters: str, learners: str = "", removed: str = "") -> MemberConfiguration:

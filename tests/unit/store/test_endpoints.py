@@ -6,7 +6,7 @@ from pathlib import Path
 from support import virtual_loop
 from wherry.client.endpoints import format_endpoints
 from wherry.store.rpc.channel import StoreEndpoints
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 LOCAL = "unix:///run/store.sock"
 

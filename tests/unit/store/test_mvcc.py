@@ -22,7 +22,7 @@ from wherry.store.kv import (
     Range,
     RangeResult,
 )
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.log_commands import (
     NOBODY,
     Command,
     CommandOrigin,

@@ -17,7 +17,7 @@ from wherry.store.kv import (
     PutResult,
     Range,
 )
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.log_commands import (
     FUTURE_REVISION,
     KEY_NOT_FOUND,
     LEASE_NOT_FOUND,

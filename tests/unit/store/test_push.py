@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from support.virtual_loop import run
 from wherry.store.kv import Put, WatchBatch
-from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction_command
+from wherry.store.mvcc.log_commands import NOBODY, Compact, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import WatchHub
 from wherry.store.rpc import messages

@@ -13,9 +13,9 @@ from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.reload import EVERY_S
+from wherry.process.certificate_reload import EVERY_S
 from wherry.store.rpc.certificate_reload import CertificateReloader, reload_certificates_forever
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.rpc.peer_trust import PeerTrust
 
 NOW_S = SystemClock().now()

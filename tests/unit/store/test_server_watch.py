@@ -8,13 +8,13 @@ from support.virtual_loop import VirtualClock, run
 from support.waiting import eventually
 from wherry.store.kv import Put
 from wherry.store.members.membership import MemberConfiguration
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
+from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Message
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
-from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.framed_connections import PeerIdentity
 from wherry.store.rpc.server import ClientConnection, StoreServer
 
 HIGH_WATER_BYTES = 1 << 20

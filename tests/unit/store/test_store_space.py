@@ -12,7 +12,7 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.kv import DeleteRange, NestedTxn, NoSpaceError, Op, Put, Range
 from wherry.store.mvcc.compaction import CompactionPolicy
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.log_commands import (
     NOBODY,
     NOSPACE,
     CommandOrigin,
@@ -24,6 +24,7 @@ from wherry.store.mvcc.entry import (
     encode_command,
     transaction_command,
 )
+from wherry.store.quota.disk_space_monitor import memory_limit_bytes
 from wherry.store.quota.space import (
     ESSENTIAL,
     Quota,
@@ -33,7 +34,6 @@ from wherry.store.quota.space import (
     default_quota,
     member_disk_problem,
 )
-from wherry.store.quota.upkeep import memory_limit_bytes
 from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.rpc.client import StoreClient
 

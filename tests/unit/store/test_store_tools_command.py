@@ -10,7 +10,7 @@ from support.ports import claim
 from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
-from wherry.store.tools.read_only import lock_directory
+from wherry.store.tools.read_only_directory import lock_directory
 
 
 def run(*arguments: str | Path, answer: str = "") -> Result:

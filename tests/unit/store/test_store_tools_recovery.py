@@ -8,18 +8,17 @@ from typing import Any
 
 import pytest
 
+from support import ROOT
 from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.store.kv import CompactedError, Range
 from wherry.store.members import membership
-from wherry.store.mvcc.entry import Registered
+from wherry.store.mvcc.log_commands import Registered
 from wherry.store.raft.disk import CorruptError, DirectoryDisk
 from wherry.store.raft.wal import CONFIGURATION, Wal
 from wherry.store.rpc.peer import Welcome
 from wherry.store.tools import recovery
-from wherry.store.tools.inspection import inspect, replay_to_state
-from wherry.store.tools.read_only import lock_directory
-from wherry.store.tools.rebuild import (
+from wherry.store.tools.data_directory_builder import (
     NewClusterConfig,
     SourceState,
     build_directory,
@@ -27,6 +26,8 @@ from wherry.store.tools.rebuild import (
     restore,
     swap_directories,
 )
+from wherry.store.tools.inspection import inspect, replay_to_state
+from wherry.store.tools.read_only_directory import lock_directory
 from wherry.store.tools.recovery import Survivor, choose_survivor, summarize_survivor
 from wherry.store.tools.rejoin import reset_directory
 
@@ -228,14 +229,14 @@ class Killer:
 
 STEPS = {
     "recover",
-    "build",
-    "exchange",
+    "build_directory",
+    "swap_directories",
     "put_in_place",
     "write",
     "finish",
     "reset",
     "save_vote",
-    "_roll",
+    "_roll_segment",
 }
 
 
@@ -253,6 +254,11 @@ def run_killed(path: Path, after: int) -> bool:
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     assert code in (0, 9)
     return code == 0
+
+
+def test_the_functions_in_which_a_recovery_is_killed_exist() -> None:
+    source = "".join(path.read_text() for path in (ROOT / "master/wherry/store").rglob("*.py"))
+    assert [name for name in STEPS if f"def {name}(" not in source] == []
 
 
 def test_a_recovery_killed_at_any_line_is_finished_by_running_it_again(tmp_path: Path) -> None:

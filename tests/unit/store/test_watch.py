@@ -6,9 +6,9 @@ import pytest
 
 from support.virtual_loop import run
 from wherry.store.kv import CompactedError, Put, WatchBatch
-from wherry.store.mvcc.entry import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.keyspace import GrantedLease
 from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import MAX_BATCH_EVENTS, WatchHub
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.system.extras import (
+from wherry.system.pip_extras import (
     Installation,
     Tool,
     detect_installation,

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.system.text import decode, read_text
+from wherry.system.text_decoding import decode, read_text
 
 TEXT = "# ワーカー\nname: büro\n"
 

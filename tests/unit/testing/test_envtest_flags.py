@@ -7,7 +7,7 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.testing.envtest.arguments import translate
-from wherry.testing.envtest.programs import envtest_variables, write_programs
+from wherry.testing.envtest.launcher_scripts import envtest_variables, write_programs
 
 KNOWN = ("secure-port", "enable-admission-plugins", "bind-address")
 DEFAULTS = translate([], KNOWN)

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from wherry.api.errors import ConfigError
+from wherry.testing.faults.active_faults import FaultRule, FaultSchedule, WatchHold
 from wherry.testing.faults.end_state import (
     classify_change,
     deleted_object_keys,
@@ -14,9 +15,8 @@ from wherry.testing.faults.end_state import (
     nondeterministic_fields,
 )
 from wherry.testing.faults.fault import ApiCall, Effect, Fault, WriteEffect, parse_fault
+from wherry.testing.faults.generated_values_check import find_shared_value_mismatches
 from wherry.testing.faults.plan import RunOutcome, plan_faults, replay_command
-from wherry.testing.faults.schedule import FaultRule, FaultSchedule, WatchHold
-from wherry.testing.faults.shared_values import find_shared_value_mismatches
 from wherry.testing.faults.verdict import find_regressions
 
 CREATE = ApiCall("create", "secrets", "default", "web")

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from wherry.testing.loop import REAL, ClusterLoop
+from wherry.testing.virtual_time_loop import REAL, ClusterLoop
 
 DAY_S = 86_400
 

@@ -6,8 +6,8 @@ from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 from wherry.api.volumes import backup
 from wherry.control.explanation import Ref
-from wherry.undo.claims import BackupSource, LostData, RetainedVolume, data_source
-from wherry.undo.consent import describe_widened_access
+from wherry.undo.pvc_data_source import BackupSource, LostData, RetainedVolume, data_source
+from wherry.undo.risky_steps import describe_widened_access
 
 MESH = Kind("security.istio.io", "v1", "AuthorizationPolicy", "authorizationpolicies")
 ENFORCE = "pod-security.kubernetes.io/enforce"

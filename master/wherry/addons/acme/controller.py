@@ -17,7 +17,13 @@ from typing import Any, Final
 import msgspec
 
 from wherry.addons.acme import cert_manager, issuer, lego
-from wherry.addons.acme.decide import (
+from wherry.addons.acme.desired_certificates import (
+    Ingress,
+    collect_desired_certificates,
+    collect_host_claims,
+    hosts_by_fenced_namespace,
+)
+from wherry.addons.acme.order_decision import (
     ISSUER_NAME,
     SERVER,
     AcmeOrder,
@@ -27,12 +33,6 @@ from wherry.addons.acme.decide import (
     decide_order,
     next_order_s,
     record_order_attempt,
-)
-from wherry.addons.acme.desired_certificates import (
-    Ingress,
-    collect_desired_certificates,
-    collect_host_claims,
-    hosts_by_fenced_namespace,
 )
 from wherry.api import Json, kinds
 from wherry.api.clock import Clock

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from wherry.addons.acme.decide import AcmeOrder
+from wherry.addons.acme.order_decision import AcmeOrder
 from wherry.api.errors import WherryError
-from wherry.system import confine
+from wherry.system import chroot_exec
 from wherry.system.jail import HOME, proxy_environment, system_ca_bundle, temporary_jail
 
 _DEADLINE_S: Final = 1800
@@ -77,7 +77,7 @@ async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
             place.add_file(_AUTHORITIES, system_ca_bundle() + acme.ca_bundle)
             place.add_file(f"{home}/keys/{acme.email}.key", order.issuer.account.pem)
             if not os.geteuid():  # lego writes account.json there
-                os.chown(f"{place.root}{home}", confine.USER, confine.USER)
+                os.chown(f"{place.root}{home}", chroot_exec.USER, chroot_exec.USER)
             async with asyncio.timeout(_DEADLINE_S):
                 status = await place.run(list(_lego_arguments(order)), variables)
             if status:

@@ -5,7 +5,7 @@ from random import Random
 
 from wherry.addons.acme import cert_manager, lego
 from wherry.addons.acme.controller import Controller
-from wherry.addons.acme.decide import Secret, failing_certificate_line
+from wherry.addons.acme.order_decision import Secret, failing_certificate_line
 from wherry.api.clock import Clock
 from wherry.api.kinds import SECRET
 from wherry.api.objects.acme import CHALLENGES, MANAGED_CERTIFICATE, ManagedCertificate

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The script of the pod that copies one directory; pods.py passes it as the container's command.
+# The script of the pod that copies one directory; copy_pods.py passes it as the container's command.
 # Its arguments are restic's flags for the repository. It needs only busybox, jq and restic.
 #
 #   STEP     /data is            what it does
@@ -10,7 +10,7 @@
 #   fetch    the volume          restores SNAPSHOT into .wherry-restore
 #   swap     the volume          moves the volume's files to .wherry-restore/NAME, and those in
 #
-# It ends with a report in the termination message, which is `Report` of pods.py as JSON.
+# It ends with a report in the termination message, which is `Report` of copy_pods.py as JSON.
 # Only tests set ROOT.
 # shellcheck disable=SC2016  # jq and awk have variables of their own
 set -eu

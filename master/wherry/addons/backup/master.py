@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup import jobs, schedule, task_queue
-from wherry.addons.backup.catalogue import snapshot_status_entries
-from wherry.addons.backup.pods import BackupPodRunner
+from wherry.addons.backup import periodic_jobs, schedule, task_queue
+from wherry.addons.backup.backup_runs import snapshot_status_entries
+from wherry.addons.backup.copy_pods import BackupPodRunner
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
@@ -81,7 +81,7 @@ async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> N
     master.health.add_problem("backup-location", report.location_problem)
     master.health.add_problem("backup-claims", report.claims_problem)
     master.health.add_problem("backup-databases", report.databases_problem)
-    for job in () if report.rehearses else jobs.JOBS:
+    for job in () if report.rehearses else periodic_jobs.JOBS:
         master.health.add_problem(f"backup-{job}", partial(report.job_problem, job))
     async with asyncio.TaskGroup() as group:
         group.create_task(report.claims.run())
@@ -163,9 +163,11 @@ class BackupHealth:
             if (each.reason == "LiveDatabaseCopy") == databases
         ]
 
-    def job_problem(self, job: jobs.Job) -> str | None:
+    def job_problem(self, job: periodic_jobs.Job) -> str | None:
         """Return a line for `wherry status` if the backup `job` failed or is overdue, or None."""
-        return jobs.job_status_line(job, _cached_data(self.state), self._clock.now()) or None
+        return (
+            periodic_jobs.job_status_line(job, _cached_data(self.state), self._clock.now()) or None
+        )
 
 
 def _cached_data(informer: Informer[DataObject]) -> dict[str, str]:
@@ -233,8 +235,8 @@ class Controller:
             return Result(again_s=_PAUSE_S)
         world, now = self._cluster_snapshot(), env.now
         unfinished = {task.metadata.uid: task for task in world.tasks.values() if not task.ended}
-        job = next((name for name in jobs.JOBS if name in env.running), "")
-        blocked = jobs.BLOCKS.get(job, ())
+        job = next((name for name in periodic_jobs.JOBS if name in env.running), "")
+        blocked = periodic_jobs.BLOCKS.get(job, ())
         actions: list[Action] = [Cancel(uid) for uid in env.running - {job, *unfinished}]
         if "Restore" in blocked and any(t.spec.action == "Restore" for t in unfinished.values()):
             actions.append(Cancel(job))
@@ -276,7 +278,7 @@ class Controller:
         busy = bool(actions or copying or self._pods.unfinished_pods())
         if job_runs:
             return actions
-        if due := jobs.due_jobs(world, _cached_data(self._state), night, now, busy=busy):
+        if due := periodic_jobs.due_jobs(world, _cached_data(self._state), night, now, busy=busy):
             actions.append(Run(due[0], partial(self._job_result, due[0])))
         elif settings.verify and not busy:
             actions += schedule.verification_tasks(world, night, now)
@@ -363,15 +365,15 @@ class Controller:
         failure, record = await self._run_job("archive")
         after.append(record)
         if failure:
-            failed.append(f"{jobs.JOBS['archive']}: {failure}")
+            failed.append(f"{periodic_jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))
         return f"saved {len(claims)} PVC(s) and the masters' archive"
 
-    async def _job_result(self, job: jobs.Job) -> Result:
+    async def _job_result(self, job: periodic_jobs.Job) -> Result:
         return Result([(await self._run_job(job))[1]], again_s=0)
 
-    async def _run_job(self, job: jobs.Job) -> tuple[str, Apply]:
+    async def _run_job(self, job: periodic_jobs.Job) -> tuple[str, Apply]:
         """Run a job; return its error or "", and its record for the add-on's ConfigMap."""
         async with self._job_lock:
             begun, failure = self._clock.now(), ""
@@ -381,17 +383,17 @@ class Controller:
                 )
                 if job == "archive":
                     await masters.run("unlock", deadline_s=LIST_S)
-                    await jobs.save_archive(masters, self._master)
+                    await periodic_jobs.save_archive(masters, self._master)
                 elif job == "prune":
-                    await jobs.prune_repositories(
+                    await periodic_jobs.prune_repositories(
                         volumes, masters, self._report.read_schedule().retention, begun
                     )
                 else:
-                    await jobs.check_repositories(volumes, masters, begun)
+                    await periodic_jobs.check_repositories(volumes, masters, begun)
             except (WherryError, OSError, ValueError) as error:
-                log.warning("%s: %s", jobs.JOBS[job], error)
+                log.warning("%s: %s", periodic_jobs.JOBS[job], error)
                 failure = str(error)
-        data = jobs.record_job_outcome(
+        data = periodic_jobs.record_job_outcome(
             job, _cached_data(self._state), failure, begun, self._clock.now()
         )
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": backup.STATE}}

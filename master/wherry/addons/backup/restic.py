@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from wherry.addons.backup.catalogue import ResticSnapshot
+from wherry.addons.backup.backup_runs import ResticSnapshot
 from wherry.api.errors import WherryError
 
 FILES: Final = ("ca.crt", "ssh-key", "known_hosts")

@@ -20,8 +20,8 @@ from typing import Final
 
 import orjson
 
-from wherry.addons.backup.catalogue import BackupRun, ResticSnapshot
-from wherry.addons.backup.pods import DAMAGED, ScriptReport
+from wherry.addons.backup.backup_runs import BackupRun, ResticSnapshot
+from wherry.addons.backup.copy_pods import DAMAGED, ScriptReport
 from wherry.addons.backup.save import RECORD, claim_manifest
 from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import (

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup.pods import UNREADABLE, ScriptReport
+from wherry.addons.backup.copy_pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import COMMAND, TaskError, why_not_backed_up

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from wherry.addons.backup.catalogue import Retention
+from wherry.addons.backup.backup_runs import Retention
 from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, why_not_backed_up
 from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind

@@ -9,8 +9,8 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.addons.backup.catalogue import BackupRun, ResticSnapshot, group_into_runs
-from wherry.addons.backup.pods import BackupPodRunner, CopyStep, PodOutcome, ScriptReport
+from wherry.addons.backup.backup_runs import BackupRun, ResticSnapshot, group_into_runs
+from wherry.addons.backup.copy_pods import BackupPodRunner, CopyStep, PodOutcome, ScriptReport
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.views import BackupClusterView, TaskError, is_node_ready
 from wherry.api.clock import Clock

@@ -2,8 +2,8 @@
 
 import contextlib
 
-from wherry.addons.backup.catalogue import BackupRun
-from wherry.addons.backup.pods import DAMAGED
+from wherry.addons.backup.backup_runs import BackupRun
+from wherry.addons.backup.copy_pods import DAMAGED
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.restore import choose_node, describe_damaged_files
 from wherry.addons.backup.save import RECORD

@@ -16,7 +16,7 @@ from typing import Final
 
 from wherry.addons.helm.inputs import AUTHORITIES, REGISTRY_CONFIG
 from wherry.addons.helm.views import BlockedError
-from wherry.system import confine
+from wherry.system import chroot_exec
 from wherry.system.jail import HOME, Jail, proxy_environment, system_ca_bundle, temporary_jail
 
 KUBECONFIG: Final = "kubeconfig"
@@ -74,7 +74,7 @@ class Helm:
                 status = await self._jail.run(arguments, self._environment, stdin)
         except TimeoutError:
             raise HelmError(f"helm {arguments[0]} has not ended within {deadline_s:g} s") from None
-        if status == confine.FAILED:
+        if status == chroot_exec.FAILED:
             raise BlockedError(
                 "CannotConfine",
                 f"{self._program} cannot run in a chroot ({_read_error_message(err)}): it must be linked "

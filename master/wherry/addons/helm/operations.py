@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from wherry.addons.helm import api_server_choice, inputs, release
-from wherry.addons.helm.account import ServiceAccountClient
+from wherry.addons.helm import api_server_choice, inputs, release_records
 from wherry.addons.helm.helm_cli import KUBECONFIG, Helm, HelmError, sandboxed_helm
 from wherry.addons.helm.inputs import HelmInputs
-from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.release_records import ReleaseRecord
+from wherry.addons.helm.service_account_client import ServiceAccountClient
 from wherry.addons.helm.views import BlockedError, HelmChartSpec
 from wherry.api.kinds import CONFIG_MAP, SECRET
 
@@ -90,7 +90,7 @@ class ReleaseOperations:
 
     async def _read_crds(self, *arguments: str) -> dict[str, dict[str, Any]]:
         # Megabytes of YAML must not delay the renewal of the Lease.
-        return await asyncio.to_thread(release.parse_crds, await self.helm.run(*arguments))
+        return await asyncio.to_thread(release_records.parse_crds, await self.helm.run(*arguments))
 
     async def _download_chart(self) -> str:
         spec, required = self.account.chart.spec, self.account.read_required_data
@@ -115,7 +115,7 @@ class ReleaseOperations:
         self, verb: str, given: HelmInputs, archive: str, *flags: str
     ) -> None:
         chart = self.account.chart
-        labels = f"{release.DIGEST}={given.digest},{release.OWNER}={chart.metadata.namespace}"
+        labels = f"{release_records.DIGEST}={given.digest},{release_records.OWNER}={chart.metadata.namespace}"
         arguments = [*flags, *given.values, *given.apply, f"--labels={labels}"]
         if chart.spec.take_ownership:
             arguments.append("--take-ownership")

@@ -1,4 +1,4 @@
-"""Reconciles one HelmChart: reads live, takes the step that `decide.py` chooses, and reports.
+"""Reconciles one HelmChart: reads live, takes the step that `next_operation.py` chooses, and reports.
 
 The condition Ready says where the release stands and what comes next; Failed has the last error.
 """
@@ -12,9 +12,10 @@ import msgspec
 import orjson
 from msgspec.structs import replace
 
-from wherry.addons.helm import inputs, observe
-from wherry.addons.helm.account import ServiceAccountClient, service_account_client
-from wherry.addons.helm.decide import (
+from wherry.addons.helm import inputs, release_readiness
+from wherry.addons.helm.helm_cli import HelmError
+from wherry.addons.helm.inputs import HelmInputs
+from wherry.addons.helm.next_operation import (
     DesiredRelease,
     ReleaseStep,
     decide_release_step,
@@ -23,10 +24,9 @@ from wherry.addons.helm.decide import (
     last_deployed_revision,
     readiness_recheck_s,
 )
-from wherry.addons.helm.helm_cli import HelmError
-from wherry.addons.helm.inputs import HelmInputs
 from wherry.addons.helm.operations import deadline_s, open_operations
-from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.release_records import ReleaseRecord
+from wherry.addons.helm.service_account_client import ServiceAccountClient, service_account_client
 from wherry.addons.helm.views import (
     HELM_CHART,
     HELM_CHART_CONFIG,
@@ -136,7 +136,7 @@ class ChartReconciliation:
             if (
                 repeats
                 and unfinished
-                and (hook := await observe.find_running_hook(account, unfinished))
+                and (hook := await release_readiness.find_running_hook(account, unfinished))
             ):
                 return await self._wait_for_hook(hook, unfinished, status)
             if step in (ReleaseStep.INSTALL, ReleaseStep.UPGRADE, ReleaseStep.ROLLBACK):
@@ -182,7 +182,9 @@ class ChartReconciliation:
     ) -> tuple[str, float]:
         """Return a text on a revision's unready objects ("" if none), and seconds to recheck."""
         only_workloads = inputs.judges_only_workloads(self._chart)
-        found = await observe.list_unready_objects(account, record, only_workloads=only_workloads)
+        found = await release_readiness.list_unready_objects(
+            account, record, only_workloads=only_workloads
+        )
         if (more := len(found) - _NAMED_PROBLEMS) > 0:
             found[_NAMED_PROBLEMS:] = [f"and {more} more"]
         age_s = self._clock.now() - record.revision.changed_s

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import input_validation
 from wherry.addons.ingress.foreign_annotations import PREFIX
 
 T = TypeVar("T")
@@ -53,9 +53,11 @@ class AnnotationReader:
 
     def parse_boolean(self, name: str, *, default: bool = False) -> bool:
         """Parse the boolean annotation `name`; return `default` if it is absent or invalid."""
-        return self(name, syntax.parse_boolean, default)
+        return self(name, input_validation.parse_boolean, default)
 
 
 def choice_parser(*words: str) -> Callable[[str], str]:
     """Return a parser of annotation values that accepts only `words`, ignoring case."""
-    return lambda text: syntax.require_match(text.lower(), "|".join(words), " or ".join(words))
+    return lambda text: input_validation.require_match(
+        text.lower(), "|".join(words), " or ".join(words)
+    )

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import nginx_variables, pattern, syntax
+from wherry.addons.ingress import input_validation, nginx_variables, path_regex
 from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_parser
 from wherry.addons.ingress.authentication import parse_basic_auth, parse_forward_auth
 from wherry.addons.ingress.cluster_view import IngressClusterView
@@ -84,7 +84,7 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
     ssl_redirect = take.parse_boolean(
         "ssl-redirect", default=foreign.may_redirect and not foreign.http_only
     )
-    app_root = take("app-root", syntax.validate_redirect_target, "")
+    app_root = take("app-root", input_validation.validate_redirect_target, "")
     try:
         action = _apply_redirects(
             take,
@@ -115,9 +115,9 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
 
 
 def _unsupported_annotations(left: Mapping[str, str]) -> list[str]:
-    if syntax.is_off(left.get("auth-tls-verify-client") or "on"):
+    if input_validation.is_off(left.get("auth-tls-verify-client") or "on"):
         left = {name: value for name, value in left.items() if not name.startswith("auth-tls-")}
-    asked = (name for name, value in sorted(left.items()) if not syntax.is_off(value))
+    asked = (name for name, value in sorted(left.items()) if not input_validation.is_off(value))
     return [f"{PREFIX}{name} is not supported" for name in asked if _PROTECTING.fullmatch(name)]
 
 
@@ -129,14 +129,18 @@ def _apply_access_control(
     cluster: IngressClusterView,
 ) -> RoutingAction:
     newer = bool(take.left.get("allowlist-source-range"))
-    older = take.parse_strictly("whitelist-source-range", syntax.parse_cidrs, (), needed=not newer)
+    older = take.parse_strictly(
+        "whitelist-source-range", input_validation.parse_cidrs, (), needed=not newer
+    )
     return replace(
         action,
-        https_only=take.parse_strictly("force-ssl-redirect", syntax.parse_boolean, default=False),
-        allow=take.parse_strictly(
-            "allowlist-source-range", syntax.parse_cidrs, older, needed=not older
+        https_only=take.parse_strictly(
+            "force-ssl-redirect", input_validation.parse_boolean, default=False
         ),
-        deny=take.parse_strictly("denylist-source-range", syntax.parse_cidrs, ()),
+        allow=take.parse_strictly(
+            "allowlist-source-range", input_validation.parse_cidrs, older, needed=not older
+        ),
+        deny=take.parse_strictly("denylist-source-range", input_validation.parse_cidrs, ()),
         requests_per_s=take.parse_strictly("limit-rps", _parse_integer, 0),
         requests_per_min=take.parse_strictly("limit-rpm", _parse_integer, 0),
         requests_at_once=take.parse_strictly("limit-connections", _parse_integer, 0),
@@ -153,14 +157,14 @@ def _parse_proxy_settings(take: AnnotationReader) -> RoutingAction:
     silence_s = max(take(f"proxy-{way}-timeout", _parse_seconds, 0) for way in ("read", "send"))
     headers = {
         "Host": take("upstream-vhost", _parse_host_and_port, ""),
-        "X-Forwarded-Prefix": take("x-forwarded-prefix", syntax.validate_single_line, ""),
+        "X-Forwarded-Prefix": take("x-forwarded-prefix", input_validation.validate_single_line, ""),
     }
     return RoutingAction(
         body_bytes=take("proxy-body-size", _parse_size, 0),
         header_bytes=min(take("proxy-buffer-size", _parse_size, 0), MAX_HEADER_BYTES),
         cors=_parse_cors(take) if take.parse_boolean("enable-cors") else None,
         request_headers=_set_header_changes(headers),
-        cookie=take("session-cookie-name", syntax.validate_field_name, "INGRESSCOOKIE")
+        cookie=take("session-cookie-name", input_validation.validate_field_name, "INGRESSCOOKIE")
         if sticky
         else "",
         tls=protocol.endswith("s"),
@@ -177,7 +181,9 @@ def _apply_redirects(take: AnnotationReader, action: RoutingAction) -> RoutingAc
     """
     rewrite, redirect = take.parse_strictly("rewrite-target", _parse_rewrite_target, (None, None))
     for kind, usual in (("permanent", 301), ("temporal", 302)):
-        if location := take.parse_strictly(f"{kind}-redirect", syntax.validate_redirect_target, ""):
+        if location := take.parse_strictly(
+            f"{kind}-redirect", input_validation.validate_redirect_target, ""
+        ):
             code = take(f"{kind}-redirect-code", _parse_redirect_code, usual)
             rewrite, redirect = None, Redirect(code=code, location=location)
     return replace(action, rewrite=rewrite, redirect=redirect)
@@ -189,7 +195,7 @@ def _parse_rewrite_target(text: str) -> tuple[UrlRewrite | None, Redirect | None
     The rewrite's pattern is left empty for the caller to fill in.
     """
     spelled = nginx_variables.normalize_variables(
-        syntax.require_match(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
+        input_validation.require_match(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
     )
     origin = re.match(r"(?:https?|\$\{scheme\})://(?:\$\{(?:http_)?host\}|[\w.:\[\]-])+", spelled)
     if not origin and re.match(r"[\w${}]+://", spelled):
@@ -222,18 +228,18 @@ def _parse_cors(take: AnnotationReader) -> Cors | None:
 
 
 def _parse_cors_origins(text: str) -> str:
-    origins = syntax.split_list(_parse_one_line(text))
+    origins = input_validation.split_list(_parse_one_line(text))
     patterns = (re.escape(each).replace(r"\*", "[a-zA-Z0-9-]+", 1) for each in origins)
-    return "" if "*" in origins else pattern.validate_regex(f"(?:{'|'.join(patterns)})$")
+    return "" if "*" in origins else path_regex.validate_regex(f"(?:{'|'.join(patterns)})$")
 
 
 def _parse_canary(take: AnnotationReader) -> Canary:
     total = take("canary-weight-total", _parse_integer, 100) or 100
     below = min(ALL, ALL * take("canary-weight", _parse_integer, 0) // total)
-    header = take("canary-by-header", syntax.validate_field_name, "")
+    header = take("canary-by-header", input_validation.validate_field_name, "")
     if not header:
         return Canary(below, None, None)
-    if value := take("canary-by-header-value", syntax.validate_single_line, ""):
+    if value := take("canary-by-header-value", input_validation.validate_single_line, ""):
         return Canary(below, FieldMatch(header, value), None)
     return Canary(below, FieldMatch(header, "always"), FieldMatch(header, "never"))
 
@@ -243,11 +249,11 @@ def _set_header_changes(headers: Mapping[str, str]) -> tuple[HeaderChange, ...]:
 
 
 def _parse_one_line(text: str) -> str:
-    return syntax.validate_single_line(" ".join(text.split()))
+    return input_validation.validate_single_line(" ".join(text.split()))
 
 
 def _parse_host_and_port(text: str) -> str:
-    return syntax.require_match(text, r"[\w.:\[\]-]+", "a host without variables")
+    return input_validation.require_match(text, r"[\w.:\[\]-]+", "a host without variables")
 
 
 def _parse_integer(text: str) -> int:
@@ -255,7 +261,9 @@ def _parse_integer(text: str) -> int:
 
     ingress-nginx takes a negative limit as no limit, and HAProxy counts in 32 bits.
     """
-    return max(0, min(int(syntax.require_match(text, r"[+-]?\d{1,19}", "a number")), 10**8))
+    return max(
+        0, min(int(input_validation.require_match(text, r"[+-]?\d{1,19}", "a number")), 10**8)
+    )
 
 
 def _parse_redirect_code(text: str) -> int:
@@ -267,5 +275,7 @@ def _parse_seconds(text: str) -> int:
 
 
 def _parse_size(text: str) -> int:
-    size = syntax.require_match(text.lower(), r"\d{1,15}b?|\d{1,9}[kmg]", "a size such as 8m")
+    size = input_validation.require_match(
+        text.lower(), r"\d{1,15}b?|\d{1,9}[kmg]", "a size such as 8m"
+    )
     return int(size.rstrip("bkmg")) << {"k": 10, "m": 20, "g": 30}.get(size[-1], 0)

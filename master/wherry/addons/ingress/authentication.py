@@ -4,7 +4,7 @@ import re
 from typing import Final
 from urllib.parse import parse_qs, urlsplit
 
-from wherry.addons.ingress import nginx_variables, secret, syntax
+from wherry.addons.ingress import input_validation, nginx_variables, secret_parsing
 from wherry.addons.ingress.annotation_reader import AnnotationReader, choice_parser
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.routing_table import HTTP, HTTPS, BasicAuth, ForwardAuth, RoutingAction
@@ -35,9 +35,9 @@ def parse_basic_auth(
         return None
     take.parse_strictly("auth-secret-type", choice_parser("auth-file"), "")
     name = take.parse_strictly("auth-secret", str, "").removeprefix(f"{namespace}/")
-    realm = take("auth-realm", syntax.validate_single_line, "Authentication Required")
+    realm = take("auth-realm", input_validation.validate_single_line, "Authentication Required")
     quoted = re.sub(r'["\\]', r"\\\g<0>", realm)
-    return BasicAuth(quoted, cluster.read_secret(namespace, name, secret.parse_htpasswd))
+    return BasicAuth(quoted, cluster.read_secret(namespace, name, secret_parsing.parse_htpasswd))
 
 
 def parse_forward_auth(
@@ -50,16 +50,18 @@ def parse_forward_auth(
     """
 
     def resolve_auth_url(text: str) -> tuple[str, str, RoutingAction]:
-        return _resolve_auth_server(syntax.validate_url(text), namespace, host, cluster)
+        return _resolve_auth_server(input_validation.validate_url(text), namespace, host, cluster)
 
     server = take.parse_strictly("auth-url", resolve_auth_url, None, needed=True)
     if server is None:
         return None
     authority, path, to = server
-    returning = take("auth-request-redirect", syntax.validate_redirect_target, "${request_uri}")
+    returning = take(
+        "auth-request-redirect", input_validation.validate_redirect_target, "${request_uri}"
+    )
     headers = _HEADERS | {"x-auth-request-redirect": returning}
     headers |= take.parse_strictly("auth-snippet", _parse_auth_snippet, dict[str, str]())
-    parameter = take("auth-signin-redirect-param", syntax.validate_field_name, "rd")
+    parameter = take("auth-signin-redirect-param", input_validation.validate_field_name, "rd")
     return ForwardAuth(
         to=to,
         host=headers.pop("host", authority),
@@ -68,7 +70,7 @@ def parse_forward_auth(
         headers=tuple(headers.items()),
         response_headers=take.parse_strictly("auth-response-headers", _parse_header_names, ()),
         signin=_signin_url_with_return(
-            take("auth-signin", syntax.validate_redirect_target, ""), parameter
+            take("auth-signin", input_validation.validate_redirect_target, ""), parameter
         ),
     )
 
@@ -103,8 +105,10 @@ def _parse_auth_snippet(text: str) -> dict[str, str]:
     if _SET_HEADER.sub("", code).strip():
         raise ValueError("only proxy_set_header is supported")
     return {
-        syntax.validate_changeable_header(name.lower()): nginx_variables.normalize_variables(
-            value and syntax.validate_single_line(value)
+        input_validation.validate_changeable_header(
+            name.lower()
+        ): nginx_variables.normalize_variables(
+            value and input_validation.validate_single_line(value)
         )
         for name, _, value in _SET_HEADER.findall(code)
     }
@@ -115,9 +119,12 @@ def _parse_http_method(text: str) -> str:
 
 
 def _parse_header_names(text: str) -> tuple[str, ...]:
-    listed = syntax.require_match(text, r"[\s\S]{1,1000}", "a list of at most 1,000 characters")
+    listed = input_validation.require_match(
+        text, r"[\s\S]{1,1000}", "a list of at most 1,000 characters"
+    )
     return tuple(
-        syntax.validate_changeable_header(each.lower()) for each in syntax.split_list(listed)
+        input_validation.validate_changeable_header(each.lower())
+        for each in input_validation.split_list(listed)
     )
 
 

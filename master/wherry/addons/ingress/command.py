@@ -11,7 +11,7 @@ from typing import Annotated
 from wherry.addons.ingress.cluster_view import NAME
 from wherry.addons.ingress.controller import Controller
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
-from wherry.addons.ingress.haproxy.local import DRAIN_S, LocalHaproxy
+from wherry.addons.ingress.haproxy.in_pod_runner import DRAIN_S, LocalHaproxy
 from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.routing_table import HTTP, HTTPS, STATUS_PORT
 from wherry.api.clock import Clock

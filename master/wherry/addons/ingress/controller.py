@@ -13,9 +13,9 @@ from typing import Final
 
 from wherry.addons.ingress import views
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE, IngressClusterView
-from wherry.addons.ingress.plan import build_routing_plan
 from wherry.addons.ingress.publisher import DEFINITIONS, StatusPublisher
 from wherry.addons.ingress.routing_table import Entry, Table
+from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.addons.ingress.status import ServedPlan
 from wherry.api import kinds
 from wherry.api.clock import Clock

@@ -8,7 +8,7 @@ import re
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import input_validation
 
 FORBIDDEN: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe80::/10")
 """Linux delivers connections for the unspecified addresses to loopback."""
@@ -22,11 +22,11 @@ def validate_host(host: str) -> str:
     """
     host = host.lower().removesuffix(".")
     try:
-        address = ip_address(syntax.require_match(host, r"[\da-f.:]+", "an address"))
+        address = ip_address(input_validation.require_match(host, r"[\da-f.:]+", "an address"))
     except ValueError:
-        last = syntax.require_match(syntax.validate_host(host), r"[^*]+", "a host name").rpartition(
-            "."
-        )[2]
+        last = input_validation.require_match(
+            input_validation.validate_host(host), r"[^*]+", "a host name"
+        ).rpartition(".")[2]
         if re.fullmatch(r"\d+|0x[\da-f]*", last):  # inet_aton reads 127.1 and 0x7f000001
             raise ValueError(f"{host!r} is neither a host name nor an address") from None
         forbidden = last == "localhost"

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import input_validation
 from wherry.addons.ingress.routing_table import PathType
 
 PREFIX: Final = "nginx.ingress.kubernetes.io/"
@@ -55,7 +55,7 @@ def parse_foreign(annotations: Mapping[str, str]) -> ForeignAnnotations:
         named, value = _FOREIGN.fullmatch(key), text.strip()
         if named is None or key.startswith(PREFIX):
             continue
-        name, off = named[1], syntax.is_off(value)
+        name, off = named[1], input_validation.is_off(value)
         if annotations.get(PREFIX + name, "").strip() == value != "":
             continue  # charts write one setting for several controllers
         if _TO_HTTPS.fullmatch(name):
@@ -64,7 +64,7 @@ def parse_foreign(annotations: Mapping[str, str]) -> ForeignAnnotations:
         elif name == "allow-http":
             found.https_only |= bool(value) and off
         elif _ENTRY_POINTS.fullmatch(name):
-            _apply_entry_points(found, key, set(syntax.split_list(value)))
+            _apply_entry_points(found, key, set(input_validation.split_list(value)))
         elif name == "router.pathmatcher":
             found.implementation_specific = _MATCHERS.get(value)
         elif _PROTECTING.search(name) and (not off or (not value and "list" in name)):

@@ -6,7 +6,7 @@ oldest listener on it; 80 is always HTTP and 443 HTTPS.
 
 from dataclasses import dataclass, field
 
-from wherry.addons.ingress import secret, syntax
+from wherry.addons.ingress import input_validation, secret_parsing
 from wherry.addons.ingress.cluster_view import IngressClusterView, oldest_first
 from wherry.addons.ingress.routing_table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
 from wherry.addons.ingress.views import CONTROLLER
@@ -135,9 +135,9 @@ def _add_certificates(
             )
         try:
             pem = cluster.read_secret(
-                ref.namespace or meta.namespace, ref.name, secret.parse_tls_secret
+                ref.namespace or meta.namespace, ref.name, secret_parsing.parse_tls_secret
             )
-            host = syntax.validate_host(spec.hostname)
+            host = input_validation.validate_host(spec.hostname)
         except ValueError as error:
             return ConditionProblem("InvalidCertificateRef", str(error))
         found.append(Certificate(f"Gateway/{meta.key}", spec.port, host, pem))

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from wherry.addons.ingress import pattern, secret, syntax
+from wherry.addons.ingress import input_validation, path_regex, secret_parsing
 from wherry.addons.ingress.annotations import AnnotationOptions, Canary, parse_options
 from wherry.addons.ingress.cluster_view import (
     IngressClusterView,
@@ -162,9 +162,11 @@ def _add_certificates(result: TranslatedIngress, cluster: IngressClusterView) ->
             break
         try:
             if tls.secret_name:
-                pem = cluster.read_secret(namespace, tls.secret_name, secret.parse_tls_secret)
+                pem = cluster.read_secret(
+                    namespace, tls.secret_name, secret_parsing.parse_tls_secret
+                )
                 result.certificates += [
-                    Certificate(result.owner_name, HTTPS, syntax.validate_host(each), pem)
+                    Certificate(result.owner_name, HTTPS, input_validation.validate_host(each), pem)
                     for each in hosts
                 ]
         except ValueError as error:
@@ -201,7 +203,7 @@ def _rules_for_path(
 ) -> Iterator[Rule]:
     action, routes = options.action, []
     try:
-        syntax.validate_host(place.host)
+        input_validation.validate_host(place.host)
     except ValueError as error:
         result.warnings.append(("InvalidRule", str(error)))
         return
@@ -211,7 +213,7 @@ def _rules_for_path(
         result.warnings.append(("InvalidRule", str(error)))
         if not action.restricts_access:
             return
-        match, action = _subtree_match(place.host, pattern.literal_prefix(place.path)), _CLOSED
+        match, action = _subtree_match(place.host, path_regex.literal_prefix(place.path)), _CLOSED
     if options.ssl_redirect and place.host and _is_tls_host(place.host, secured):
         action = replace(action, https_only=True)
     # As `no-auth-locations` of ingress-nginx. A rewrite would lead to another path of the backend.
@@ -243,7 +245,7 @@ def _path_match(place: RequestMatch, kind: str, options: AnnotationOptions) -> R
     )
     if kind == "ImplementationSpecific":
         path_type = options.foreign.implementation_specific or path_type
-    path = validate_route_path(path_type, syntax.validate_single_line(place.path))
+    path = validate_route_path(path_type, input_validation.validate_single_line(place.path))
     return replace(
         place,
         path_type=path_type,

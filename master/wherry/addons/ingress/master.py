@@ -22,8 +22,8 @@ from wherry.addons.ingress.haproxy.archive import (
     pack_config_archive,
 )
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.mesh_sidecar import SidecarController
 from wherry.addons.ingress.routing_table import Certificate, Entry, Rule, Table
-from wherry.addons.ingress.sidecar import SidecarController
 from wherry.addons.ingress.views import Secret, SecretData
 from wherry.api.clock import Clock
 from wherry.api.kinds import DAEMON_SET, SECRET

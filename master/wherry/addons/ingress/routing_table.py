@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from wherry.addons.ingress import pattern
+from wherry.addons.ingress import path_regex
 
 HTTP: Final = 80
 HTTPS: Final = 443
@@ -66,7 +66,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
         one_label: Whether `*` is one label, as in an Ingress, or any number, as in Gateway API.
         except_hosts: The hostnames of more specific listeners, which do not match.
         path_type: A prefix counts by path elements; `regex-prefix` ignores case, as ingress-nginx.
-        path: A checked regular expression, or else in canonical spelling (`pattern.py`).
+        path: A checked regular expression, or else in canonical spelling (`path_regex.py`).
         below: For traffic splits: the request's random number (under `ALL`) must be less.
         session: The request must have a valid token of this session.
         fallback: The rule is a default backend, and comes after the others of its host.
@@ -275,17 +275,17 @@ def validate_route_path(path_type: PathType, text: str) -> str:
         ValueError: `text` is an unsupported regular expression, or has an escaped NUL.
     """
     return (
-        pattern.validate_regex(text)
+        path_regex.validate_regex(text)
         if path_type.startswith("regex")
-        else pattern.normalize_path(text)
+        else path_regex.normalize_path(text)
     )
 
 
 def path_pattern(match: RequestMatch) -> str:
     """Return a regular expression, to be anchored at the start, for the paths of `match`."""
     if match.path_type == "exact":
-        return f"{pattern.escape_path_as_regex(match.path)}$"
+        return f"{path_regex.escape_path_as_regex(match.path)}$"
     if match.path_type == "prefix":
-        return f"{pattern.escape_path_as_regex(match.path.rstrip('/'))}(/.*)?$"
-    decoded = pattern.regex_for_decoded_path(match.path)
+        return f"{path_regex.escape_path_as_regex(match.path.rstrip('/'))}(/.*)?$"
+    decoded = path_regex.regex_for_decoded_path(match.path)
     return f"(?:{decoded})$" if match.path_type == "regex" else f"(?i:{decoded})"

@@ -8,9 +8,9 @@ import msgspec
 
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
-from wherry.addons.ingress.plan import RoutingPlan
 from wherry.addons.ingress.routes.http_route import RouteState
 from wherry.addons.ingress.routing_table import STANDARD_PORTS, Entry, Port
+from wherry.addons.ingress.routing_table_builder import RoutingPlan
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api import Json
 from wherry.api.conditions import transition_time

@@ -11,7 +11,7 @@ own, with only those rules that can match it. All other ports share one pair.
 from collections.abc import Iterator
 from typing import Final
 
-from wherry.addons.mesh import envoy
+from wherry.addons.mesh import shared_envoy_config
 from wherry.addons.mesh.object_index import ObjectIndex
 from wherry.addons.mesh.security_policy import PodAuthentication, PodAuthorization
 from wherry.addons.mesh.settings import MeshOptions, parse_mesh_options
@@ -49,7 +49,7 @@ def inbound_ports(objects: ObjectIndex, pod: MeshPod) -> dict[int, bool]:
                 target = port.target_port or port.port
                 number = named.get(target) if isinstance(target, str) else target
                 if number and port.protocol == "TCP":
-                    found[number] = found.get(number, False) or envoy.is_http(port)
+                    found[number] = found.get(number, False) or shared_envoy_config.is_http(port)
     return found
 
 
@@ -86,7 +86,7 @@ def build_pod_resources(objects: ObjectIndex, pod: MeshPod) -> Iterator[tuple[st
     bind: Json = {"source_address": {"address": _OWN_SOURCE[4], "port_value": 0}}
     if has_ipv6:
         bind["extra_source_addresses"] = [{"address": {"address": _OWN_SOURCE[6], "port_value": 0}}]
-    yield CLUSTER, envoy.original_dst_cluster(INBOUND, upstream_bind_config=bind)
+    yield CLUSTER, shared_envoy_config.original_dst_cluster(INBOUND, upstream_bind_config=bind)
     yield ROUTES, _inbound_routes(for_http)
 
 
@@ -102,7 +102,7 @@ def _filter_chains(
         return [{"filter_chain_match": match}]
     secure: Json = {
         "filters": filters,
-        "transport_socket": envoy.server_tls(callers),
+        "transport_socket": shared_envoy_config.server_tls(callers),
         "transport_socket_connect_timeout": "15s",  # or a plain client waits for a greeting for ever
     }
     other = secure if strict or callers else {"filters": filters}
@@ -131,7 +131,7 @@ def _build_listeners(
         "traffic_direction": "OUTBOUND",
         "use_original_dst": True,  # hands a connection to the listener of its destination, if any
         "filter_chains": [{"filter_chain_match": {"destination_port": mesh.OUTBOUND_PORT}}],
-        "default_filter_chain": {"filters": [envoy.tcp_proxy_filter(PASSTHROUGH, PASSTHROUGH)]},
+        "default_filter_chain": {"filters": [shared_envoy_config.tcp_proxy_filter(PASSTHROUGH, PASSTHROUGH)]},
     }  # fmt: skip
 
 
@@ -145,7 +145,7 @@ def _tcp_filters(policies: PodAuthorization) -> list[Json]:
         )
         for action, rules in policies.rules.items()
     ]
-    return [*checks, envoy.tcp_proxy_filter(INBOUND, INBOUND)]
+    return [*checks, shared_envoy_config.tcp_proxy_filter(INBOUND, INBOUND)]
 
 
 def _http_filter(settings: MeshOptions, *, exact_paths: bool) -> Json:
@@ -158,13 +158,13 @@ def _http_filter(settings: MeshOptions, *, exact_paths: bool) -> Json:
     refused = {"response_flag_filter": {"flags": ["UF"]}}
     cut = [
         {"response_flag_filter": {"flags": ["UC"]}},
-        {"header_filter": {"header": envoy.REPEATABLE}},
+        {"header_filter": {"header": shared_envoy_config.REPEATABLE}},
     ]
     mapper = {
         "filter": {"or_filter": {"filters": [refused, {"and_filter": {"filters": cut}}]}},
-        "headers_to_add": [{"header": {"key": envoy.RETRY_HEADER, "value": "1"}}],
+        "headers_to_add": [{"header": {"key": shared_envoy_config.RETRY_HEADER, "value": "1"}}],
     }
-    return envoy.http_connection_manager(
+    return shared_envoy_config.http_connection_manager(
         INBOUND,
         INBOUND,
         settings,
@@ -187,4 +187,6 @@ def _inbound_routes(policies: PodAuthorization) -> Json:
     }
     retry = {"retry_on": "reset-before-request", "num_retries": 2}
     action = {"cluster": INBOUND, "timeout": "0s", "retry_policy": retry}
-    return envoy.route_table(INBOUND, [{"match": {"prefix": "/"}, "route": action}], checks)
+    return shared_envoy_config.route_table(
+        INBOUND, [{"match": {"prefix": "/"}, "route": action}], checks
+    )

@@ -3,8 +3,8 @@
 import asyncio
 from random import Random
 
+from wherry.addons.mesh.crd_installer import KEY, MeshCrdController, is_real_istio_installed
 from wherry.addons.mesh.identity import controllers as identity
-from wherry.addons.mesh.istio import KEY, MeshCrdController, is_real_istio_installed
 from wherry.addons.mesh.pilot import Pilot
 from wherry.api import mesh
 from wherry.api.clock import Clock

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
-from wherry.addons.mesh import envoy, inbound
+from wherry.addons.mesh import inbound, shared_envoy_config
 from wherry.addons.mesh.object_index import ObjectIndex
 from wherry.addons.mesh.routes import route_parts, selection
 from wherry.addons.mesh.routes.route_parts import RouteTarget
@@ -60,7 +60,7 @@ def _service_port_listeners(objects: ObjectIndex, service: Service, port: Servic
     sticky = service.spec.session_affinity == "ClientIP"
     if (routes := selection.routes_for_port(objects, service, port)) is None:
         by_client: list[Json] = [{"source_ip": {}}] if sticky else []
-        handler = envoy.tcp_proxy_filter(
+        handler = shared_envoy_config.tcp_proxy_filter(
             _OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client
         )
     else:
@@ -75,10 +75,14 @@ def _service_port_listeners(objects: ObjectIndex, service: Service, port: Servic
         # An application that passes a response on must not pass on the leave to repeat a request.
         yield (
             ROUTES,
-            envoy.route_table(name, routes, response_headers_to_remove=[envoy.RETRY_HEADER]),
+            shared_envoy_config.route_table(
+                name, routes, response_headers_to_remove=[shared_envoy_config.RETRY_HEADER]
+            ),
         )
         fault = extension("fault", "filters.http.fault.v3.HTTPFault")
-        handler = envoy.http_connection_manager(_OUTBOUND, name, parse_mesh_options(objects), fault)
+        handler = shared_envoy_config.http_connection_manager(
+            _OUTBOUND, name, parse_mesh_options(objects), fault
+        )
     for ip in service.spec.cluster_ips or [service.spec.cluster_ip]:
         yield LISTENER, _build_listener(ip, port.port, handler)
 
@@ -106,12 +110,16 @@ def target_resources(
     balance: str = (policy.load_balancer.simple if policy.load_balancer else "") or "LEAST_REQUEST"
     if service and service.spec.session_affinity == "ClientIP" and not policy.load_balancer:
         balance = "RING_HASH"
-    cluster = envoy.build_cluster(
+    cluster = shared_envoy_config.build_cluster(
         name, http2=http2, type="EDS", eds_cluster_config={"eds_config": ADS}, lb_policy=balance
     )
     # Also those of pods that are not ready: the cluster is then in place when they become so.
     if identities := {each.identity for each in found} - {""}:
-        tls = {"name": "mtls", "match": _MUTUAL, "transport_socket": envoy.client_tls(identities)}
+        tls = {
+            "name": "mtls",
+            "match": _MUTUAL,
+            "transport_socket": shared_envoy_config.client_tls(identities),
+        }
         cluster["transport_socket_matches"] = [tls]
     yield CLUSTER, cluster
     mutual = {"metadata": {"filter_metadata": {"envoy.transport_socket_match": _MUTUAL}}}
@@ -213,7 +221,10 @@ def pod_ip_resources(objects: ObjectIndex, ip: str, pod: MeshPod) -> Resources:
             if accepts_mutual_tls(objects, pod, port)
             else inbound.PASSTHROUGH
         )
-        yield LISTENER, _build_listener(ip, port, envoy.tcp_proxy_filter(_OUTBOUND, to))
+        yield (
+            LISTENER,
+            _build_listener(ip, port, shared_envoy_config.tcp_proxy_filter(_OUTBOUND, to)),
+        )
 
 
 def direct_cluster_name(identity: str) -> str:
@@ -227,12 +238,19 @@ def direct_cluster_name(identity: str) -> str:
 
 def identity_resources(identity: str) -> Resources:
     """Yield the Envoy cluster for direct mutual TLS calls to the pods of one SPIFFE id."""
-    tls = envoy.client_tls([identity])
-    yield CLUSTER, envoy.original_dst_cluster(direct_cluster_name(identity), transport_socket=tls)
+    tls = shared_envoy_config.client_tls([identity])
+    yield (
+        CLUSTER,
+        shared_envoy_config.original_dst_cluster(
+            direct_cluster_name(identity), transport_socket=tls
+        ),
+    )
 
 
 def trace_collector_resources(objects: ObjectIndex, settings: MeshOptions) -> Resources:
     """Yield the Envoy cluster and endpoints of the trace collector, if tracing is on."""
     if settings.tracer:
         target = RouteTarget(settings.collector, settings.collector_port)
-        yield from target_resources(objects, target, envoy.TRACING, http2=settings.tracer == "otlp")
+        yield from target_resources(
+            objects, target, shared_envoy_config.TRACING, http2=settings.tracer == "otlp"
+        )

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from wherry.addons.mesh import envoy, inbound, outbound, status
+from wherry.addons.mesh import inbound, outbound, shared_envoy_config, status
 from wherry.addons.mesh.object_index import ObjectIndex, Topic
 from wherry.addons.mesh.settings import parse_mesh_options
 from wherry.api import Json
@@ -94,8 +94,10 @@ class Translator:
             case ("object", *_):
                 found.report = status.object_report(objects, *objects.find(*unit))
             case ("base",):
-                resources += [(SECRET, each) for each in envoy.sds_secrets()]
-                resources.append((CLUSTER, envoy.original_dst_cluster(inbound.PASSTHROUGH)))
+                resources += [(SECRET, each) for each in shared_envoy_config.sds_secrets()]
+                resources.append(
+                    (CLUSTER, shared_envoy_config.original_dst_cluster(inbound.PASSTHROUGH))
+                )
             case _:
                 pass  # a pod without a sidecar
         for kind, each in resources:

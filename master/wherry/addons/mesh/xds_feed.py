@@ -13,7 +13,7 @@ from wherry.addons.mesh.encode import encode_resource, resource_version_hash
 from wherry.addons.mesh.object_index import Topic
 from wherry.addons.mesh.translate import TranslationOutput
 from wherry.pki.certificates import identity
-from wherry.pki.node import NODE_PREFIX, NODES
+from wherry.pki.node_subjects import NODE_PREFIX, NODES
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
 from wherry.xds import stream
 

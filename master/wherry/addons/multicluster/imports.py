@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.addons.multicluster.clusterset import (
+from wherry.addons.multicluster.export_merging import (
     OFFERED,
     SLICES,
     MergedService,

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from wherry.addons.multicluster.clusterset import (
+from wherry.addons.multicluster.export_merging import (
     OFFERED,
     SLICES,
     MergedService,

@@ -11,7 +11,7 @@ from wherry.apiserver.access.authentication.client_certificates import Certifica
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.access.gate import AuthorizationDecision
 from wherry.apiserver.verbs import RequestAttributes, User
-from wherry.pki.node import MASTERS
+from wherry.pki.node_subjects import MASTERS
 
 log = logging.getLogger(__name__)
 _PENDING: Final = AuthorizationDecision(

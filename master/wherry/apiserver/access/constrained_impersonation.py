@@ -20,7 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.apiserver.verbs import RequestAttributes, User
-from wherry.pki.node import NODE_PREFIX, NODES
+from wherry.pki.node_subjects import NODE_PREFIX, NODES
 
 _AUTHN: Final = "authentication.k8s.io"
 _NODE_NAME: Final = "authentication.kubernetes.io/node-name"

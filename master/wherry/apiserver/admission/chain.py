@@ -22,7 +22,7 @@ from wherry.api import Object
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import status_errors
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.apiserver.write_plan import TxnGuard

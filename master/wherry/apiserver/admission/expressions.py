@@ -9,15 +9,15 @@ import orjson
 
 from wherry.api import Object
 from wherry.apiserver.admission.chain import AdmissionAttempt
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.cel.admission import CONDITION, Compiler, ExpressionPurpose
 from wherry.kinds.cel.cost import PER_MATCH, CostBudget
 from wherry.kinds.cel.errors import BudgetError, CompileError, ExpressionError
+from wherry.kinds.cel.json_conversion import encode_json
 from wherry.kinds.cel.library.authorizer import AuthorizationCheck
-from wherry.kinds.cel.library.function import OpaqueValue
+from wherry.kinds.cel.library.function_overload import OpaqueValue
 from wherry.kinds.cel.program import Activation, Program
-from wherry.kinds.cel.values import encode_json
 
 
 class CelExpressions:

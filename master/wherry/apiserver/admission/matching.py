@@ -11,8 +11,8 @@ from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.review import object_name
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector

@@ -8,8 +8,7 @@ from typing import Final, Literal
 from wherry.api import Object
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.apiserver.admission.builtin import certificates, defaults, storage
-from wherry.apiserver.admission.builtin.bounds import ObjectBounds
+from wherry.apiserver.admission.builtin import certificates, defaulting_plugins, storage
 from wherry.apiserver.admission.builtin.device_access import DeviceAdminAccess
 from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
@@ -17,11 +16,12 @@ from wherry.apiserver.admission.builtin.external_ips import (
     ClusterPortProtection,
     DenyServiceExternalIPs,
 )
-from wherry.apiserver.admission.builtin.fence import NamespaceFence
+from wherry.apiserver.admission.builtin.k3s_setting_warnings import NoEffectWarnings
 from wherry.apiserver.admission.builtin.limits import LimitRanger
+from wherry.apiserver.admission.builtin.namespace_fence import NamespaceFence
 from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
-from wherry.apiserver.admission.builtin.no_effect import NoEffectWarnings
 from wherry.apiserver.admission.builtin.node_restriction import NodeRestriction
+from wherry.apiserver.admission.builtin.object_size_limits import ObjectBounds
 from wherry.apiserver.admission.builtin.owner_references import OwnerReferencesPermissionEnforcement
 from wherry.apiserver.admission.builtin.priority import Priority, SystemPriorityClasses
 from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
@@ -38,7 +38,7 @@ from wherry.apiserver.admission.webhook.plugins import (
     MutatingAdmissionWebhook,
     ValidatingAdmissionWebhook,
 )
-from wherry.apiserver.tunnel.outbound import OutboundClient
+from wherry.apiserver.tunnel.webhook_https_client import OutboundClient
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +74,15 @@ ROWS: Final = (
     PluginRegistration("LimitRanger", lambda _: LimitRanger()),
     PluginRegistration("ServiceAccount", lambda s: ServiceAccount(s.rng)),
     PluginRegistration("NodeRestriction", lambda _: NodeRestriction()),
-    PluginRegistration("TaintNodesByCondition", lambda _: defaults.TaintNodesByCondition()),
+    PluginRegistration(
+        "TaintNodesByCondition", lambda _: defaulting_plugins.TaintNodesByCondition()
+    ),
     PluginRegistration("AlwaysPullImages", lambda _: AlwaysPullImages(), "off"),
     PluginRegistration("PodSecurity", lambda s: PodSecurity(s.configuration), configurable=True),
     PluginRegistration("Priority", lambda _: Priority()),
-    PluginRegistration("DefaultTolerationSeconds", lambda _: defaults.DefaultTolerationSeconds()),
+    PluginRegistration(
+        "DefaultTolerationSeconds", lambda _: defaulting_plugins.DefaultTolerationSeconds()
+    ),
     PluginRegistration(
         "EventRateLimit",
         lambda s: EventRateLimit(s.configuration, s.clock),
@@ -109,7 +113,7 @@ ROWS: Final = (
     PluginRegistration(
         "CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()
     ),
-    PluginRegistration("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
+    PluginRegistration("DefaultIngressClass", lambda _: defaulting_plugins.DefaultIngressClass()),
     PluginRegistration("DenyServiceExternalIPs", lambda _: DenyServiceExternalIPs(), "off"),
     PluginRegistration("NamespaceFence", lambda _: NamespaceFence(), "always"),
     PluginRegistration("ClusterPorts", lambda _: ClusterPortProtection(), "always"),

@@ -3,7 +3,7 @@
 from wherry.api import Object, kinds
 from wherry.api.errors import BadRequestError
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import User
 from wherry.kinds.resource import Resource
 

@@ -32,14 +32,14 @@ from wherry.api.objects import ObjectMeta, Service
 from wherry.api.objects.aggregated import AGGREGATED_API, AggregatedApi, AggregatedResource
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.aggregation import availability
+from wherry.apiserver.aggregation.authentication_config_map import sync_authentication_config_map
 from wherry.apiserver.aggregation.availability import Availability
 from wherry.apiserver.aggregation.discovery import ApiResource, ApiResourceList, DiscoveredApi
 from wherry.apiserver.aggregation.front_proxy import HEADER_PREFIX, FrontProxyFlags, user_headers
-from wherry.apiserver.aggregation.publisher import sync_authentication_config_map
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.outbound import API_SERVER, Headers, OutboundBackend
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
 from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable_error
+from wherry.apiserver.tunnel.webhook_https_client import API_SERVER, Headers, OutboundBackend
 from wherry.apiserver.verbs import ApiRequest, ListOptions, User
 from wherry.client.backoff import Backoff
 from wherry.http.client import ClientResponse, send_request

@@ -17,13 +17,13 @@ import msgspec
 import orjson
 
 from wherry.api.errors import BadRequestError, ConfigError
-from wherry.apiserver.tunnel.outbound import pem_certificates
+from wherry.apiserver.tunnel.webhook_https_client import pem_certificates
 from wherry.apiserver.verbs import User
 from wherry.pki.request import validity
 from wherry.pki.server_trust import LegacyCaller, load_key_pair, verifying_context
 from wherry.pki.tls import TlsFiles
 from wherry.process.flags import FILE, Flag
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 CONFIG_MAP: Final = "extension-apiserver-authentication"
 HEADER_PREFIX: Final = "x-remote-"

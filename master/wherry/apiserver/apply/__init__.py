@@ -19,7 +19,7 @@ Source: structured-merge-diff and apimachinery `managedfields`, whose results ar
 """
 
 from wherry.apiserver.apply.fieldset import FieldSet
-from wherry.apiserver.apply.tracking import ApplyResult, ManagedFieldsTracker
+from wherry.apiserver.apply.managed_fields_tracker import ApplyResult, ManagedFieldsTracker
 from wherry.apiserver.apply.type_check import find_schema_errors
 
 __all__ = ["ApplyResult", "FieldSet", "ManagedFieldsTracker", "find_schema_errors"]

@@ -16,7 +16,7 @@ import msgspec
 import orjson
 
 from wherry.apiserver.apply.fieldset import LEAF, SELF, FieldSet, Node
-from wherry.apiserver.apply.types import MergeShape, MergeType
+from wherry.apiserver.apply.merge_strategies import MergeShape, MergeType
 from wherry.kinds.custom.validation import json_equal
 
 _STRIPPED = frozenset(

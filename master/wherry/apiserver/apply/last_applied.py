@@ -12,7 +12,7 @@ import orjson
 
 from wherry.apiserver.apply.field_diff import configured_fields, diff_fields
 from wherry.apiserver.apply.fieldset import FieldSet, difference
-from wherry.apiserver.apply.types import MergeType
+from wherry.apiserver.apply.merge_strategies import MergeType
 
 ANNOTATION = "kubectl.kubernetes.io/last-applied-configuration"
 KUBECTL = "kubectl"

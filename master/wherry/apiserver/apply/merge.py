@@ -28,7 +28,7 @@ from wherry.apiserver.apply.fieldset import (
     is_member,
     union,
 )
-from wherry.apiserver.apply.types import MergeType
+from wherry.apiserver.apply.merge_strategies import MergeType
 
 
 def merge(live: Any, config: Any, typ: MergeType) -> Any:

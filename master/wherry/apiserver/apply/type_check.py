@@ -10,7 +10,13 @@ from typing import Any
 
 from wherry.apiserver.apply.field_diff import element_path_key
 from wherry.apiserver.apply.fieldset import format_path
-from wherry.apiserver.apply.types import LEAF, SCALARS, MergeShape, MergeType, merge_type_of
+from wherry.apiserver.apply.merge_strategies import (
+    LEAF,
+    SCALARS,
+    MergeShape,
+    MergeType,
+    merge_type_of,
+)
 from wherry.apiserver.bodies.go_format import go_syntax, go_type, go_value
 from wherry.kinds.catalogue import get_schema
 from wherry.kinds.custom.structural import PRESERVE

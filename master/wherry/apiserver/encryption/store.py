@@ -39,7 +39,7 @@ from wherry.store.kv import (
     TxnResult,
     WatchBatch,
 )
-from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
+from wherry.store.mvcc.log_commands import MAX_COMMAND_BYTES
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from wherry.api.errors import TooLargeError, UnsupportedMediaError
 from wherry.apiserver.bodies.decode import decode_body, decode_object
-from wherry.apiserver.grpc import structs
+from wherry.apiserver.grpc import json_struct_conversion
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.http.message import DEFAULT_LIMITS
@@ -121,9 +121,9 @@ def max_page_bytes(message: pb.ListRequest, *, public: bool) -> int:
     Port 6444 has no default, because its earlier clients take a list without `limit` for whole.
     """
     if message.max_bytes <= 0:
-        if structs.wants_struct(message):
-            return structs.PAGE_BYTES
+        if json_struct_conversion.wants_struct(message):
+            return json_struct_conversion.PAGE_BYTES
         return _PUBLIC_PAGE_BYTES if public else 0
-    if structs.wants_struct(message):
-        return min(structs.PAGE_BYTES, message.max_bytes // 6 + 1)
+    if json_struct_conversion.wants_struct(message):
+        return min(json_struct_conversion.PAGE_BYTES, message.max_bytes // 6 + 1)
     return message.max_bytes - message.max_bytes // 32  # room for the framing and the token

@@ -13,13 +13,13 @@ from wherry.api.errors import BadRequestError, ServiceUnavailableError, StatusEr
 from wherry.apiserver.access.gate import AuthGate
 from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.aggregator import Aggregator
-from wherry.apiserver.aggregation.forwarder import Forwarder
+from wherry.apiserver.aggregation.grpc_forwarder import Forwarder
 from wherry.apiserver.aggregation.metrics_adapters import ADAPTER, list_metric
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.filters import RequestFilters
-from wherry.apiserver.grpc import structs
+from wherry.apiserver.grpc import json_struct_conversion
 from wherry.apiserver.grpc.batching import GATHER_S, WatchBatchPolicy
-from wherry.apiserver.grpc.calls import Call, CallCredentials, CallHandler, call_credentials
+from wherry.apiserver.grpc.call_handler import Call, CallCredentials, CallHandler, call_credentials
 from wherry.apiserver.grpc.conversion import (
     BATCH_BYTES,
     decode_request_object,
@@ -32,9 +32,9 @@ from wherry.apiserver.grpc.discovery import list_masters, list_resources
 from wherry.apiserver.grpc.errors import abort_call
 from wherry.apiserver.grpc.logs import as_get_request, read_log
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
+from wherry.apiserver.tunnel.agent_dialer import Dialer, TcpDialer
+from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
 from wherry.apiserver.tunnel.streams import PodStreams
-from wherry.apiserver.tunnel.usage import ResourceMetricsApi
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,
@@ -298,14 +298,14 @@ class ClusterService(ClusterServicer):
         self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest
     ) -> AsyncGenerator[pb.WatchBatch, None]:
         gatherer, loop = WatchBatchPolicy(), asyncio.get_running_loop()
-        with_structs = structs.wants_struct(message)
+        with_structs = json_struct_conversion.wants_struct(message)
         self._metrics.long_running_started("grpc")
         try:
             async with aclosing(_as_closable_generator(events)) as source:
                 async for some in source:
                     for batch in split_into_batches(some):
                         if with_structs:
-                            await structs.convert_reply(batch)
+                            await json_struct_conversion.convert_reply(batch)
                         yield batch
                     if gatherer.should_wait_after_send(len(some), loop.time()):
                         await asyncio.sleep(GATHER_S)

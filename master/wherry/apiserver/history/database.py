@@ -31,8 +31,8 @@ import msgspec
 from msgspec.structs import replace
 
 from wherry.apiserver.history import trimming
-from wherry.apiserver.history.block import HistoryCorruptError, VersionBlock
-from wherry.apiserver.history.keys import NAMESPACES
+from wherry.apiserver.history.recorded_keys import NAMESPACES
+from wherry.apiserver.history.version_blocks import HistoryCorruptError, VersionBlock
 
 T = TypeVar("T")
 LATEST: Final = 253_402_300_799_000_000

@@ -33,7 +33,6 @@ from wherry.api.times import format_time
 from wherry.apiserver import status_errors
 from wherry.apiserver.cache.entry_codec import HEAD, CacheEntry, EntryCodec, with_revision
 from wherry.apiserver.cache.selection import Selection
-from wherry.apiserver.history.block import HistoryCorruptError, Version, unpack_block
 from wherry.apiserver.history.database import (
     FOUND,
     LATEST,
@@ -43,14 +42,15 @@ from wherry.apiserver.history.database import (
     RecorderState,
 )
 from wherry.apiserver.history.difference import changed_fields
-from wherry.apiserver.history.keys import KeyLocation, locate_key
+from wherry.apiserver.history.recorded_keys import KeyLocation, locate_key
 from wherry.apiserver.history.recorder import HistoryRecorder
-from wherry.apiserver.registry.author import decode_author
+from wherry.apiserver.history.version_blocks import HistoryCorruptError, Version, unpack_block
 from wherry.apiserver.registry.custom.selection import matches, parse_custom_field_selector
 from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.registry.write_author import decode_author
 from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.custom.resources import served_resources
+from wherry.kinds.custom.served_resources import served_resources
 from wherry.kinds.resource import Resource
 from wherry.store.kv import prefix_end
 

@@ -28,14 +28,6 @@ from wherry.api.errors import ConfigError, WherryError
 from wherry.api.times import format_time
 from wherry.apiserver.cache.entry_codec import IndexedFields
 from wherry.apiserver.encryption.config import EncryptionPolicy
-from wherry.apiserver.history.block import (
-    BLOCK_BYTES,
-    HistoryCorruptError,
-    Version,
-    needs_reencryption,
-    pack_block,
-    reencrypt_block,
-)
 from wherry.apiserver.history.database import (
     FOUND,
     ChangeType,
@@ -47,7 +39,7 @@ from wherry.apiserver.history.database import (
     RecorderState,
 )
 from wherry.apiserver.history.flags import HistoryFlags
-from wherry.apiserver.history.keys import (
+from wherry.apiserver.history.recorded_keys import (
     NAMESPACES,
     ROOTS,
     SECRETS,
@@ -55,7 +47,19 @@ from wherry.apiserver.history.keys import (
     locate_key,
     redact_secret,
 )
-from wherry.apiserver.registry.author import AUTHOR_KEY, parse_write_time, with_server_as_author
+from wherry.apiserver.history.version_blocks import (
+    BLOCK_BYTES,
+    HistoryCorruptError,
+    Version,
+    needs_reencryption,
+    pack_block,
+    reencrypt_block,
+)
+from wherry.apiserver.registry.write_author import (
+    AUTHOR_KEY,
+    parse_write_time,
+    with_server_as_author,
+)
 from wherry.store.kv import (
     CompactedError,
     Event,

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from wherry.apiserver.history.keys import locate_key
+from wherry.apiserver.history.recorded_keys import locate_key
 
 _LARGE: Final = 8
 """A namespace is large if it has more than this part of the history: an eighth."""

@@ -20,14 +20,14 @@ from wherry.apiserver.admission.builtin.quota import is_tracked_by_quota
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.entry_codec import encode
-from wherry.apiserver.offload import is_large, offload_if_long, validate_in_steps
+from wherry.apiserver.cpu_offload import is_large, offload_if_long, validate_in_steps
 from wherry.apiserver.registry import field_management, prepare, sent_fields
 from wherry.apiserver.registry.dependencies import (
     RegistryDependencies,
     normalize_mutated,
     to_write_result,
 )
-from wherry.apiserver.registry.namespace_content import default_object_writes
+from wherry.apiserver.registry.namespace_default_objects import default_object_writes
 from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.apiserver.write_plan import WritePlan
 from wherry.kinds.catalogue import BUILT_IN

@@ -12,9 +12,9 @@ from wherry.api.kinds import POD
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.cache.entry_codec import encode
-from wherry.apiserver.registry import deletion
+from wherry.apiserver.registry import graceful_deletion
 from wherry.apiserver.registry.dependencies import RegistryDependencies, to_write_result
-from wherry.apiserver.registry.request import check_delete_preconditions
+from wherry.apiserver.registry.request_options import check_delete_preconditions
 from wherry.apiserver.registry.update import plan_update
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, ListPage, WriteResult
 from wherry.apiserver.write_plan import CurrentObject, WritePlan
@@ -31,7 +31,7 @@ async def delete(
 
     If `listed` is a uid, an object of that name with another uid counts as not found.
     """
-    told = deletion.deletion_warnings(request.resource.kind, options)
+    told = graceful_deletion.deletion_warnings(request.resource.kind, options)
     request.warnings += [warning for warning in told if warning not in request.warnings]
 
     # The agent learns from the pod that its grace period is 0. So a pod that is deleted by force is
@@ -52,10 +52,10 @@ async def delete(
         if (
             plan.value is None
             and not request.dry_run
-            and deletion.pod_may_be_running(request.resource.kind, old)
+            and graceful_deletion.pod_may_be_running(request.resource.kind, old)
         ):
             forced, meta = old["metadata"].get("uid", ""), dict(old["metadata"])
-            deletion.set_deletion_timestamp(meta, 0, parts.clock.now())
+            graceful_deletion.set_deletion_timestamp(meta, 0, parts.clock.now())
             return WritePlan(encode({**old, "metadata": meta}))
         return plan
 
@@ -75,7 +75,7 @@ async def delete(
         return done
     # A pod that cannot run is removed in one write; the answer has the mark, as in Kubernetes.
     pod = orjson.loads(done.object)
-    deletion.set_deletion_timestamp(pod["metadata"], 0, parts.clock.now())
+    graceful_deletion.set_deletion_timestamp(pod["metadata"], 0, parts.clock.now())
     return WriteResult(orjson.dumps(pod), deleted=True)
 
 
@@ -93,8 +93,10 @@ def plan_deletion(
     """
     check_delete_preconditions(request, old, options)
     resource = request.resource
-    decision = deletion.decide_deletion(resource.kind, last, options, now=parts.clock.now())
-    if isinstance(decision, deletion.MarkForDeletion):
+    decision = graceful_deletion.decide_deletion(
+        resource.kind, last, options, now=parts.clock.now()
+    )
+    if isinstance(decision, graceful_deletion.MarkForDeletion):
         return plan_update(resource, decision.object, old, current)
     return WritePlan(None, also=parts.addresses.release_ops(resource, old))
 

@@ -42,7 +42,7 @@ from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.store_feed import StoreFeed
 from wherry.apiserver.cache.watcher import Watcher
 from wherry.apiserver.registry.compaction import CompactedRevision
-from wherry.apiserver.registry.revision import RevisionReader
+from wherry.apiserver.registry.current_revision import RevisionReader
 from wherry.apiserver.verbs import ListOptions, ListPage, Push, WatchOptions
 from wherry.client.api import WatchEvent
 from wherry.kinds.resource import Resource

@@ -14,7 +14,7 @@ from wherry.api import Object, kinds
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
-from wherry.apiserver.admission.connect import connect_options
+from wherry.apiserver.admission.connect_options import connect_options
 from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.entry_codec import CacheEntry
@@ -30,14 +30,14 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
 from wherry.apiserver.registry.custom.controller import CrdController
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
+from wherry.apiserver.registry.custom.converting_storage import ConvertingReader, ConvertingWriter
 from wherry.apiserver.registry.custom.crd_tracker import CrdChangeSignal, CrdTracker, WatchCaches
-from wherry.apiserver.registry.custom.storage import ConvertingReader, ConvertingWriter
 from wherry.apiserver.registry.dependencies import EventLease, RegistryDependencies
-from wherry.apiserver.registry.request import VIEWS, not_served_error
+from wherry.apiserver.registry.request_options import VIEWS, not_served_error
 from wherry.apiserver.registry.subresources import scale
-from wherry.apiserver.registry.subresources.actions import perform_action
+from wherry.apiserver.registry.subresources.action_dispatch import perform_action
 from wherry.apiserver.registry.subresources.token_request import TokenRequestHandler
-from wherry.apiserver.tunnel.outbound import OutboundClient
+from wherry.apiserver.tunnel.webhook_https_client import OutboundClient
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,

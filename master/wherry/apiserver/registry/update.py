@@ -14,8 +14,8 @@ from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.entry_codec import encode
-from wherry.apiserver.offload import is_large, offload_if_long, validate_in_steps
-from wherry.apiserver.registry import deletion, field_management, prepare, sent_fields
+from wherry.apiserver.cpu_offload import is_large, offload_if_long, validate_in_steps
+from wherry.apiserver.registry import field_management, graceful_deletion, prepare, sent_fields
 from wherry.apiserver.registry.create import create, create_schema_checked
 from wherry.apiserver.registry.dependencies import (
     RegistryDependencies,
@@ -23,7 +23,11 @@ from wherry.apiserver.registry.dependencies import (
     to_write_result,
 )
 from wherry.apiserver.registry.field_management import EditedObject
-from wherry.apiserver.registry.request import apply_patch, check_subresource, patch_error_builder
+from wherry.apiserver.registry.request_options import (
+    apply_patch,
+    check_subresource,
+    patch_error_builder,
+)
 from wherry.apiserver.registry.subresources import approval, ephemeral, resize, scale
 from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.apiserver.write_plan import CurrentObject, WritePlan
@@ -346,7 +350,7 @@ def plan_update(resource: Resource, new: Object, old: Object, current: CurrentOb
     """
     if json_equal(new, old) if resource.custom else new == old:
         return WritePlan(current.value)
-    if deletion.last_finalizer_removed(resource.kind, new):
+    if graceful_deletion.last_finalizer_removed(resource.kind, new):
         return WritePlan(None)
     return WritePlan(encode(new))
 

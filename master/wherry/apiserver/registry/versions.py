@@ -3,7 +3,7 @@
 A request's object is checked against the schema of its own version, converted and given to the
 registry; the answer is converted back. A patch belongs to the version that it was sent to, so it is
 applied here and written as an update at the revision that was read; a server-side apply is
-converted where its fields are tracked (`apply/tracking.py`). Kinds that are stored as they are
+converted where its fields are tracked (`apply/managed_fields_tracker.py`). Kinds that are stored as they are
 served pass through. The field paths in the registry's validation errors name the stored version.
 """
 
@@ -25,7 +25,7 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import status_errors
 from wherry.apiserver.registry.prepare import check_types
-from wherry.apiserver.registry.request import apply_patch, patch_error_builder
+from wherry.apiserver.registry.request_options import apply_patch, patch_error_builder
 from wherry.apiserver.verbs import (
     ApiRequest,
     DeleteOptions,

@@ -23,9 +23,9 @@ from wherry.api.errors import (
 from wherry.api.kinds import LEASE
 from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.registry.author import author_put_op
-from wherry.apiserver.registry.essential_writes import is_allowed_when_store_full
+from wherry.apiserver.registry.full_store_writes import is_allowed_when_store_full
 from wherry.apiserver.registry.read import RegistryReader
+from wherry.apiserver.registry.write_author import author_put_op
 from wherry.apiserver.verbs import ApiRequest
 from wherry.apiserver.write_plan import (
     CurrentObject,
@@ -66,7 +66,7 @@ class WriteOutcome(msgspec.Struct, frozen=True):
 class StoreWriter:
     """Writes to the store; a dry run stops before the transaction.
 
-    With `author_clock` each write also stores its time and user (`author.py`).
+    With `author_clock` each write also stores its time and user (`write_author.py`).
     """
 
     def __init__(

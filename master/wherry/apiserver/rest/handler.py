@@ -43,12 +43,12 @@ from wherry.apiserver.rest.accept import (
     reject_table_only_accept,
 )
 from wherry.apiserver.rest.audit import fill_audit_record, log_reply
-from wherry.apiserver.rest.documents import HEALTH, PUBLIC, NonResourceHandler
-from wherry.apiserver.rest.history import (
+from wherry.apiserver.rest.history_raft_routes import (
     HistoryAndRaftHandler,
     parse_history_route,
     strip_history_prefix,
 )
+from wherry.apiserver.rest.non_resource_handler import HEALTH, PUBLIC, NonResourceHandler
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.query import manager_from_user_agent, parse_list_options
 from wherry.apiserver.rest.render import (
@@ -65,10 +65,10 @@ from wherry.apiserver.rest.request_info import (
     build_api_request,
     request_info,
 )
-from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
+from wherry.apiserver.tunnel.agent_dialer import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.handler import ProxyHandler
+from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
 from wherry.apiserver.tunnel.streams import PodStreams
-from wherry.apiserver.tunnel.usage import ResourceMetricsApi
 from wherry.apiserver.verbs import (
     ANONYMOUS,
     ApiRequest,

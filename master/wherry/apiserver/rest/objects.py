@@ -19,8 +19,8 @@ from wherry.apiserver.bodies.decode import (
     decode_patch,
 )
 from wherry.apiserver.bodies.patch import operation_index, unknown_members
+from wherry.apiserver.cpu_offload import is_large, offload_if_long
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.offload import is_large, offload_if_long
 from wherry.apiserver.rest.accept import (
     OBJECT,
     TABLE,

@@ -9,7 +9,7 @@ import orjson
 
 from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.protobuf.encode import can_encode, encode, encode_watch_frame
-from wherry.apiserver.offload import is_large, offload_if_long
+from wherry.apiserver.cpu_offload import is_large, offload_if_long
 from wherry.apiserver.rest.accept import PROTOBUF, ResponseFormat, not_acceptable_error
 from wherry.http.message import JSON, Reply, Response, StreamingResponse
 

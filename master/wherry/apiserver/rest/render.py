@@ -16,7 +16,7 @@ import yaml
 
 from wherry.api.errors import NotAcceptableError
 from wherry.api.kinds import Kind
-from wherry.apiserver.offload import is_large, offload_if_long, split_into_batches
+from wherry.apiserver.cpu_offload import is_large, offload_if_long, split_into_batches
 from wherry.apiserver.rest.accept import METADATA, METADATA_LIST, TABLE, ResponseFormat
 from wherry.apiserver.rest.table import META, build_table, build_table_row
 from wherry.apiserver.verbs import ListPage

@@ -20,12 +20,12 @@ from wherry.apiserver.access.authentication.oidc import (
 )
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
+from wherry.pki.issuer_check import ClientCaBundle
 from wherry.pki.server_trust import LegacyCaller, verifying_context
-from wherry.pki.trust import ClientCaBundle
+from wherry.process.certificate_reload import FileReloader
 from wherry.process.flags import FILE, Flag
-from wherry.process.reload import FileReloader
 from wherry.store.kv import Store
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -38,14 +38,14 @@ from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.apiserver.registry.allocator import kubernetes_service_ip
 from wherry.apiserver.rest.render import to_yaml
-from wherry.apiserver.serving.certificate_names import sync_certificate_names
+from wherry.apiserver.serving.san_publisher import sync_certificate_names
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, Verbs
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.pod_classes import SYSTEM_CLASSES
-from wherry.pki.trust import ClientCaBundle
+from wherry.kinds.priority_runtime_class import SYSTEM_CLASSES
+from wherry.pki.issuer_check import ClientCaBundle
 from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
-from wherry.system.text import decode
+from wherry.system.text_decoding import decode
 
 _LOG = logging.getLogger(__name__)
 _SELF = User("system:apiserver", ("system:masters",))
@@ -74,7 +74,7 @@ class BootstrapConfig:
         dns_ip: The address of the cluster's DNS; "": its Service is left to another DNS server.
         network: flannel's configuration.
         ca: The cluster's CA certificate in PEM, published in `cluster-info`; "" for none.
-        certificate: The serving certificate, whose hosts are reserved: see `certificate_names.py`.
+        certificate: The serving certificate, whose hosts are reserved: see `san_publisher.py`.
         ca_file: Where `ca` was read; `cluster-info` follows this file.
     """
 

@@ -9,11 +9,11 @@ import orjson
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.reviews import ReviewHandler
 from wherry.apiserver.aggregation.aggregator import Aggregator
-from wherry.apiserver.aggregation.forwarder import Forwarder
+from wherry.apiserver.aggregation.grpc_forwarder import Forwarder
 from wherry.apiserver.aggregation.metrics_adapters import adapter_request, list_metric
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.tunnel.usage import ResourceMetricsApi
+from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
 from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, User
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.resource import Resource

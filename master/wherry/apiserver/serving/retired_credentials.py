@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final, NoReturn
 
 from wherry.api.errors import ConfigError, WherryError
-from wherry.store import move_keys, retired_keys
+from wherry.store import datastore_move_keys, retired_keys
 from wherry.store.kv import Range, Store, prefix_end
 from wherry.store.retired_keys import Fingerprints
 
@@ -61,7 +61,9 @@ class RetiredCredentialGuard:
 
     async def _is_store_migrating(self) -> bool:
         with suppress(WherryError):
-            keys = Range(move_keys.PREFIX, prefix_end(move_keys.PREFIX), count_only=True)
+            keys = Range(
+                datastore_move_keys.PREFIX, prefix_end(datastore_move_keys.PREFIX), count_only=True
+            )
             if not (await self._store.range(keys)).count:
                 return False
             self._failure = "'wherry datastore move' has stopped the API servers"

@@ -34,18 +34,18 @@ from wherry.apiserver.metrics import GaugeCollector, RequestMetrics
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.rest.cors import CorsMiddleware
-from wherry.apiserver.rest.documents import NonResourceHandler
 from wherry.apiserver.rest.handler import RestHandler
-from wherry.apiserver.rest.history import HistoryAndRaftHandler
+from wherry.apiserver.rest.history_raft_routes import HistoryAndRaftHandler
+from wherry.apiserver.rest.non_resource_handler import NonResourceHandler
 from wherry.apiserver.rest.request_info import is_long_running
 from wherry.apiserver.serving.in_process import InProcessApi
 from wherry.apiserver.serving.shared_port import PROTOCOLS, SharedPortServer
-from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
-from wherry.apiserver.tunnel.usage import ResourceMetricsApi
+from wherry.apiserver.tunnel.agent_dialer import Dialer, TlsDialer
+from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
 from wherry.apiserver.verbs import User, Verbs
 from wherry.http import Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.reload import FileReloader, TlsContextReloader
+from wherry.process.certificate_reload import FileReloader, TlsContextReloader
 from wherry.store.kv import Range, Store
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from wherry.store.kv import (
     Store,
     TxnResult,
 )
-from wherry.store.mvcc.entry import SPACE_EXCEEDED
+from wherry.store.mvcc.log_commands import SPACE_EXCEEDED
 from wherry.store.quota.space import ESSENTIAL
 
 log = logging.getLogger(__name__)

@@ -9,14 +9,14 @@ from random import Random
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.reload import TlsContextReloader
+from wherry.process.certificate_reload import TlsContextReloader
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, pin_file
+from wherry.store.rpc.framed_connections import SocketNetwork, unix_path
 from wherry.store.rpc.member_status import MemberStatusPoller
-from wherry.store.rpc.net import SocketNetwork, unix_path
 
 _MEMORY = "memory://"
 _ETCD = "etcd://"

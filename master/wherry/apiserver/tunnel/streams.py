@@ -15,15 +15,15 @@ from wherry.api.objects.pod_network import CONNECT, SOCKETS, WRITTEN
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.apiserver.access.gate import AuthGate, require_authorized
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.tunnel.agent import (
+from wherry.apiserver.tunnel.agent_dialer import (
     AgentAddress,
     Dialer,
     error_as_status,
 )
-from wherry.apiserver.tunnel.agent import (
+from wherry.apiserver.tunnel.agent_dialer import (
     request_agent as ask_agent,
 )
-from wherry.apiserver.tunnel.pod import (
+from wherry.apiserver.tunnel.pod_stream_requests import (
     StreamPod,
     agent_url_path,
     decode_node,
@@ -175,7 +175,7 @@ class PodStreams:
             pod = await self._get_pod(request)
             target = agent_url_path(pod, request.subresource, query)
             if request.subresource != "portforward" and offers_websocket_v5(http):
-                from wherry.apiserver.tunnel.translator import (  # loads wsproto
+                from wherry.apiserver.tunnel.websocket_spdy_translator import (  # loads wsproto
                     SPDY_HEADERS,
                     WebSocketSpdyTranslator,
                 )

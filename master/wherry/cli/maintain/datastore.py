@@ -7,12 +7,12 @@ from typing import Annotated
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.move import move_to_etcd
-from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.datastore.startup_store_check import cluster_id
 from wherry.machine.default_directory import default_directory
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.process_plan import join_host_port
@@ -54,8 +54,8 @@ def remove_master(*, name: Word, data_dir: DataDir = None) -> None:
         raise ConfigError("this is not a master on etcd: see 'wherry docs masters#remove-a-master'")
 
     async def remove_master() -> None:
-        async with keys.open_etcd(datastore, cluster_id(directory)) as etcd:
-            hosts = {host.name: host.address for host in await keys.read_hosts(etcd)}
+        async with etcd_key_copy.open_etcd(datastore, cluster_id(directory)) as etcd:
+            hosts = {host.name: host.address for host in await etcd_key_copy.read_hosts(etcd)}
             if name not in hosts:
                 raise ConfigError(
                     f"there is no master {name}; etcd lists {', '.join(hosts) or 'none'}"
@@ -68,7 +68,7 @@ def remove_master(*, name: Word, data_dir: DataDir = None) -> None:
                 raise ConfigError(
                     f"{name} is running: stop it first, or run 'wherry uninstall' there"
                 )
-            await keys.remove_host(etcd, name)
+            await etcd_key_copy.remove_host(etcd, name)
 
     asyncio.run(remove_master())
     click.echo(f"removed {name}; it registers itself again if it starts")

@@ -12,7 +12,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
 from wherry.machine.default_directory import default_directory
 from wherry.machine.rotation.coordinator import RotationCoordinator, RotationOptions, open_rotation

@@ -10,7 +10,7 @@ import click
 from wherry.api.kinds import SECRET
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.providers import describe_prefix
-from wherry.cli.access import DataDir
+from wherry.cli.cluster_access_flags import DataDir
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.default_directory import default_directory
 from wherry.machine.rotation.reencryption import check_files, check_objects

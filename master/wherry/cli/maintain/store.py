@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import click
 
-from wherry.cli.consent import NOTHING_CHANGED, ConsentFlags
+from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags
 from wherry.process.flags import DIRECTORY, File, Flag
 from wherry.store.command import command
 from wherry.store.members.membership import cluster_id, decode
 from wherry.store.raft import snapshot
-from wherry.store.rpc.net import parse_cluster
+from wherry.store.rpc.framed_connections import parse_cluster
 from wherry.store.tools import old_cluster
 from wherry.store.tools.command import snapshot as snapshot_commands
-from wherry.store.tools.rebuild import (
+from wherry.store.tools.data_directory_builder import (
     DEFAULT_BUMP,
     SourceState,
     load_source_state,
@@ -26,7 +26,7 @@ from wherry.store.tools.recover_command import Bump, random_cluster_id
 from wherry.store.tools.snapshot_file import open_parent_directory
 
 if TYPE_CHECKING:
-    from wherry.machine.step_back.plan import StepBackPlan
+    from wherry.machine.step_back.consequences import StepBackPlan
 
 __all__ = ["command"]
 
@@ -56,7 +56,7 @@ def restore_command(
     old directory to DATA-DIR.old: the command compares with it, and keeps removed users out.
     """
     # Late: a member of the store has no use for it.
-    from wherry.machine.step_back.snapshot import prepare_snapshot
+    from wherry.machine.step_back.snapshot_restore_plan import prepare_snapshot
 
     peers = parse_cluster(initial_cluster)
     require_member(name, peers)

@@ -14,8 +14,8 @@ import click
 from wherry.api import kinds as k
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.history import parse_moment
-from wherry.cli.access import ClusterAccessFlags, DataDir, Namespace
-from wherry.cli.consent import NOTHING_CHANGED
+from wherry.cli.cluster_access_flags import ClusterAccessFlags, DataDir, Namespace
+from wherry.cli.confirmation_flags import NOTHING_CHANGED
 from wherry.cli.history import find_recorded_kind, print_line
 from wherry.client import history
 from wherry.client.rest import RestApi
@@ -24,10 +24,10 @@ from wherry.explain.dispatch import parse_object
 from wherry.machine.default_directory import default_directory
 from wherry.process.flags import EXISTING_FILE, Argument, Command, Flag
 from wherry.undo import report
-from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan, wanted_secrets
-from wherry.undo.read import read_undo_state
-from wherry.undo.state import UndoPlan, UndoState, UndoStep
+from wherry.undo.risky_steps import Consent
+from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
+from wherry.undo.state_reader import read_undo_state
 from wherry.undo.write import PlanWriter
 
 _INCOMPLETE: Final = 3

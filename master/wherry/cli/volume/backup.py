@@ -22,8 +22,8 @@ from wherry.api.objects import Decoder, ObjectMeta
 from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, Action, BackupTask, Listed
+from wherry.cli.volume.import_export import check_empty, export_to_folder
 from wherry.cli.volume.options import with_cluster
-from wherry.cli.volume.transfer import check_empty, export_to_folder
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.framework import controller_reference

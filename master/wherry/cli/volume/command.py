@@ -2,7 +2,7 @@
 
 import click
 
-from wherry.cli.volume import backup, files
+from wherry.cli.volume import backup, file_subcommands
 
 
 @click.group("volume")
@@ -10,5 +10,5 @@ def command() -> None:
     """List, copy, move, back up and restore the files of PersistentVolumeClaims."""
 
 
-for _each in (*files.COMMANDS, *backup.COMMANDS):
+for _each in (*file_subcommands.COMMANDS, *backup.COMMANDS):
     command.add_command(_each)

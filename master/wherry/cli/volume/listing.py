@@ -14,8 +14,8 @@ from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import next_of, record_of
+from wherry.cli.volume.import_export import claims_path, open_agent_channel, print_status
 from wherry.cli.volume.move import agent_path
-from wherry.cli.volume.transfer import claims_path, open_agent_channel, print_status
 from wherry.client.rest import RestApi
 from wherry.explain.answer import printable_line
 

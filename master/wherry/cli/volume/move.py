@@ -18,7 +18,7 @@ from wherry.api.kinds import NODE, PERSISTENT_VOLUME, Kind
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.quantity import format_size
-from wherry.cli.volume.transfer import (
+from wherry.cli.volume.import_export import (
     POLL_S,
     create_holds,
     format_tally,

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import wraps
 from typing import Any
 
-from wherry.cli.access import ClusterAccessFlags, Namespace
+from wherry.cli.cluster_access_flags import ClusterAccessFlags, Namespace
 from wherry.process.flags import with_flags
 
 

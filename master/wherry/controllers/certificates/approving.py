@@ -1,4 +1,4 @@
-"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by `policy.py`.
+"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by `approval_policy.py`.
 
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """
@@ -18,16 +18,16 @@ from wherry.control.framework import (
     Patch,
     Result,
 )
-from wherry.controllers.certificates.on_demand import CSR_SOURCES
-from wherry.controllers.certificates.policy import (
+from wherry.controllers.certificates.approval_policy import (
     APPROVED,
     DENIED,
     has_condition,
     judge_node_csr,
     requesting_node,
 )
+from wherry.controllers.certificates.lazy_csr_controllers import CSR_SOURCES
 from wherry.controllers.views import SigningRequest
-from wherry.pki.node import KUBELET_SERVING, LOCAL_NAMES, SERVICE_NAMES, SIGNER
+from wherry.pki.node_subjects import KUBELET_SERVING, LOCAL_NAMES, SERVICE_NAMES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host
 
 _MASTERS = "default/kubernetes"

@@ -17,7 +17,7 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import delete
-from wherry.controllers.certificates.policy import DENIED, FAILED, has_condition
+from wherry.controllers.certificates.approval_policy import DENIED, FAILED, has_condition
 from wherry.controllers.views import SigningRequest
 
 SETTLED_S: Final = 3600.0

@@ -16,14 +16,7 @@ from wherry.control.framework import (
     Patch,
     Result,
 )
-from wherry.controllers.certificates.approving import (
-    add_condition_patch,
-    build_csr_condition,
-    own_hosts,
-    reserved_hosts,
-)
-from wherry.controllers.certificates.on_demand import CSR_SOURCES
-from wherry.controllers.certificates.policy import (
+from wherry.controllers.certificates.approval_policy import (
     APPROVED,
     DENIED,
     FAILED,
@@ -33,9 +26,16 @@ from wherry.controllers.certificates.policy import (
     lifetime_s,
     requesting_node,
 )
+from wherry.controllers.certificates.approving import (
+    add_condition_patch,
+    build_csr_condition,
+    own_hosts,
+    reserved_hosts,
+)
+from wherry.controllers.certificates.lazy_csr_controllers import CSR_SOURCES
 from wherry.controllers.views import SigningRequest
 from wherry.pki.certificates import sign
-from wherry.pki.node import (
+from wherry.pki.node_subjects import (
     API_CLIENT,
     KUBELET_CLIENT,
     KUBELET_SERVING,

@@ -45,7 +45,7 @@ from wherry.controllers.daemon_set.pod import (
     compile_node_fit,
     target_node,
 )
-from wherry.controllers.live_reads import confirm_before_delete
+from wherry.controllers.pre_delete_reads import confirm_before_delete
 from wherry.controllers.views import (
     ControllerRevision,
     DaemonSet,

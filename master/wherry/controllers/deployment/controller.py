@@ -58,7 +58,7 @@ from wherry.controllers.deployment.status import (
     status_patch,
     with_progressing_condition,
 )
-from wherry.controllers.live_reads import confirm_before_delete
+from wherry.controllers.pre_delete_reads import confirm_before_delete
 from wherry.controllers.views import Deployment, ReplicaSet
 from wherry.controllers.workload.ownership import (
     adopt_and_release,

@@ -24,9 +24,14 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import normal
-from wherry.controllers.live_reads import BEHIND, cached_matches_live
-from wherry.controllers.workload.nodes import NO_EXECUTE, TaintId, taint_id, tolerated_until
+from wherry.controllers.pre_delete_reads import BEHIND, cached_matches_live
 from wherry.controllers.workload.pod_disruption import disruption_target_patch
+from wherry.controllers.workload.pod_node_lookups import (
+    NO_EXECUTE,
+    TaintId,
+    taint_id,
+    tolerated_until,
+)
 
 _WHY: Final = (
     "DeletionByDeviceTaintManager",

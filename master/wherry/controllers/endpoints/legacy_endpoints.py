@@ -42,7 +42,7 @@ from wherry.controllers.endpoints.slices import (
     selected_pods,
     service_ip_families,
 )
-from wherry.controllers.live_reads import BEHIND
+from wherry.controllers.pre_delete_reads import BEHIND
 from wherry.controllers.views import Endpoints, EndpointSubset
 
 MAX_ADDRESSES: Final = 1000

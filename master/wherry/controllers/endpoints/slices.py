@@ -46,9 +46,9 @@ from wherry.controllers.endpoints.topology_hints import (
     is_topology_mode_auto,
     zone_cpu_shares,
 )
-from wherry.controllers.live_reads import BEHIND
+from wherry.controllers.pre_delete_reads import BEHIND
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
-from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
+from wherry.controllers.workload.pod_node_lookups import NODE_INDEX, is_node_ready, node_name_index
 
 MAX_ENDPOINTS: Final = 100
 """The most endpoints in one EndpointSlice (`--max-endpoints-per-slice`)."""

@@ -21,7 +21,7 @@ from typing import Final
 from wherry.api import Json
 from wherry.api.objects import Node, Service
 from wherry.api.quantity import cpu_millicores
-from wherry.controllers.workload.nodes import is_node_ready
+from wherry.controllers.workload.pod_node_lookups import is_node_ready
 
 ZONE: Final = "topology.kubernetes.io/zone"
 _ANNOTATIONS: Final = (

@@ -56,7 +56,7 @@ from wherry.controllers.aggregated_kinds import (
 )
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, group_kind, list_custom_kinds
 from wherry.controllers.garbage.owner_graph import OwnerGraph, owner_uids
-from wherry.controllers.live_reads import BEHIND, live_custom_kinds
+from wherry.controllers.pre_delete_reads import BEHIND, live_custom_kinds
 from wherry.controllers.workload.ownership import remove_owners_patch
 from wherry.kinds.catalogue import KINDS
 

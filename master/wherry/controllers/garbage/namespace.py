@@ -47,7 +47,7 @@ from wherry.controllers.aggregated_kinds import (
     unavailable_group_versions,
 )
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
-from wherry.controllers.live_reads import BEHIND, cached_matches_live, live_custom_kinds
+from wherry.controllers.pre_delete_reads import BEHIND, cached_matches_live, live_custom_kinds
 from wherry.controllers.views import Namespace
 from wherry.kinds.catalogue import KINDS
 

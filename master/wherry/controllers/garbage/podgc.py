@@ -20,9 +20,9 @@ from wherry.control.framework import (
     Result,
     Source,
 )
-from wherry.controllers.live_reads import fetch_live_node
-from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
+from wherry.controllers.pre_delete_reads import fetch_live_node
 from wherry.controllers.workload.pod_disruption import disruption_target_patch
+from wherry.controllers.workload.pod_node_lookups import NODE_INDEX, is_node_ready, node_name_index
 
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 QUARANTINE_S: Final = 40.0

@@ -5,7 +5,7 @@
                                                   rest, count it, then Complete or Failed
 
 Each pass writes the status first, and only at the revision that it decided on; then it lets go
-of the pods that the status counts (`tracking.py`), and changes their number last.
+of the pods that the status counts (`pod_counting.py`), and changes their number last.
 Source: kubernetes `pkg/controller/job/job_controller.go`.
 """
 
@@ -38,6 +38,12 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.job.failure_success_policy import (
+    IGNORE,
+    failure_policy_action,
+    first_met_success_rule,
+    reason_to_fail,
+)
 from wherry.controllers.job.indexes import IndexSet, build_index_set
 from wherry.controllers.job.pod import (
     earlier_index_failures,
@@ -47,13 +53,7 @@ from wherry.controllers.job.pod import (
     remove_finalizer_patch,
     tracking_finalizer_patch,
 )
-from wherry.controllers.job.policy import (
-    IGNORE,
-    failure_policy_action,
-    first_met_success_rule,
-    reason_to_fail,
-)
-from wherry.controllers.job.tracking import (
+from wherry.controllers.job.pod_counting import (
     JobPodCounts,
     count_finished_pods,
     has_failed,
@@ -61,13 +61,13 @@ from wherry.controllers.job.tracking import (
     valid_index,
 )
 from wherry.controllers.job.views import Job, JobStatus
-from wherry.controllers.live_reads import confirm_before_delete
+from wherry.controllers.pre_delete_reads import confirm_before_delete
 from wherry.controllers.workload.ownership import (
     adopt_and_release,
     owner_or_adopter_keys,
     owner_still_exists,
 )
-from wherry.controllers.workload.ranking import scale_down_sort_key
+from wherry.controllers.workload.scale_down_order import scale_down_sort_key
 
 MAX_PODS: Final = 500
 """Most pods created or deleted in one pass."""

@@ -37,7 +37,7 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.controllers.job.views import CronJob, CronJobStatus, Job
-from wherry.controllers.live_reads import confirm_before_delete
+from wherry.controllers.pre_delete_reads import confirm_before_delete
 from wherry.controllers.views import to_dict
 from wherry.kinds.cron import CronSchedule, ScheduleError, parse_schedule, schedule_time_zone
 

@@ -1,7 +1,7 @@
 """Removes the tracking finalizer from pods whose Job is gone or has ended. Pure.
 
 Such a pod still has its Job's finalizer, and could never be deleted. A Job that exists counts
-and releases its own pods (`tracking.py`).
+and releases its own pods (`pod_counting.py`).
 Source: kubernetes `syncOrphanPod` in `pkg/controller/job/job_controller.go`.
 """
 

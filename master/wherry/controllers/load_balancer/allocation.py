@@ -3,7 +3,7 @@
 The statuses are the only record. What one of them holds is taken until the status has given it up,
 so no two Services have the same address and port at any moment, whichever write fails.
 
-Services may share an address of the pool (`service_requests.py`). If two that do so no longer fit, the younger
+Services may share an address of the pool (`requested_addresses.py`). If two that do so no longer fit, the younger
 one leaves. A port that one of them adds is refused while the other has it.
 """
 
@@ -21,7 +21,7 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Node, Service, cluster_ports
-from wherry.controllers.load_balancer.service_requests import (
+from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     annotated_addresses,
     enabled_nodes,

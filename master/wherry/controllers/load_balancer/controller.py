@@ -51,7 +51,7 @@ from wherry.controllers.load_balancer.allocation import (
     is_node_ready,
     service_ip_families,
 )
-from wherry.controllers.load_balancer.service_requests import (
+from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     POOL_LABEL,
     metallb_classes,

@@ -12,7 +12,7 @@ from wherry.api.kinds import Kind
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.config_file import Warn, parse_documents
 from wherry.system.manifest import parse_manifest
-from wherry.system.text import decode
+from wherry.system.text_decoding import decode
 
 NO_OBJECTS: Final = "{apiVersion: v1, kind: List, items: []}"
 """A file that names no object on purpose, which an empty file cannot show."""

@@ -56,7 +56,7 @@ from wherry.controllers.node.zones import (
     zone_of,
 )
 from wherry.controllers.views import to_dict
-from wherry.controllers.workload.nodes import NODE_INDEX, is_node_ready, node_name_index
+from wherry.controllers.workload.pod_node_lookups import NODE_INDEX, is_node_ready, node_name_index
 
 LEASE_NAMESPACE: Final = "kube-node-lease"
 GRACE_S: Final = 50.0

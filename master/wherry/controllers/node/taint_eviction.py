@@ -25,8 +25,9 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.live_reads import BEHIND, fetch_live_node, has_delete_action
-from wherry.controllers.workload.nodes import (
+from wherry.controllers.pre_delete_reads import BEHIND, fetch_live_node, has_delete_action
+from wherry.controllers.workload.pod_disruption import disruption_target_patch
+from wherry.controllers.workload.pod_node_lookups import (
     NO_EXECUTE,
     NODE_INDEX,
     TaintId,
@@ -34,7 +35,6 @@ from wherry.controllers.workload.nodes import (
     taint_id,
     tolerated_until,
 )
-from wherry.controllers.workload.pod_disruption import disruption_target_patch
 
 _WHY: Final = "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint"
 

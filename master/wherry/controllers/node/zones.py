@@ -25,7 +25,7 @@ from enum import Enum
 from typing import Final
 
 from wherry.api.objects import Node
-from wherry.controllers.workload.nodes import is_node_ready
+from wherry.controllers.workload.pod_node_lookups import is_node_ready
 
 _ZONE: Final = ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone")
 _REGION: Final = ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region")

@@ -38,7 +38,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.live_reads import BEHIND, cached_matches_live, has_delete_action
+from wherry.controllers.pre_delete_reads import BEHIND, cached_matches_live, has_delete_action
 from wherry.controllers.stateful_set.pod import (
     DELETE,
     POD_NAME,

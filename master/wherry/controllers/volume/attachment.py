@@ -34,8 +34,8 @@ from wherry.control.framework import (
     Source,
 )
 from wherry.control.guarded import normal, patch_status, warning
-from wherry.controllers.live_reads import fetch_live_node
-from wherry.controllers.volume.indices import (
+from wherry.controllers.pre_delete_reads import fetch_live_node
+from wherry.controllers.volume.pvc_indexes import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
     claim_keys_of_pod,

@@ -42,7 +42,7 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import normal, patch, patch_status, warning
-from wherry.controllers.volume.indices import (
+from wherry.controllers.volume.pvc_indexes import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
     claim_keys_of_pod,

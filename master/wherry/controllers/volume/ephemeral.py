@@ -23,7 +23,7 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.control.guarded import warning
-from wherry.controllers.volume.indices import PODS_BY_CLAIM, pods_using_claim
+from wherry.controllers.volume.pvc_indexes import PODS_BY_CLAIM, pods_using_claim
 
 
 def _new_pod_keys(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:

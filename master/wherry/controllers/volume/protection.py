@@ -29,7 +29,7 @@ from wherry.api.objects.storage import (
 )
 from wherry.control.framework import NOTHING, Caches, Environment, Result, Source, own_key
 from wherry.control.guarded import patch, remove_finalizer
-from wherry.controllers.volume.indices import PODS_BY_CLAIM, claim_keys_of_pod, pods_using_claim
+from wherry.controllers.volume.pvc_indexes import PODS_BY_CLAIM, claim_keys_of_pod, pods_using_claim
 
 _RECHECK_S = 60.0
 """How often a protected object is checked again: a pod may go without ever appearing in the

@@ -42,7 +42,7 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import normal, patch, patch_status, warning
 from wherry.controllers.views import to_dict
-from wherry.controllers.volume.indices import (
+from wherry.controllers.volume.pvc_indexes import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
     pods_using_claim,

@@ -29,11 +29,11 @@ from wherry.api.kinds import (
 from wherry.api.selectors import format_selector
 from wherry.dashboard.actions import action_requests, writes
 from wherry.dashboard.actions.action_requests import DrainDecision
+from wherry.dashboard.actions.confirmation_dialog import confirmation_dialog
 from wherry.dashboard.actions.merge import yaml_diff_lines
-from wherry.dashboard.actions.prompt import confirmation_dialog
-from wherry.dashboard.controls import checkbox, dropdown, labelled_input, text_input
 from wherry.dashboard.extension import ObjectAction, ShownObject
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.form_inputs import checkbox, dropdown, labelled_input, text_input
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import box, diff_view, table, text, toast
 
 _SCALED: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)

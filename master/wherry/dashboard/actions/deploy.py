@@ -9,13 +9,13 @@ from wherry.api.kinds import DEPLOYMENT
 from wherry.api.yaml_text import encode_all
 from wherry.dashboard.actions import writes
 from wherry.dashboard.actions.action_requests import format_command_line
+from wherry.dashboard.actions.dry_run_review import DryRunReview
 from wherry.dashboard.actions.manifests import DeployForm, objects_from_form, objects_from_yaml
-from wherry.dashboard.actions.review import DryRunReview
 from wherry.dashboard.actions.writes import ObjectWriteResult
-from wherry.dashboard.controls import dropdown, labelled_input, text_input, yaml_editor
 from wherry.dashboard.drafts import Draft
 from wherry.dashboard.extension import DashboardPage
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.form_inputs import dropdown, labelled_input, text_input, yaml_editor
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import (
     box,
     button,

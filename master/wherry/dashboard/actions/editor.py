@@ -6,13 +6,13 @@ from typing import Final
 
 from wherry.api.kinds import SECRET
 from wherry.dashboard.actions import action_requests, writes
+from wherry.dashboard.actions.dry_run_review import DryRunReview
 from wherry.dashboard.actions.merge import to_editor_yaml, without_server_fields
-from wherry.dashboard.actions.review import DryRunReview
 from wherry.dashboard.actions.writes import ObjectWriteResult
-from wherry.dashboard.controls import yaml_editor
 from wherry.dashboard.drafts import Draft
 from wherry.dashboard.extension import ObjectTab, ShownObject
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.form_inputs import yaml_editor
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import box, button, card, copyable_command, placeholder, text, toast
 
 

@@ -11,16 +11,16 @@ from nicegui import ui
 
 from wherry.api.errors import WherryError
 from wherry.control.explanation import Ref
-from wherry.dashboard.actions.prompt import ConfirmationDialog, confirmation_dialog
-from wherry.dashboard.controls import alert_box, checkbox
+from wherry.dashboard.actions.confirmation_dialog import ConfirmationDialog, confirmation_dialog
 from wherry.dashboard.extension import ShownObject
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.form_inputs import alert_box, checkbox
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import button, diff_view, text, toast
 from wherry.undo import report
-from wherry.undo.consent import Consent
 from wherry.undo.plan import make_plan
-from wherry.undo.read import read_undo_state
-from wherry.undo.state import UndoPlan
+from wherry.undo.risky_steps import Consent
+from wherry.undo.state_plan_types import UndoPlan
+from wherry.undo.state_reader import read_undo_state
 from wherry.undo.write import PlanWriter
 
 _MAX_STEPS: Final = 100

@@ -25,7 +25,7 @@ from wherry.client.rest import RestApi
 from wherry.dashboard.actions import action_requests
 from wherry.dashboard.actions.action_requests import ActionRequest, api_path
 from wherry.dashboard.actions.merge import merge_edit, without_server_fields, yaml_diff_lines
-from wherry.dashboard.secret import decode_values, hide_values
+from wherry.dashboard.secret_masking import decode_values, hide_values
 
 MANAGER: Final = "wherry-dashboard"
 _TRIES: Final = 5

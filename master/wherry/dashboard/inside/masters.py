@@ -13,14 +13,14 @@ from wherry.api.history import Member, Raft
 from wherry.api.kinds import LEASE
 from wherry.client import history
 from wherry.dashboard.extension import DashboardPage
-from wherry.dashboard.inside.elections import (
+from wherry.dashboard.inside.raft_descriptions import (
     RaftEvent,
     describe_quorum,
     detect_raft_events,
     role_badge,
 )
 from wherry.dashboard.object_source import PASSING
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import (
     badge,
     box,

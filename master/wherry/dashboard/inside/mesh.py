@@ -16,10 +16,10 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import POD, POD_TEMPLATE
 from wherry.api.objects import ObjectMeta
 from wherry.dashboard.connection import ClusterConnection
-from wherry.dashboard.controls import alert_box
 from wherry.dashboard.extension import DashboardPage
+from wherry.dashboard.form_inputs import alert_box
 from wherry.dashboard.inside.call_graph import arrange_in_columns
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import Tone, box, card, heading, placeholder, table, text
 
 if TYPE_CHECKING:

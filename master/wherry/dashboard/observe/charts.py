@@ -12,7 +12,7 @@ from wherry.api.kinds import NODE, POD
 from wherry.api.quantity import parse_quantity
 from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.extension import ObjectTab, ShownObject
-from wherry.dashboard.observe.pods import has_pods, pod_selector
+from wherry.dashboard.observe.pod_lookup import has_pods, pod_selector
 from wherry.dashboard.observe.sampler import (
     MAX_LINES,
     NODE_METRICS,
@@ -21,7 +21,7 @@ from wherry.dashboard.observe.sampler import (
     MetricsTarget,
     UsageSample,
 )
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import box, copyable_command, error_placeholder, placeholder, text
 
 _COLOURS: Final = (

@@ -20,7 +20,7 @@ from wherry.client.log_search import search
 from wherry.client.rest import RestApi
 from wherry.dashboard.object_source import PASSING
 from wherry.dashboard.observe.log_lines import LogBuffer, ParsedLogLine, parse_line, sanitize_line
-from wherry.dashboard.observe.pods import ContainerInfo
+from wherry.dashboard.observe.pod_lookup import ContainerInfo
 
 MAX_CONTAINERS: Final = 20
 TAIL_LINES: Final = 1000

@@ -15,8 +15,8 @@ from wherry.api.kinds import CRON_JOB, POD, SERVICE
 from wherry.api.log_search import SECOND, LogQuery
 from wherry.api.times import format_time
 from wherry.dashboard.actions.action_requests import format_command_line
-from wherry.dashboard.controls import alert_box, dropdown, text_input
 from wherry.dashboard.extension import DashboardPage, ObjectTab, ShownObject
+from wherry.dashboard.form_inputs import alert_box, dropdown, text_input
 from wherry.dashboard.observe.log_lines import (
     MAX_LINES,
     LogBuffer,
@@ -30,8 +30,8 @@ from wherry.dashboard.observe.log_sources import (
     read_archive,
     read_previous_logs,
 )
-from wherry.dashboard.observe.pods import ContainerInfo, containers_of, has_pods, pod_query
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.observe.pod_lookup import ContainerInfo, containers_of, has_pods, pod_query
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import (
     box,
     button,

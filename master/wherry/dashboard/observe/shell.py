@@ -16,10 +16,10 @@ from wherry.api.errors import WherryError
 from wherry.api.kinds import POD, SERVICE
 from wherry.client.interactive.pod_streams import Terminal, terminal
 from wherry.dashboard.actions.action_requests import format_command_line
-from wherry.dashboard.controls import dropdown
 from wherry.dashboard.extension import ObjectTab, ShownObject
-from wherry.dashboard.observe.pods import ContainerInfo, containers_of, has_pods, pod_query
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.form_inputs import dropdown
+from wherry.dashboard.observe.pod_lookup import ContainerInfo, containers_of, has_pods, pod_query
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import Tone, badge, box, button, copyable_command, placeholder, text
 
 SHELL: Final = "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh"

@@ -13,7 +13,7 @@ from wherry.api.objects import Pod
 from wherry.api.objects.storage import PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.dashboard.extension import DashboardPage
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import Cell, badge, box, card, heading, link, placeholder, table, text
 from wherry.explain.reader import CachedReader
 

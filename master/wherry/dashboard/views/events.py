@@ -9,7 +9,7 @@ from wherry.api.kinds import EVENT
 from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.object_source import escape_field_value
 from wherry.dashboard.rows import parse_epoch_s
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.views.overview import age_cell
 from wherry.dashboard.widgets import badge, box, card, placeholder, table
 

@@ -15,12 +15,12 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta, Node
 from wherry.dashboard.rows import SEVERITY, Tone
-from wherry.dashboard.session import ViewSession
-from wherry.dashboard.views.kinds import plural_title
+from wherry.dashboard.view_session import ViewSession
+from wherry.dashboard.views.kind_list_page import plural_title
 from wherry.dashboard.views.why import show_answer, show_object_link
 from wherry.dashboard.widgets import box, card, heading, link, placeholder, text
+from wherry.explain.problem_scan import Survey, SurveyProblem, run_survey
 from wherry.explain.reader import CachedReader, Source
-from wherry.explain.survey import Survey, SurveyProblem, run_survey
 from wherry.scheduler.cache.resource import Resources, parse_resource_list, requests_of
 from wherry.scheduler.views import Pod
 

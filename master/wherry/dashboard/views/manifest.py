@@ -6,8 +6,8 @@ from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.api.yaml_text import encode_all
 from wherry.dashboard.extension import ShownObject
-from wherry.dashboard.secret import decode_values, hide_values
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.secret_masking import decode_values, hide_values
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import YamlView, box, button, card, icon, text
 
 

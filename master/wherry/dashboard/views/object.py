@@ -10,13 +10,13 @@ from nicegui import ui
 from wherry.api import Json
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
-from wherry.dashboard import catalogue
+from wherry.dashboard import extension_list
 from wherry.dashboard.extension import ObjectAction, ObjectTab, ShownObject, filter_permitted
 from wherry.dashboard.object_source import escape_field_value
-from wherry.dashboard.session import ViewSession, run_with_error_display
-from wherry.dashboard.views.changes import show_changes
+from wherry.dashboard.view_session import ViewSession, run_with_error_display
 from wherry.dashboard.views.events import show_events
-from wherry.dashboard.views.kinds import plural_title
+from wherry.dashboard.views.history_tab import show_changes
+from wherry.dashboard.views.kind_list_page import plural_title
 from wherry.dashboard.views.manifest import show_yaml
 from wherry.dashboard.views.overview import show_overview
 from wherry.dashboard.widgets import badge, box, button, card, link, placeholder, text
@@ -50,7 +50,7 @@ async def show_object(session: ViewSession, kind: Kind, name: str, namespace: st
     if session.at is not None:
         return
     actions = await filter_permitted(
-        catalogue.ACTIONS, partial(_is_action_allowed, session, subject)
+        extension_list.ACTIONS, partial(_is_action_allowed, session, subject)
     )
     shown: Sequence[ObjectAction] = ()
     async with aclosing(_watch_versions(session, subject)) as versions:
@@ -110,7 +110,7 @@ async def _show_not_found(session: ViewSession, subject: ShownObject) -> None:
 
 async def _show_tabs(session: ViewSession, subject: ShownObject) -> None:
     history = [_HISTORY] if session.cluster.span else []
-    every = (*_FIRST, *history, *catalogue.TABS)
+    every = (*_FIRST, *history, *extension_list.TABS)
     tabs = [tab for tab in every if (tab.past or session.at is None) and tab.applies(subject)]
     tabs = await filter_permitted(tabs, lambda tab: tab.allowed and tab.allowed(session, subject))
     chosen = next((tab for tab in tabs if tab.name == session.place.query.get("tab")), tabs[0])

@@ -12,11 +12,11 @@ from wherry.api import kinds as k
 from wherry.api.errors import WherryError
 from wherry.dashboard.extension import ShownObject
 from wherry.dashboard.object_source import TABLE, ListQuery
-from wherry.dashboard.observe.pods import WORKLOADS
+from wherry.dashboard.observe.pod_lookup import WORKLOADS
 from wherry.dashboard.rows import Tone, health_tone, parse_columns, parse_epoch_s, parse_rows
-from wherry.dashboard.secret import hide_values
-from wherry.dashboard.session import ViewSession
-from wherry.dashboard.views.data import show_data
+from wherry.dashboard.secret_masking import hide_values
+from wherry.dashboard.view_session import ViewSession
+from wherry.dashboard.views.config_secret_data import show_data
 from wherry.dashboard.views.ownership_tree import show_tree
 from wherry.dashboard.views.table import show_table
 from wherry.dashboard.views.why import show_why
@@ -32,7 +32,7 @@ from wherry.dashboard.widgets import (
     text,
 )
 from wherry.scheduler.cache.resource import parse_amount
-from wherry.scheduler.explain.change import amount_text
+from wherry.scheduler.explain.pod_node_changes import amount_text
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 _LONGEST: Final = 300

@@ -26,8 +26,8 @@ from wherry.dashboard.rows import (
     parse_rows,
     summarize_row,
 )
-from wherry.dashboard.session import ViewSession
-from wherry.dashboard.views.kinds import is_custom
+from wherry.dashboard.view_session import ViewSession
+from wherry.dashboard.views.kind_list_page import is_custom
 from wherry.dashboard.widgets import box, card, link, text
 
 _USUAL: Final[Mapping[Kind, Sequence[Kind]]] = {

@@ -7,14 +7,14 @@ from typing import Final
 
 import msgspec
 
-from wherry.addons.helm.release import ChartSummary, ReleaseRecord
+from wherry.addons.helm.release_records import ChartSummary, ReleaseRecord
 from wherry.addons.helm.views import BlockedError, DataObject
 from wherry.api import Json
 from wherry.api.kinds import SECRET
 from wherry.dashboard.actions.action_requests import format_command_line
 from wherry.dashboard.extension import DashboardPage
 from wherry.dashboard.rows import Tone
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import (
     AgeLabel,
     Cell,

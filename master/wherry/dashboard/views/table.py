@@ -11,12 +11,12 @@ from nicegui import ui
 from wherry.api.errors import StatusError, WherryError
 from wherry.api.kinds import POD, Kind
 from wherry.control.explanation import BROKEN
-from wherry.dashboard.location import object_path
 from wherry.dashboard.object_source import TABLE, ListQuery
 from wherry.dashboard.observe.sampler import PERIOD_S, POD_METRICS, read_pod_usage
 from wherry.dashboard.rows import Cell, Column, ObjectRow, parse_columns, parse_rows
-from wherry.dashboard.session import ViewSession
-from wherry.dashboard.views.kinds import plural_title
+from wherry.dashboard.urls import object_path
+from wherry.dashboard.view_session import ViewSession
+from wherry.dashboard.views.kind_list_page import plural_title
 from wherry.explain.dispatch import explain_state
 from wherry.explain.reader import CachedReader, Source
 

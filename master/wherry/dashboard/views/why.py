@@ -8,9 +8,9 @@ from typing import Final
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import INGRESS
 from wherry.control.explanation import Ref
-from wherry.dashboard.actions.remedy import show_fix
+from wherry.dashboard.actions.remedy_button import show_fix
 from wherry.dashboard.extension import ShownObject
-from wherry.dashboard.session import ViewSession
+from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import box, button, link, table, text, tone_icon
 from wherry.explain.answer import Answer, as_sentence, printable_line
 from wherry.explain.answer_format import (

@@ -12,7 +12,7 @@ from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Re
 from wherry.controllers.views import DisruptionBudget
 from wherry.explain.answer import Answer, event_table
 from wherry.explain.cluster.node import explain_node
-from wherry.explain.foreign import actors
+from wherry.explain.foreign import other_writers
 from wherry.explain.foreign.events import quote_events, unresolved_warnings
 from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader
@@ -55,7 +55,7 @@ def with_drain_blockers(answer: Answer, reader: CachedReader) -> Answer:
 
 
 def _is_being_drained(node: Node, reader: CachedReader) -> bool:
-    return node.spec.unschedulable or bool(actors.find_node_drainer(node, reader))
+    return node.spec.unschedulable or bool(other_writers.find_node_drainer(node, reader))
 
 
 def _node_name_index(pod: Pod) -> tuple[str]:
@@ -125,7 +125,7 @@ def _explain_exhausted_budget(
     """Explain a budget that allows no eviction: that matters once a node of its pods is drained."""
     about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
     looser = "lower minAvailable or raise maxUnavailable in the budget"
-    if owner := actors.foreign_owner(about, reader):
+    if owner := other_writers.foreign_owner(about, reader):
         looser = f"{owner} manages the budget: let its operator move the pods, or change it there"
     answer = Answer(
         about,

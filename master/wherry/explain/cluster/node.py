@@ -12,7 +12,7 @@ from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
 from wherry.explain.foreign.events import RECENT_S, last_seen_time, quote_events, sort_by_relevance
-from wherry.explain.foreign.rules import apply_evidence_rules
+from wherry.explain.foreign.evidence_rules import apply_evidence_rules
 from wherry.explain.other_kinds import condition_table
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject

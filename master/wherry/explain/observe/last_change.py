@@ -19,7 +19,7 @@ from wherry.explain.observe.change_history import (
     describe_change,
     namespace_changes,
 )
-from wherry.explain.observe.deleted import deletion_text, undo_command
+from wherry.explain.observe.deleted_objects import deletion_text, undo_command
 from wherry.explain.owners import owner_chain
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.references import find_references

@@ -17,7 +17,7 @@ from wherry.api.errors import ForbiddenError
 from wherry.control.explanation import Fix, Ref, Write
 from wherry.explain import fix
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import find_references
 

@@ -23,18 +23,18 @@ from wherry.explain import fix
 from wherry.explain.answer import Answer, Evidence
 from wherry.explain.fix import Remedy
 from wherry.explain.observe import container_log, unused_volumes
+from wherry.explain.observe.blocked_connections import NETWORK_ERROR, find_blocked_call
 from wherry.explain.observe.change_history import (
     change_author,
     changes_of,
     describe_change,
     namespace_changes,
 )
-from wherry.explain.observe.clues import Clue, find_clue, find_suspicious_setting
 from wherry.explain.observe.last_change import is_config_reference, modifies_fields
-from wherry.explain.observe.outbound_calls import NETWORK_ERROR, find_blocked_call
+from wherry.explain.observe.log_error_causes import Clue, find_clue, find_suspicious_setting
 from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.pods.container import is_crash_looping, strip_runtime_prefixes
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.references import find_references

@@ -12,7 +12,7 @@ from wherry.api.objects.pod_network import WRITTEN, Writes, Written
 from wherry.control.explanation import HINT, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.observe.sockets import pod_path
-from wherry.explain.pods.manifest import ContainerManifest, MountedVolume
+from wherry.explain.pods.container_spec_lookup import ContainerManifest, MountedVolume
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.views import Pod
 

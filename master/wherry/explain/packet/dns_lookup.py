@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from wherry.agent.pod.configure import NodePodSettings, dns_settings
+from wherry.agent.pod.runtime_config import NodePodSettings, dns_settings
 from wherry.agent.spec import views as agent
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NAMESPACE, POD, SERVICE

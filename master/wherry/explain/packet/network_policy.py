@@ -13,7 +13,7 @@ from wherry.api.kinds import NAMESPACE, NETWORK_POLICY, POD
 from wherry.api.objects import LabelSelector, Meta
 from wherry.control.explanation import BROKEN, FINE, WAITING, Fix, Ref, Step, Write
 from wherry.explain import fix
-from wherry.explain.foreign.actors import foreign_policy
+from wherry.explain.foreign.other_writers import foreign_policy
 from wherry.explain.packet.connection_ends import ConnectionEnd
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod

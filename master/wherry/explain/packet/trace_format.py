@@ -10,7 +10,7 @@ from wherry.dns.address import parse_address
 from wherry.explain.answer import as_sentence, fix_json, printable_line, ref_json
 from wherry.explain.answer_format import remedy_lines
 from wherry.explain.packet.connect_attempt import STAGE
-from wherry.explain.packet.path import ConnectionTrace
+from wherry.explain.packet.connection_trace import ConnectionTrace
 
 _TARGET = re.compile(
     r"(?:(?P<type>[A-Za-z0-9.-]+)/)?(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<name>\w[\w.-]*))"

@@ -17,9 +17,9 @@ from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, HINT, WAITING, Fix, State
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import last_seen_time, sort_by_relevance
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.probe import Probe
-from wherry.explain.pods.registry_login import refused_login_remedy
+from wherry.explain.pods.pull_secret_failure import refused_login_remedy
 from wherry.explain.pods.start_failure import start_remedy, tiny_memory_limit_remedy
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import ContainerStateTerminated, ContainerStatus, Event, Pod

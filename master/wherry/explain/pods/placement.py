@@ -26,7 +26,7 @@ from wherry.api.objects import Meta, Node, Service
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, WAITING, Fix, Ref, Write
-from wherry.explain import fix, leader
+from wherry.explain import fix, missing_leader
 from wherry.explain.answer import Answer, DetailTable
 from wherry.explain.cluster.node import explain_node
 from wherry.explain.fix import Remedy
@@ -39,8 +39,12 @@ from wherry.scheduler import views
 from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.devices.allocator import NO_DEVICES
-from wherry.scheduler.explain.obstacle import ELSEWHERE, Obstacle, find_obstacles
-from wherry.scheduler.explain.proposal import Proposal, has_room_for_replicas, propose_changes
+from wherry.scheduler.explain.minimal_change_search import (
+    Proposal,
+    has_room_for_replicas,
+    propose_changes,
+)
+from wherry.scheduler.explain.rejection_details import ELSEWHERE, Obstacle, find_obstacles
 from wherry.scheduler.explain.verdicts import NodeVerdict, node_verdicts
 from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
@@ -176,7 +180,7 @@ def _explain_by_filtering(
     elif kept := pod.status.nominated_node_name:
         cause = f"waits until node {kept} has room: the scheduler evicts lower-priority pods there"
         soon = (
-            leader.missing_leader_message(who.lease, reader)
+            missing_leader.missing_leader_message(who.lease, reader)
             or "the pod runs there when they have terminated"
         )
         answer = Answer(about, WAITING, "Preempting", cause, "", soon)
@@ -192,7 +196,7 @@ def _explain_fitting_pod(
     about, said, absent = (
         Ref.of(POD, pod.metadata),
         _unscheduled_message(pod),
-        leader.missing_leader_message(who.lease, reader),
+        missing_leader.missing_leader_message(who.lease, reader),
     )
     if claim:
         helps = f"check the provisioner of persistentvolumeclaim/{claim}"
@@ -208,7 +212,7 @@ def _explain_fitting_pod(
         lease = Ref(LEASE, who.lease, "kube-system")
         return Answer(about, BROKEN, "NoLeader", cause, "", absent, culprit=lease)
     soon = f"the scheduler tries it again within {MAX_BACKOFF_S:g} s"
-    if not leader.can_read_lease(who.lease, reader):
+    if not missing_leader.can_read_lease(who.lease, reader):
         soon = (
             "the scheduler tries it again if it runs, which is not known: its Lease cannot be read"
         )
@@ -265,7 +269,7 @@ def _explain_unschedulable(
         "Unschedulable",
         cause,
         remedy.text,
-        leader.missing_leader_message(who.lease, reader) or again,
+        missing_leader.missing_leader_message(who.lease, reader) or again,
         (),
         details,
         fix=remedy.fix,

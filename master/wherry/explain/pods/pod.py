@@ -13,7 +13,7 @@ from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
 from wherry.explain.claim import broken_claims
 from wherry.explain.deletion import explain_finalizers
-from wherry.explain.foreign.rules import apply_evidence_rules
+from wherry.explain.foreign.evidence_rules import apply_evidence_rules
 from wherry.explain.pods.container import ContainerDiagnoser, ContainerProblem, has_notable_restarts
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod

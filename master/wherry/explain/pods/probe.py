@@ -7,7 +7,7 @@ from typing import Final, Self
 from wherry.api import Json
 from wherry.control.explanation import Fix
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 
 _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc", "exec")
 _REMEDIES: Final = (

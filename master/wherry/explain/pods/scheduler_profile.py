@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
-from wherry.explain import leader
+from wherry.explain import missing_leader
 from wherry.explain.reader import CachedReader
 from wherry.scheduler.config.configuration import PUBLISHED, decode_configuration, read_document
 from wherry.scheduler.config.profiles import profiles_of
@@ -31,7 +31,7 @@ def find_responsible_scheduler(name: str, reader: CachedReader) -> ResponsibleSc
             if profile.name == name:
                 return ResponsibleScheduler(profile, lease.metadata.name)
     return (
-        ResponsibleScheduler(DEFAULT_PROFILE, leader.SCHEDULER)
+        ResponsibleScheduler(DEFAULT_PROFILE, missing_leader.SCHEDULER)
         if name == DEFAULT_PROFILE.name
         else None
     )

@@ -6,7 +6,7 @@ from typing import Final
 
 from wherry.api.quantity import parse_quantity
 from wherry.explain.fix import Remedy
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 
 _MIN_MEMORY_BYTES: Final = 1 << 20
 _REMEDIES: Final = (

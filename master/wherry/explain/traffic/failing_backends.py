@@ -18,7 +18,7 @@ from wherry.api.objects import Service
 from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, State
 from wherry.explain.answer import Answer
 from wherry.explain.cluster import webhooks
-from wherry.explain.foreign import actors
+from wherry.explain.foreign import other_writers
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import find_references
 from wherry.explain.traffic.service import EMPTY, explain_service
@@ -59,8 +59,12 @@ def _restrict_to_ports(service: Service, ports: set[int | str]) -> Service:
 def _state_as_backend(service: Answer, if_idle: State, reader: CachedReader) -> State:
     """Return the state of a Service that gets requests: it may then not be empty on purpose."""
     if service.reason in EMPTY:
-        return service.state if actors.foreign_owner(service.about, reader) else BROKEN
+        return service.state if other_writers.foreign_owner(service.about, reader) else BROKEN
     if service.reason == "NoEndpoints" and service.state == FINE:
         workloads = (each.about for each in service.because)
-        return FINE if any(actors.autoscaler_of(each, reader) for each in workloads) else if_idle
+        return (
+            FINE
+            if any(other_writers.autoscaler_of(each, reader) for each in workloads)
+            else if_idle
+        )
     return service.state

@@ -25,14 +25,14 @@ from wherry.dns.address import parse_address
 from wherry.explain import fix
 from wherry.explain.answer import Answer, DetailTable
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.actors import foreign_policy
 from wherry.explain.foreign.events import (
     RECENT_S,
     last_seen_time,
     quote_events,
     unresolved_warnings,
 )
-from wherry.explain.foreign.rules import apply_evidence_rules
+from wherry.explain.foreign.evidence_rules import apply_evidence_rules
+from wherry.explain.foreign.other_writers import foreign_policy
 from wherry.explain.observe import sockets
 from wherry.explain.owners import owner_chain
 from wherry.explain.packet import network_policy

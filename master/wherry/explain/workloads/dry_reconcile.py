@@ -33,7 +33,7 @@ from wherry.controllers.job.cron_job import CronJobController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.views import view_type_of
-from wherry.explain import leader
+from wherry.explain import missing_leader
 from wherry.explain.reader import CachedReader
 
 CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {
@@ -156,7 +156,7 @@ def describe_next_step(
         waits_for: What the controller waits for while there is nothing to do.
         later: What the controller does at its requeue; `{}` stands for the delay.
     """
-    absent = leader.missing_leader_message(leader.CONTROLLERS, reader)
+    absent = missing_leader.missing_leader_message(missing_leader.CONTROLLERS, reader)
     if absent:
         return absent
     result = dry_run_reconcile(kind, meta, reader)

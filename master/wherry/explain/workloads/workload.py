@@ -37,13 +37,13 @@ from wherry.controllers.views import (
     ReplicationController,
     StatefulSet,
 )
-from wherry.explain import fix, leader
+from wherry.explain import fix, missing_leader
 from wherry.explain.answer import Answer, DetailTable, event_table
 from wherry.explain.cluster import webhooks
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import failed_create_message
-from wherry.explain.foreign.rules import apply_evidence_rules
-from wherry.explain.pods.manifest import ContainerManifest
+from wherry.explain.foreign.evidence_rules import apply_evidence_rules
+from wherry.explain.pods.container_spec_lookup import ContainerManifest
 from wherry.explain.pods.pod import JOB_RETRIES, explain_pod, has_recovered_from_crash
 from wherry.explain.pods.probe import Probe
 from wherry.explain.reader import CachedReader
@@ -211,7 +211,7 @@ def explain_refused_pods(
     tries = f"the {kind.kind} controller retries by itself, with a growing back-off"
     return replace(
         answer,
-        next=leader.missing_leader_message(leader.CONTROLLERS, reader) or tries,
+        next=missing_leader.missing_leader_message(missing_leader.CONTROLLERS, reader) or tries,
         culprit=culprit,
     )
 

@@ -19,9 +19,9 @@ from wherry.kinds.cel import engine, tree
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.library import DECLARED, SHARED, TYPE_NAMES
 from wherry.kinds.cel.library.conversion import SPELLINGS, normalize_literal
-from wherry.kinds.cel.library.function import Overload
+from wherry.kinds.cel.library.function_overload import Overload
 from wherry.kinds.cel.types import DYN, IDENTIFIER, STRING, CelType
-from wherry.kinds.custom.pattern import compile_pattern
+from wherry.kinds.custom.regex import compile_pattern
 from wherry.wire.cel import syntax_pb2
 from wherry.wire.cel.syntax_pb2 import Expr
 

@@ -9,6 +9,7 @@ from itertools import product
 from typing import Any, Final
 
 from wherry.kinds.cel import cost, engine, library, tree, unordered_lists
+from wherry.kinds.cel.ast_rewrite import Rewriter
 from wherry.kinds.cel.checker import CheckedExpression
 from wherry.kinds.cel.errors import (
     BudgetError,
@@ -17,12 +18,11 @@ from wherry.kinds.cel.errors import (
     ExpressionError,
     IterationError,
 )
-from wherry.kinds.cel.library.function import HANDLE, OpaqueValue
+from wherry.kinds.cel.json_conversion import encode
+from wherry.kinds.cel.library.function_overload import HANDLE, OpaqueValue
 from wherry.kinds.cel.library.quantity import Quantity
-from wherry.kinds.cel.rewrite import Rewriter
 from wherry.kinds.cel.types import CelType
 from wherry.kinds.cel.unroll import unroll_loops
-from wherry.kinds.cel.values import encode
 
 _FORMS: Final = list(product((0, 0.0), repeat=5))
 _FORM_INDICES: Final = {tuple(map(type, zeros)): index for index, zeros in enumerate(_FORMS)}

@@ -8,7 +8,7 @@ limit therefore runs again with its innermost loops unrolled:
 
 Each macro joins what its elements contribute by one associative operator. What an element
 contributes is the value of the loop's step for the initial accumulator: `true && p(x)`, or
-`p(x) ? 0 + 1 : 0`. The loop has already paid for its elements (`rewrite.py`).
+`p(x) ? 0 + 1 : 0`. The loop has already paid for its elements (`ast_rewrite.py`).
 
 A loop that builds a list needs memory for the square of its iterations, 1.3 GB for 9,000. So a long
 one runs again too. If it is not innermost, it builds its list in slices:
@@ -19,7 +19,7 @@ one runs again too. If it is not innermost, it builds its list in slices:
 from typing import Final
 
 from wherry.kinds.cel import cost, tree
-from wherry.kinds.cel.rewrite import copy_tree, replace_with_template, waive_copy_cost
+from wherry.kinds.cel.ast_rewrite import copy_tree, replace_with_template, waive_copy_cost
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _WIDTH: Final = 32

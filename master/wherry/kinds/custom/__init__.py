@@ -1,7 +1,7 @@
 """Custom resources: how a CustomResourceDefinition (CRD) becomes a served kind. Pure.
 
     structural     a schema as a tree; pruning and defaulting
-    validation     checks a value against a schema (CEL rules: `wherry.kinds.cel.validations`)
+    validation     checks a value against a schema (CEL rules: `wherry.kinds.cel.custom_resource_validator`)
     formats        string formats
     pattern        regular expressions
     schema_rules   which schemas a definition may have

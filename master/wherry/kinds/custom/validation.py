@@ -15,7 +15,7 @@ import orjson
 
 from wherry.api.errors import Cause
 from wherry.kinds.custom.formats import FORMATS, is_known_format
-from wherry.kinds.custom.pattern import compile_pattern
+from wherry.kinds.custom.regex import compile_pattern
 from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, Schema
 from wherry.kinds.rules import fields, names
 from wherry.kinds.schema import kubernetes_schema

@@ -26,7 +26,7 @@ from wherry.kinds.rules.formats import (
     check_required_enum,
     quantity_value,
 )
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LABEL,
     NUMBER,
     REQUIRED,

@@ -9,7 +9,7 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_in_range
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     REQUIRED,
     SUBDOMAIN,
     TEXT,

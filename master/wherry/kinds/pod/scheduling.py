@@ -8,7 +8,7 @@ from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import PREEMPTION, check_optional_enum
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import NUMBER, STRUCT, FieldTest, RuleTable
+from wherry.kinds.rules.validation_table import NUMBER, STRUCT, FieldTest, RuleTable
 
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")

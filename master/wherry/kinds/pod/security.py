@@ -8,7 +8,7 @@ from wherry.api.errors import Cause
 from wherry.kinds.pod.windows import WINDOWS_OPTIONS
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_descending_path, check_optional_enum, check_unix_id
-from wherry.kinds.rules.table import RuleTable, one_of
+from wherry.kinds.rules.validation_table import RuleTable, one_of
 
 _PROFILES = ("Localhost", "RuntimeDefault", "Unconfined")
 _PROC_MOUNTS = ("Default", "Unmasked")

@@ -32,7 +32,14 @@ from wherry.kinds.pod.volume import validate_volumes
 from wherry.kinds.pod.windows import validate_host_process
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_in_range, check_ip, check_required_enum
-from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, FieldTest, RuleTable
+from wherry.kinds.rules.validation_table import (
+    LABEL,
+    QUALIFIED,
+    SUBDOMAIN,
+    TEXT,
+    FieldTest,
+    RuleTable,
+)
 
 _RESTART_POLICIES = ("Always", "OnFailure", "Never")
 _MAX_ACTIVE_DEADLINE = (1 << 31) - 1

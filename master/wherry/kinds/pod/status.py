@@ -8,7 +8,7 @@ from wherry.api.errors import Cause
 from wherry.kinds.pod.container_status import validate_extended_claim, validate_user_and_devices
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_ip
-from wherry.kinds.rules.table import FieldTest, RuleTable, at_least
+from wherry.kinds.rules.validation_table import FieldTest, RuleTable, at_least
 
 GATED: Final[Mapping[str, str]] = {
     "type": "PodScheduled",

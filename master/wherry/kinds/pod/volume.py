@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from wherry.api import Object
 from wherry.api.errors import Cause
-from wherry.kinds.certificate import check_signer
+from wherry.kinds.certificate_signing_request import check_signer
 from wherry.kinds.pod.container import FILE_FIELDS, check_field_ref, check_resource_ref
 from wherry.kinds.pod.volume_source import ORDER, SHARED, check_driver_name, check_iscsi_portal
 from wherry.kinds.pod_certificate import PATHS, validate_projection
@@ -20,7 +20,7 @@ from wherry.kinds.rules.formats import (
     require_fields,
 )
 from wherry.kinds.rules.selector import validate_label_selector
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     PRESENT,
     REQUIRED,
     STRUCT,

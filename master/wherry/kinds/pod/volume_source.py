@@ -8,7 +8,7 @@ from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import check_no_backsteps
-from wherry.kinds.rules.table import (
+from wherry.kinds.rules.validation_table import (
     LABEL,
     REQUIRED,
     SUBDOMAIN,

@@ -7,7 +7,7 @@ from typing import Final
 from wherry.api import Object
 from wherry.api.errors import Cause
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.table import SUBDOMAIN, RuleTable
+from wherry.kinds.rules.validation_table import SUBDOMAIN, RuleTable
 
 _NET_BIOS: Final = r'[^\\/:*?"<>|.][^\\/:*?"<>|]{0,14}'
 _DNS_LABEL: Final = "[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?"

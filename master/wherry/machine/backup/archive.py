@@ -26,10 +26,10 @@ from typing import IO, Final
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.contents import FORMAT, BackupContents
+from wherry.machine.backup.archive_metadata import FORMAT, BackupContents
 from wherry.process.files import sync_directory
 from wherry.store.raft import snapshot
-from wherry.system.files import sync_data
+from wherry.system.linux_file_syscalls import sync_data
 
 SNAPSHOT: Final = "store.snap"
 LOG: Final = "store.log"

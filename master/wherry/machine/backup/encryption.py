@@ -16,7 +16,7 @@ from wherry.apiserver.encryption.providers import IdentityProvider, encryption_p
 from wherry.apiserver.encryption.store import decode
 from wherry.machine.backup.archive import BackupArchive
 from wherry.machine.join.master_files import ENCRYPTION_FILE
-from wherry.machine.settings.values import Values, as_list, last_argument_value
+from wherry.machine.settings.flag_merging import Values, as_list, last_argument_value
 from wherry.machine.shared.own_settings import ENCRYPTION
 from wherry.machine.shared.settings import IDENTITY, EncryptionKey, EncryptionRule
 from wherry.store.kv import KeyValue, Put

@@ -10,19 +10,19 @@ from typing import Final
 
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.encryption.config import EncryptionPolicy
-from wherry.machine.datastore import etcd_quota, keys
+from wherry.machine.datastore import etcd_key_copy, etcd_quota
 from wherry.machine.datastore.flags import FILES, Datastore
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.step_back.state import StoreState, TargetEtcd
-from wherry.machine.step_back.stores import Write, live_keys, read_store
-from wherry.store.etcd.cluster_record import ClusterRecord
+from wherry.machine.step_back.plan_inputs import StoreState, TargetEtcd
+from wherry.machine.step_back.store_state import Write, live_keys, read_store
+from wherry.store.etcd.cluster_identity_key import ClusterRecord
 from wherry.store.kv import KeyValue, NoSpaceError, Put, Range, Store, prefix_end
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.tools.snapshot_file import save
 
 _ANSWER_S: Final = 3.0
 _LEASE_S: Final = 20
-_LEASES: Final = Range(keys.SERVING, prefix_end(keys.SERVING))
+_LEASES: Final = Range(etcd_key_copy.SERVING, prefix_end(etcd_key_copy.SERVING))
 
 
 @contextmanager
@@ -62,8 +62,8 @@ async def inspect_etcd(
         ConfigError: etcd does not answer.
     """
     try:
-        async with keys.open_etcd(datastore) as etcd:
-            found, store = await keys.read_record(etcd), None
+        async with etcd_key_copy.open_etcd(datastore) as etcd:
+            found, store = await etcd_key_copy.read_record(etcd), None
             serving = await _live_api_servers(etcd, port)
             if found is not None and found.id:
                 store = await read_store(etcd, readers, found.id, "etcd")
@@ -88,7 +88,7 @@ async def inspect_etcd(
 async def _live_api_servers(etcd: Store, port: int) -> list[str]:
     """Return the API servers that listen on `port`, or go on renewing their leases in etcd."""
     listening = []
-    for host in await keys.read_hosts(etcd):
+    for host in await etcd_key_copy.read_hosts(etcd):
         with suppress(OSError):
             async with asyncio.timeout(_ANSWER_S):
                 (await asyncio.open_connection(host.address, port))[1].transport.abort()
@@ -97,7 +97,10 @@ async def _live_api_servers(etcd: Store, port: int) -> list[str]:
         if not (await etcd.range(_LEASES)).kvs:
             break
         await asyncio.sleep(1)
-    leases = (kv.key.removeprefix(keys.SERVING).decode() for kv in (await etcd.range(_LEASES)).kvs)
+    leases = (
+        kv.key.removeprefix(etcd_key_copy.SERVING).decode()
+        for kv in (await etcd.range(_LEASES)).kvs
+    )
     return sorted({*listening, *leases})
 
 
@@ -107,14 +110,14 @@ async def restore_etcd(
     """Save etcd's keys as the snapshot `before`, and replace them with those of `state`."""
 
     async def backup_key_pages() -> AsyncIterator[list[KeyValue]]:
-        yield keys.filter_cluster_keys(live_keys(state))
+        yield etcd_key_copy.filter_cluster_keys(live_keys(state))
 
-    async with keys.open_etcd(datastore) as etcd:
-        found = await keys.read_record(etcd)
+    async with etcd_key_copy.open_etcd(datastore) as etcd:
+        found = await etcd_key_copy.read_record(etcd)
         if found is not None and (found.id or not found.source):  # not the half of a restore
-            await save(before, keys.export_snapshot(etcd, found.id or record.source))
+            await save(before, etcd_key_copy.export_snapshot(etcd, found.id or record.source))
         try:
-            await keys.replace_all_keys(
+            await etcd_key_copy.replace_all_keys(
                 etcd,
                 backup_key_pages(),
                 record,
@@ -131,17 +134,17 @@ async def restore_etcd(
 async def mark_etcd_abandoned(datastore: Datastore) -> None:
     """Tell later plans that this etcd's objects are an old copy. A broken etcd is left all the same."""
     with suppress(WherryError):
-        async with keys.open_etcd(datastore) as etcd:
-            if await keys.read_record(etcd):
-                await etcd.txn((), [Put(keys.LEFT, b"")])
+        async with etcd_key_copy.open_etcd(datastore) as etcd:
+            if await etcd_key_copy.read_record(etcd):
+                await etcd.txn((), [Put(etcd_key_copy.LEFT, b"")])
 
 
 async def take_over_etcd(
     datastore: Datastore, cluster: str, writes: Sequence[Write], replaced: str
 ) -> int:
     """Apply `writes`, and take the master `replaced` off etcd's list; return the number of keys."""
-    async with keys.open_etcd(datastore, cluster) as etcd:
+    async with etcd_key_copy.open_etcd(datastore, cluster) as etcd:
         for write in writes:
             await etcd.txn((), [write])
-        await keys.remove_host(etcd, replaced)
+        await etcd_key_copy.remove_host(etcd, replaced)
         return (await etcd.range(Range(b"\0", b"\0", count_only=True))).count

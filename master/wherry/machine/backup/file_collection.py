@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.contents import OUTSIDE, LastStart
+from wherry.machine.backup.archive_metadata import OUTSIDE, LastStart
 from wherry.machine.data_directory import SAVED
 from wherry.machine.datastore.flags import FILES
 from wherry.machine.default_directory import service_of
-from wherry.machine.remedy import DropFlag
-from wherry.machine.settings.values import Values
+from wherry.machine.remedy_messages import DropFlag
+from wherry.machine.settings.flag_merging import Values
 from wherry.process.config_file import parse_config
 
 _INPUT: Final = re.compile(

@@ -8,7 +8,7 @@ from pathlib import Path, PurePath
 from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine import lock
-from wherry.machine.backup import credentials, encryption
+from wherry.machine.backup import encryption, retired_credentials
 from wherry.machine.backup.archive import LOG, SNAPSHOT, BackupArchive, open_archive
 from wherry.machine.backup.encryption import EncryptionConfigFile
 from wherry.machine.backup.etcd_restore import inspect_etcd, with_saved_files
@@ -23,12 +23,12 @@ from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.init import parse_host
 from wherry.machine.join.master_files import ENCRYPTION_FILE
 from wherry.machine.join.token_files import TOKENS
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.settings.values import Values, overlay_flags
-from wherry.machine.step_back import current_state, revocations, stores
-from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
-from wherry.machine.step_back.state import (
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.settings.flag_merging import Values, overlay_flags
+from wherry.machine.step_back import current_state, revocations, store_state
+from wherry.machine.step_back.consequences import StepBackPlan, plan_step_back
+from wherry.machine.step_back.plan_inputs import (
     ClusterState,
     EtcdObjects,
     RestoreEnvironment,
@@ -36,9 +36,9 @@ from wherry.machine.step_back.state import (
     TargetEtcd,
 )
 from wherry.store.rpc.cluster_pin import pin_file, read_pin
-from wherry.store.tools import stopped_member
+from wherry.store.tools import offline_state_copy
+from wherry.store.tools.data_directory_builder import SourceState
 from wherry.store.tools.inspection import load_snapshot
-from wherry.store.tools.rebuild import SourceState
 from wherry.store.tools.snapshot_file import open_parent_directory
 
 
@@ -85,7 +85,7 @@ class PreparedRestore:
     target: RestoredFiles
     origin: SourceState
     cluster: str
-    writes: Sequence[stores.Write]
+    writes: Sequence[store_state.Write]
 
 
 def require_directory_unused(directory: Path) -> None:
@@ -119,11 +119,11 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
         kept_keys = own_keys  # `config.yaml` goes on naming the file
     keys = kept_keys or saved_keys
     if kept_keys:
-        kvs = stores.live_keys(origin.state)
-        stores.apply_writes(
+        kvs = store_state.live_keys(origin.state)
+        store_state.apply_writes(
             origin.state, encryption.reencrypt(kvs, saved_keys.encryption, keys.encryption)
         )
-    saved = stores.summarize_state(origin.state, [keys.encryption], cluster)
+    saved = store_state.summarize_state(origin.state, [keys.encryption], cluster)
 
     readers = [keys.encryption, own_keys.encryption]
     old = ask_old_masters(directory, archive.files, readers, force=request.force)
@@ -131,14 +131,14 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
     in_etcd = etcd.store if etcd else None
     witnesses = _read_current_stores(archive, directory, target, [in_etcd, *old.stores], readers)
     store = current_state.choose_current_store(witnesses, saved)
-    gone = {**now.retired, **credentials.retired_credentials(archive, cluster, directory)}
+    gone = {**now.retired, **retired_credentials.retired_credentials(archive, cluster, directory)}
     gone |= {key: name for each in witnesses for key, name in each.retired.items()}
 
     base = in_etcd if in_etcd and request.keeps_objects else saved
-    held = credentials.fingerprints_in(target.files)
+    held = retired_credentials.fingerprints_in(target.files)
     edits = revocations.revocations(store, base, keeps_keys=now.credentials == held)
     listed = {key: name for key, name in {**base.retired, **gone}.items() if key not in held}
-    left, writes = stores.edit_store(base, edits, listed, keys.encryption)
+    left, writes = store_state.edit_store(base, edits, listed, keys.encryption)
     if (
         request.datastore is not None and now.flags is not None
     ):  # the owner's choice reverts nothing
@@ -179,7 +179,7 @@ def _load_objects(archive: BackupArchive, snapshot: Path | None) -> tuple[Source
         else load_snapshot(archive.store, SNAPSHOT)
     )
     if not snapshot and LOG in archive.store.file_names():
-        header = stopped_member.replay(state, header.cluster, archive.store, LOG)
+        header = offline_state_copy.replay(state, header.cluster, archive.store, LOG)
     return SourceState(state, header.index, header.term), header.cluster
 
 
@@ -201,7 +201,7 @@ def _choose_files(
         if name in files and is_outside_data_directory(contents, name)
     }
     if request.keep_credentials:
-        files = credentials.with_current_credentials(files, directory)
+        files = retired_credentials.with_current_credentials(files, directory)
     datastore = request.datastore
     if datastore is None:
         datastore = read_masters(directory).datastore or None

@@ -26,28 +26,28 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine import lock
-from wherry.machine.backup import credentials
+from wherry.machine.backup import retired_credentials
 from wherry.machine.backup.etcd_restore import mark_etcd_abandoned, restore_etcd, take_over_etcd
 from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.backup.prepare import PreparedRestore, file_has_content
 from wherry.machine.backup.restore_plan import first_revision
 from wherry.machine.data_directory import MOVE, REPLACED
 from wherry.machine.init import PRIVATE
-from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage, begin_stage, end_stage, is_in_stage
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.rotation.files import RECORD
+from wherry.machine.rotation.credential_files import RECORD
 from wherry.machine.settings.files import adopt_machine_yaml, settings_file
-from wherry.machine.step_back.plan import PlanEffect, PlanTopic
-from wherry.machine.step_back.report import format_rotations, raise_refusal
-from wherry.machine.step_back.stores import apply_writes
+from wherry.machine.step_back.consequences import PlanEffect, PlanTopic
+from wherry.machine.step_back.plan_format import format_rotations, raise_refusal
+from wherry.machine.step_back.store_state import apply_writes
 from wherry.process.files import atomic_write, sync_directory
-from wherry.store.etcd.cluster_record import ClusterRecord
+from wherry.store.etcd.cluster_identity_key import ClusterRecord
 from wherry.store.members import membership
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
-from wherry.store.tools import rebuild
-from wherry.store.tools.read_only import lock_directory
+from wherry.store.tools import data_directory_builder
+from wherry.store.tools.read_only_directory import lock_directory
 
 _CA: Final = "pki/ca.crt"
 _TAKEN_OVER: Final = "etcd keeps its objects: only keys and settings are those of the backup."
@@ -80,7 +80,7 @@ def perform_restore(prepared: PreparedRestore) -> RestoreOutcome:
     """
     directory, request, host = prepared.directory, prepared.request, prepared.host
     raise_refusal(prepared.plan, force=request.force)
-    outdated = credentials.OUTDATED if request.keep_credentials else ()
+    outdated = retired_credentials.OUTDATED if request.keep_credentials else ()
     apply_writes(prepared.origin.state, [*prepared.writes, *outdated])
     with lock.lock_data_directory(directory, "wherry restore"):
         try:
@@ -128,7 +128,7 @@ def _replace_store_and_files(prepared: PreparedRestore) -> tuple[int, list[Path]
             if not target.datastore:
                 _build_store(building, origin, prepared.host, target.peer_port, cluster)
         except BaseException:
-            rebuild.remove_partial_directory(building)
+            data_directory_builder.remove_partial_directory(building)
             if intact:  # a directory without a store stays marked: `up` would begin a cluster
                 end_stage(directory, Stage.RESTORING)
             raise
@@ -149,7 +149,7 @@ def _replace_store_and_files(prepared: PreparedRestore) -> tuple[int, list[Path]
             record = ClusterRecord(cluster, offset, prepared.cluster)
             asyncio.run(restore_etcd(target.datastore, origin.state, record, aside / "etcd.snap"))
         else:
-            rebuild.swap_directories(building, store, old_store)
+            data_directory_builder.swap_directories(building, store, old_store)
         (directory / MOVE).unlink(missing_ok=True)
         write_pin(pin_file(directory / "store.sock"), cluster)
     begin_stage(directory, Stage.RESTORED)
@@ -163,15 +163,24 @@ def _replace_store_and_files(prepared: PreparedRestore) -> tuple[int, list[Path]
 
 
 def _build_store(
-    path: Path, origin: rebuild.SourceState, host: ClusterHost, peer_port: int, cluster: str
+    path: Path,
+    origin: data_directory_builder.SourceState,
+    host: ClusterHost,
+    peer_port: int,
+    cluster: str,
 ) -> None:
     members = membership.initial_configuration(
         cluster, [host.name], [join_host_port(host.address, peer_port)]
     )
     revision = origin.state.revision
     bump = first_revision(revision, SystemClock().now()) - revision
-    rebuild.build_directory(
-        path, origin, host.name, rebuild.NewClusterConfig(cluster, members), bump=bump, fresh=False
+    data_directory_builder.build_directory(
+        path,
+        origin,
+        host.name,
+        data_directory_builder.NewClusterConfig(cluster, members),
+        bump=bump,
+        fresh=False,
     )
 
 

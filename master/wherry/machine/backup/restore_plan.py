@@ -11,13 +11,13 @@ import yaml
 
 from wherry.api.errors import ConfigError
 from wherry.machine import machine_file
-from wherry.machine.backup.contents import LAST_START, OUTSIDE, BackupContents, LastStart
+from wherry.machine.backup.archive_metadata import LAST_START, OUTSIDE, BackupContents, LastStart
 from wherry.machine.data_directory import FORMER_MASTERS, RESERVED
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.machine.settings.values import Values, overlay_flags
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.settings.flag_merging import Values, overlay_flags
 
 _LEAST_BUMP: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = ("ipv6-address", "extra-bind-address")

@@ -6,7 +6,7 @@ writes only in the data directory, so the files wait in `files/etc/wherry` for `
 
 from pathlib import Path
 
-from wherry.machine.backup.contents import OUTSIDE
+from wherry.machine.backup.archive_metadata import OUTSIDE
 from wherry.machine.install import paths, steps
 from wherry.machine.life_cycle import Stage, is_in_stage
 from wherry.machine.settings.flags import MachineSettings

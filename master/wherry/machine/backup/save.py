@@ -16,14 +16,13 @@ from msgspec.structs import replace
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
-from wherry.machine.backup.contents import BackupContents
+from wherry.machine.backup.archive_metadata import BackupContents
 from wherry.machine.backup.file_collection import BackupFileCollection
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start_check import cluster_id, has_store, read_move_order
+from wherry.machine.datastore.startup_store_check import cluster_id, has_store, read_move_order
 from wherry.machine.default_directory import service_of
-from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import (
@@ -33,17 +32,18 @@ from wherry.machine.masters.cluster_file import (
     parse_cluster_file,
 )
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.remedy import StopMachine
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.remedy_messages import StopMachine
 from wherry.machine.settings.last_start import last_known_start, last_settings, read_last_start
 from wherry.pki.request import certificate_matches_key
 from wherry.process.config_file import Warn
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools import snapshot_file
-from wherry.store.tools.read_only import in_use
-from wherry.store.tools.stopped_member import StoppedMember
+from wherry.store.tools.offline_state_copy import StoppedMember
+from wherry.store.tools.read_only_directory import in_use
 
 _Parts = dict[str, AsyncIterator[bytes]]
 _IDENTITY: Final = ("pki/ca.crt", "pki/sa.key")
@@ -232,8 +232,8 @@ def _check_keys(directory: Path, files: Mapping[str, bytes], warn: Warn) -> None
 
 
 async def _export_etcd(datastore: Datastore, directory: Path) -> AsyncIterator[bytes]:
-    async with keys.open_etcd(datastore, cluster := cluster_id(directory)) as etcd:
-        async for piece in keys.export_snapshot(etcd, cluster):
+    async with etcd_key_copy.open_etcd(datastore, cluster := cluster_id(directory)) as etcd:
+        async for piece in etcd_key_copy.export_snapshot(etcd, cluster):
             yield piece
 
 

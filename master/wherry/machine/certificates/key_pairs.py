@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Protocol
 
 from wherry.pki.certificates import create_key, is_valid_for_subject
-from wherry.pki.node import LOCAL_NAMES
+from wherry.pki.node_subjects import LOCAL_NAMES
 from wherry.pki.request import certificate_matches_key, signed_by
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write, sync_directory

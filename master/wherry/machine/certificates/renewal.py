@@ -15,9 +15,9 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.backoff import Backoff
-from wherry.machine.certificates.dates import validity_period
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.signing_request import CreateGetApi, obtain_certificate
+from wherry.machine.certificates.validity_period import validity_period
 from wherry.pki.certificates import BACKDATE_S, certificate_hosts
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject

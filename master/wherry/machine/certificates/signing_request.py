@@ -23,7 +23,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, Kind
 from wherry.client.backoff import Backoff
-from wherry.pki.node import SIGNER, usages
+from wherry.pki.node_subjects import SIGNER, usages
 from wherry.pki.request import certificate_matches_key, create_request, request_name
 from wherry.pki.subject import Subject
 

@@ -16,12 +16,12 @@ from wherry.api.errors import WherryError
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
+from wherry.machine.datastore.etcd_key_copy import tls_of
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.health import ANSWER_S, probe_member
-from wherry.machine.datastore.keys import tls_of
-from wherry.machine.step_back.state import EtcdQuota
+from wherry.machine.step_back.plan_inputs import EtcdQuota
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd.cluster_record import KEY
+from wherry.store.etcd.cluster_identity_key import KEY
 from wherry.store.etcd.endpoints import EtcdEndpoints
 from wherry.store.kv import CompactedError, KeyValue, Range, Store
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc

@@ -9,11 +9,11 @@ from typing import Final
 import grpc
 
 from wherry.api.errors import ConfigError
+from wherry.machine.datastore.etcd_key_copy import tls_of
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.keys import tls_of
 from wherry.machine.status.etcd import EtcdMemberStatus, EtcdStatus
 from wherry.pki.tls import TlsFiles
-from wherry.store.etcd.cluster_record import KEY
+from wherry.store.etcd.cluster_identity_key import KEY
 from wherry.store.etcd.credentials import explain_connection_error
 from wherry.store.etcd.endpoints import EtcdEndpoints
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc

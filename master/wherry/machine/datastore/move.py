@@ -25,20 +25,20 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnavailableError, WherryError
 from wherry.machine import lock
 from wherry.machine.backup.restore_plan import first_revision
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start_check import MoveOrder, cluster_id, read_move_order
+from wherry.machine.datastore.startup_store_check import MoveOrder, cluster_id, read_move_order
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.membership import masters_of
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.rotation.records import STATE
+from wherry.machine.rotation.stored_state import STATE
 from wherry.machine.status.probes import probe_readiness
-from wherry.store import move_keys
-from wherry.store.etcd.cluster_record import ClusterRecord
+from wherry.store import datastore_move_keys
+from wherry.store.etcd.cluster_identity_key import ClusterRecord
 from wherry.store.kv import Compare, CompareTarget, Put, Range, Store, prefix_end
 from wherry.store.quota.space import ESSENTIAL
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 LEASE_S: Final = 15
 _LOOK_S: Final = 0.25
@@ -53,7 +53,7 @@ async def move_to_etcd(
     Raises:
         ConfigError: the cluster stays on its old store, or has moved and a master is not ready.
     """
-    async with keys.open_etcd(datastore) as etcd:
+    async with etcd_key_copy.open_etcd(datastore) as etcd:
         names = [master.name for master in read_masters(directory).masters]
         if not await _has_moved(directory, etcd):
             if not (lock.current_holder(directory) or lock.LockHolder()).health_ports.get("store"):
@@ -71,7 +71,7 @@ async def move_to_etcd(
 
 
 async def _has_moved(directory: Path, etcd: Store) -> bool:
-    found, order = await keys.read_record(etcd), read_move_order(directory)
+    found, order = await etcd_key_copy.read_record(etcd), read_move_order(directory)
     if read_masters(directory).datastore:
         if found is None or found.id != cluster_id(directory):
             raise ConfigError(
@@ -79,7 +79,10 @@ async def _has_moved(directory: Path, etcd: Store) -> bool:
             )
         return True
     return bool(
-        order and found and order.id == found.id and (order.done or await keys.read_hosts(etcd))
+        order
+        and found
+        and order.id == found.id
+        and (order.done or await etcd_key_copy.read_hosts(etcd))
     )
 
 
@@ -94,19 +97,21 @@ class _DatastoreMove:
         store, source = self._store, (await self._store.status()).cluster
         for _ in range(int(2 * LEASE_S / _LOOK_S)):  # the order of a command that was killed
             if (
-                not (await store.range(Range(move_keys.ORDER))).kvs
-                or (await store.range(Range(move_keys.DONE))).kvs
+                not (await store.range(Range(datastore_move_keys.ORDER))).kvs
+                or (await store.range(Range(datastore_move_keys.DONE))).kvs
             ):
                 break
             await asyncio.sleep(_LOOK_S)
-        if (await store.range(Range(move_keys.DONE))).kvs:
+        if (await store.range(Range(datastore_move_keys.DONE))).kvs:
             return
         if (await store.range(Range(STATE))).kvs:
             raise ConfigError(
                 "a 'wherry rotate' has not finished; 'wherry status' says how to continue it"
             )
-        found = await keys.read_record(self._etcd)
-        if found is not None and (found.source != source or await keys.read_hosts(self._etcd)):
+        found = await etcd_key_copy.read_record(self._etcd)
+        if found is not None and (
+            found.source != source or await etcd_key_copy.read_hosts(self._etcd)
+        ):
             raise ConfigError(
                 "this etcd is not empty, and the move would delete its keys: use another, or "
                 "empty it (see 'wherry docs etcd#leave-etcd')"
@@ -149,7 +154,7 @@ class _DatastoreMove:
     async def _write_if_order_unchanged(self, put: Put, revision: int) -> int:
         """Write `put` if the order is still that of `revision`; return the new revision."""
         done = await self._store.txn(
-            [Compare(move_keys.ORDER, CompareTarget.MOD, "=", revision), ESSENTIAL], [put]
+            [Compare(datastore_move_keys.ORDER, CompareTarget.MOD, "=", revision), ESSENTIAL], [put]
         )
         if not done.succeeded:
             raise ConfigError("another move runs, or this one was too slow to renew its lease")
@@ -160,16 +165,18 @@ class _DatastoreMove:
     ) -> int:
         """Give the masters an order, and wait for all answers; return the order's revision."""
         revision = await self._write_if_order_unchanged(
-            Put(move_keys.ORDER, msgspec.json.encode(order), lease), revision
+            Put(datastore_move_keys.ORDER, msgspec.json.encode(order), lease), revision
         )
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         while True:
             names = {master.name for master in masters_of(await self._store.members())}
             kvs = (
-                await self._store.range(Range(move_keys.ANSWERS, prefix_end(move_keys.ANSWERS)))
+                await self._store.range(
+                    Range(datastore_move_keys.ANSWERS, prefix_end(datastore_move_keys.ANSWERS))
+                )
             ).kvs
             answers = {
-                kv.key.removeprefix(move_keys.ANSWERS).decode(): kv.value.decode()
+                kv.key.removeprefix(datastore_move_keys.ANSWERS).decode(): kv.value.decode()
                 for kv in kvs
                 if kv.mod_revision > revision
             }
@@ -185,10 +192,12 @@ class _DatastoreMove:
             await asyncio.sleep(_LOOK_S)
 
     async def _copy_keys(self, order: MoveOrder, revision: int, record: ClusterRecord) -> None:
-        count = await keys.replace_all_keys(self._etcd, keys.cluster_key_pages(self._store), record)
+        count = await etcd_key_copy.replace_all_keys(
+            self._etcd, etcd_key_copy.cluster_key_pages(self._store), record
+        )
         self._say(f"copied {count} keys")
         await self._write_if_order_unchanged(
-            Put(move_keys.DONE, msgspec.json.encode(order)), revision
+            Put(datastore_move_keys.DONE, msgspec.json.encode(order)), revision
         )
 
 
@@ -199,7 +208,9 @@ async def _wait_until_serving(
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while waiting:
-                for host in (each for each in await keys.read_hosts(etcd) if each.name in waiting):
+                for host in (
+                    each for each in await etcd_key_copy.read_hosts(etcd) if each.name in waiting
+                ):
                     if not (
                         await probe_readiness(directory, join_host_port(host.address, port))
                     ).failure:

@@ -14,11 +14,11 @@ import msgspec
 from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.data_directory import MOVE
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.datastore.start_check import MoveOrder, read_move_order
+from wherry.machine.datastore.startup_store_check import MoveOrder, read_move_order
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.settings.files import set_flags
 from wherry.process.files import atomic_write
-from wherry.store import move_keys
+from wherry.store import datastore_move_keys
 from wherry.store.kv import Compare, CompareTarget, KeyValue, Put, Range, Store, prefix_end
 from wherry.store.quota.space import ESSENTIAL
 
@@ -58,21 +58,21 @@ class MoveFollower:
         """Take the next step; return the order if it is done."""
         known, everything = (
             read_move_order(self._machine.directory),
-            Range(move_keys.PREFIX, prefix_end(move_keys.PREFIX)),
+            Range(datastore_move_keys.PREFIX, prefix_end(datastore_move_keys.PREFIX)),
         )
         if known and (known.done or (known.stop and await _is_copy_in_use(known))):
             return known
         found = {kv.key: kv for kv in (await self._store.range(everything, serializable=True)).kvs}
-        if move_keys.DONE in found:
-            return msgspec.json.decode(found[move_keys.DONE].value, type=MoveOrder)
-        if (given := found.get(move_keys.ORDER)) and given.mod_revision != self._answered:
+        if datastore_move_keys.DONE in found:
+            return msgspec.json.decode(found[datastore_move_keys.DONE].value, type=MoveOrder)
+        if (given := found.get(datastore_move_keys.ORDER)) and given.mod_revision != self._answered:
             await self._answer_order(given)
         elif known and not given and not (await self._store.range(everything)).kvs:
             self._file.unlink()
         return None
 
     async def _answer_order(self, given: KeyValue) -> None:
-        from wherry.machine.datastore import keys  # late: gRPC
+        from wherry.machine.datastore import etcd_key_copy  # late: gRPC
 
         order, problem = msgspec.json.decode(given.value, type=MoveOrder), ""
         try:
@@ -80,12 +80,12 @@ class MoveFollower:
             if order.stop:
                 await self._end_api_server()
             else:
-                async with keys.open_etcd(Datastore.from_flags(order.flags)):
+                async with etcd_key_copy.open_etcd(Datastore.from_flags(order.flags)):
                     pass
         except (ConfigError, OSError) as error:
             problem = str(error)
-        key = move_keys.ANSWERS + self._machine.host.name.encode()
-        same = Compare(move_keys.ORDER, CompareTarget.MOD, "=", given.mod_revision)
+        key = datastore_move_keys.ANSWERS + self._machine.host.name.encode()
+        same = Compare(datastore_move_keys.ORDER, CompareTarget.MOD, "=", given.mod_revision)
         await self._store.txn([same, ESSENTIAL], [Put(key, problem.encode(), given.lease)])
         self._answered = given.mod_revision
 
@@ -95,13 +95,17 @@ class MoveFollower:
 
 async def _is_copy_in_use(order: MoveOrder) -> bool:
     """Tell whether a master has started on the copy that `order` has made."""
-    from wherry.machine.datastore import keys  # late: gRPC
+    from wherry.machine.datastore import etcd_key_copy  # late: gRPC
 
     with suppress(WherryError, TimeoutError):
         async with (
             asyncio.timeout(IDLE_S),
-            keys.open_etcd(Datastore.from_flags(order.flags)) as etcd,
+            etcd_key_copy.open_etcd(Datastore.from_flags(order.flags)) as etcd,
         ):
-            found = await keys.read_record(etcd)
-            return found is not None and found.id == order.id and bool(await keys.read_hosts(etcd))
+            found = await etcd_key_copy.read_record(etcd)
+            return (
+                found is not None
+                and found.id == order.id
+                and bool(await etcd_key_copy.read_hosts(etcd))
+            )
     return False

@@ -10,7 +10,7 @@ from wherry.machine import addons, machine_file, preflight
 from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.install import legacy_provisioning, paths
 from wherry.machine.install.facts import DesiredInstallation, SmokeTestSettings
-from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.machine_inspection import read_text_or_empty
 from wherry.machine.install.record import InstalledNode
 from wherry.machine.life_cycle import Stage, is_in_stage
 from wherry.machine.masters.address_files import read_or_empty
@@ -18,10 +18,7 @@ from wherry.machine.process_plan import MachineConfig, plan_processes, required_
 from wherry.machine.ranges import ClusterRanges, dns_addresses
 from wherry.machine.settings import flags, install_settings
 from wherry.machine.settings.files import merge_machine_yaml, read_if_present
-from wherry.machine.settings.flags import MachineSettings, build_settings, parse_up_arguments
-from wherry.machine.settings.last_start import last_settings
-from wherry.machine.settings.machine import machine_of
-from wherry.machine.settings.values import (
+from wherry.machine.settings.flag_merging import (
     AUTO,
     NOT_KEPT,
     Values,
@@ -29,8 +26,11 @@ from wherry.machine.settings.values import (
     last_argument_value,
     merge_given_flags,
 )
-from wherry.machine.up.address import choose_address, detect_address
-from wherry.system.text import read_text
+from wherry.machine.settings.flags import MachineSettings, build_settings, parse_up_arguments
+from wherry.machine.settings.last_start import last_settings
+from wherry.machine.settings.machine_config import machine_of
+from wherry.machine.up.address_detection import choose_address, detect_address
+from wherry.system.text_decoding import read_text
 
 _DEFAULT_DNS = "10.96.0.10"
 

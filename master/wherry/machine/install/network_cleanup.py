@@ -11,10 +11,13 @@ from typing import Final
 from pyroute2 import IPRoute, NetlinkError
 
 from wherry.host.ruleset import parse_save
-from wherry.machine.install.commands import find_program, output_or_none, run
-from wherry.machine.install.filter_rules import iptables_removal_input, leftover_nft_objects
-from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.leftover_netfilter_rules import (
+    iptables_removal_input,
+    leftover_nft_objects,
+)
+from wherry.machine.install.machine_inspection import read_text_or_empty
 from wherry.machine.install.record import InstalledNode, Record
+from wherry.machine.install.system_commands import find_program, output_or_none, run
 
 _DEVICES: Final = re.compile(r"cni0|flannel(-v6)?\.[0-9]+|flannel-wg(-v6)?")
 _ROUTERS: Final = ("bridge", "tun", "wireguard")

@@ -14,9 +14,9 @@ from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.install import paths
-from wherry.machine.install.commands import output_or_none
-from wherry.machine.install.observe import read_text_or_empty
-from wherry.machine.install.services import has_systemd
+from wherry.machine.install.machine_inspection import read_text_or_empty
+from wherry.machine.install.service_control import has_systemd
+from wherry.machine.install.system_commands import output_or_none
 
 GRACE_S: Final = 30.0
 """How long containers have between SIGTERM and SIGKILL: the default of

@@ -22,9 +22,9 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.dns.redirect import TABLE
-from wherry.machine.install.commands import indented_tail, output_or_none
+from wherry.machine.install.system_commands import indented_tail, output_or_none
 from wherry.process.health import probe_not_ready_reason
-from wherry.process.parent import die_with_parent
+from wherry.process.parent_death import die_with_parent
 
 _LOOK_S: Final = 0.25
 _LOOKS: Final = 240

@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 from msgspec.structs import replace
 
-from wherry.agent.storage.tree import remove_tree
+from wherry.agent.storage.directory_tree import remove_tree
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.machine import lock, preflight
@@ -22,22 +22,26 @@ from wherry.machine.install import (
     packages,
     paths,
     pod_cleanup,
-    software,
     steps,
+    virtualenv,
 )
-from wherry.machine.install.commands import (
+from wherry.machine.install.machine_inspection import (
+    digest_of,
+    packaged_cni_directory,
+    read_text_or_empty,
+)
+from wherry.machine.install.network_cleanup import remove_network
+from wherry.machine.install.readiness import ReadinessTracker, StartFailedError
+from wherry.machine.install.record import Record, digest, format_record
+from wherry.machine.install.service_control import has_systemd, services_of
+from wherry.machine.install.standby_dns import standby_dns
+from wherry.machine.install.system_commands import (
     find_program,
     indented_tail,
     output_or_none,
     run,
     run_uninterruptible,
 )
-from wherry.machine.install.network_cleanup import remove_network
-from wherry.machine.install.observe import digest_of, packaged_cni_directory, read_text_or_empty
-from wherry.machine.install.readiness import ReadinessTracker, StartFailedError
-from wherry.machine.install.record import Record, digest, format_record
-from wherry.machine.install.services import has_systemd, services_of
-from wherry.machine.install.standby_dns import standby_dns
 from wherry.machine.trial_pod import run_smoke_test
 from wherry.process.files import atomic_write
 from wherry.process.health import probe_not_ready_reason
@@ -115,10 +119,11 @@ class StepRunner:
             case steps.InstallPackages(manager, names):
                 self._install_packages(manager, names)
             case steps.CopySoftware(what):
-                software.create_environment(what, self._warn)
+                virtualenv.create_environment(what, self._warn)
             case steps.FetchExtras(directory, requirements):
                 self._run_or_warn(
-                    lambda: software.pip_install(directory, requirements, self._warn), needed=False
+                    lambda: virtualenv.pip_install(directory, requirements, self._warn),
+                    needed=False,
                 )
             case steps.CopyCniPlugins():
                 self._copy_cni_plugins()

@@ -11,14 +11,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.contents import BEFORE_UPGRADE
+from wherry.machine.backup.archive_metadata import BEFORE_UPGRADE
 from wherry.machine.datastore.flags import ENDPOINT
 from wherry.machine.install import file_templates, paths
 from wherry.machine.install.facts import Installed, InstalledRelease
 from wherry.machine.install.record import digest
-from wherry.machine.step_back.plan import RefusalReason, plan_step_back
-from wherry.machine.step_back.report import format_refusal
-from wherry.machine.step_back.state import ClusterState
+from wherry.machine.step_back.consequences import RefusalReason, plan_step_back
+from wherry.machine.step_back.plan_format import format_refusal
+from wherry.machine.step_back.plan_inputs import ClusterState
 
 
 def current_environment(installed: Installed) -> Path | None:

@@ -7,7 +7,7 @@
     4  the store's members: all must be up, and none have this name or address
     5  cluster.yaml, machine.yaml; DIR/join.unfinished is removed
 
-`wherry up` then makes the store a learner and, when it has everything, a voter (`member.py`);
+`wherry up` then makes the store a learner and, when it has everything, a voter (`learner_promotion.py`);
 it refuses to start while `join.unfinished` is there, for it would begin a cluster of its own.
 Every step writes the same files again, so a run that was killed is completed by the next one.
 """
@@ -35,9 +35,9 @@ from wherry.api.errors import (
 from wherry.api.kinds import SECRET
 from wherry.machine import machine_file
 from wherry.machine.certificates.key_pairs import FileWriter
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import FILES
-from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.datastore.startup_store_check import cluster_id
 from wherry.machine.init import PRIVATE, ClusterInitOptions, initialise_cluster
 from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
 from wherry.machine.join.join_token import JoinToken, find_pinned_ca
@@ -52,20 +52,20 @@ from wherry.machine.join.master_files import (
     is_manifest,
 )
 from wherry.machine.join.name_check import refuse_taken_name
-from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
 from wherry.machine.masters import cluster_file
 from wherry.machine.masters.address_files import read_or_empty
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
-from wherry.machine.masters.stores import MasterStores
-from wherry.machine.shared.handover import parse_handover
-from wherry.pki.node import why_invalid_node_name
+from wherry.machine.masters.remote_stores import MasterStores
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.shared.inherited_settings import parse_handover
+from wherry.pki.node_subjects import why_invalid_node_name
 from wherry.pki.tls import TlsFiles
 from wherry.process.files import atomic_write
 from wherry.store.raft.wal_format import read_wal_meta
-from wherry.store.tools.read_only import ReadOnlyDirectory
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory
 
 OpenStores = Callable[[TlsFiles], MasterStores]
 
@@ -243,8 +243,8 @@ async def _check_admission_in_etcd(
     for path in filter(None, map(cluster.flags.get, FILES)):
         if not os.path.exists(str(path)):  # noqa: PTH110, ASYNC240  # never raises
             raise ConfigError(f"the cluster is on etcd: copy {path} from a master, and join again")
-    async with keys.open_etcd(cluster.datastore, holds) as etcd:
-        others = [each for each in await keys.read_hosts(etcd) if each != host]
+    async with etcd_key_copy.open_etcd(cluster.datastore, holds) as etcd:
+        others = [each for each in await etcd_key_copy.read_hosts(etcd) if each != host]
     for each in others:
         if each.name == host.name or each.address == host.address:
             raise ConfigError(

@@ -28,7 +28,7 @@ REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join
 ENCRYPTION_FILE: Final = "encryption.yaml"
 OPTIONAL: Final = (ENCRYPTION_FILE,)
 SHARED: Final = "shared.json"
-"""The entry with the masters' shared flags and names (`wherry.machine.shared.handover`); it is
+"""The entry with the masters' shared flags and names (`wherry.machine.shared.inherited_settings`); it is
 not written as a file."""
 MANIFESTS: Final = "manifests"
 PUBLIC: Final = frozenset({"pki/ca.crt"})

@@ -30,9 +30,9 @@ from wherry.machine.join.master_files import (
 )
 from wherry.machine.join.rest_client import ApiServerAddress, RestClientFactory
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
-from wherry.machine.masters.stores import masters_to_ask
-from wherry.machine.rotation.files import RECORD
-from wherry.machine.shared.handover import collect_handover_files
+from wherry.machine.masters.remote_stores import masters_to_ask
+from wherry.machine.rotation.credential_files import RECORD
+from wherry.machine.shared.inherited_settings import collect_handover_files
 
 
 def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, ApiServerAddress]:

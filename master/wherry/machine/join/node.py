@@ -31,7 +31,6 @@ from wherry.machine.join.cluster_info import JoinTarget, fetch_cluster_info
 from wherry.machine.join.join_token import JoinToken, find_pinned_ca
 from wherry.machine.join.name_check import refuse_taken_name
 from wherry.machine.join.rest_client import resolve_reachable_ip
-from wherry.machine.layout import ClusterHost
 from wherry.machine.machine_file import (
     FILE_NAME,
     JoinedMachine,
@@ -41,8 +40,9 @@ from wherry.machine.machine_file import (
     parse_machine,
 )
 from wherry.machine.masters.address_files import read_or_empty
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.ranges import ClusterRanges
-from wherry.pki.node import node_certificate_subjects, why_invalid_node_name
+from wherry.pki.node_subjects import node_certificate_subjects, why_invalid_node_name
 from wherry.process.files import atomic_write
 
 

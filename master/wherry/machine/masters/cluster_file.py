@@ -14,7 +14,7 @@ import msgspec
 import yaml
 
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, ports_from
 from wherry.machine.ranges import SERVICE_CIDR
 from wherry.process.config_file import parse_config

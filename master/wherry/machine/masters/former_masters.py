@@ -11,7 +11,7 @@ from wherry.machine.data_directory import FORMER_MASTERS
 from wherry.machine.masters.cluster_file import parse_cluster_file
 from wherry.machine.process_plan import join_host_port
 from wherry.store.rpc.cluster_pin import pin_file, read_pin
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 from wherry.store.rpc.probe import ProbedStore, probe
 from wherry.store.tools.old_cluster import describe_running_quorum
 

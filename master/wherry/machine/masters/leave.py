@@ -12,10 +12,10 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.machine.datastore import keys
-from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.datastore import etcd_key_copy
+from wherry.machine.datastore.startup_store_check import cluster_id
+from wherry.machine.machine_name import name_in_store
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.own_name import name_in_store
 from wherry.machine.process_plan import join_host_port
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
@@ -23,7 +23,7 @@ from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, pin_file, read_pin
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 AGREE_S: Final = 15.0
 _HELP: Final = (
@@ -47,8 +47,8 @@ async def leave_store_members(
     if cluster.datastore and others:
         say(f"remove master {name} from the list in etcd")
         if not dry_run:
-            async with keys.open_etcd(cluster.datastore, cluster_id(directory)) as etcd:
-                await keys.remove_host(etcd, name)
+            async with etcd_key_copy.open_etcd(cluster.datastore, cluster_id(directory)) as etcd:
+                await etcd_key_copy.remove_host(etcd, name)
         return False
     socket = directory / "store.sock"
     if not name or not (directory / "store").is_dir() or not (others or socket.exists()):

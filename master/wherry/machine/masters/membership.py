@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from wherry.machine.layout import ClusterHost
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import join_host_port
 from wherry.store.members.membership import (
     TOO_MANY_LEARNERS,

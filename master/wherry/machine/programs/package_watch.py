@@ -27,7 +27,7 @@ from typing import Final
 
 from wherry.machine.default_directory import service_of
 from wherry.machine.install import paths
-from wherry.machine.programs.iptables import describe_stale_rules
+from wherry.machine.programs.iptables_mode_switch import describe_stale_rules
 from wherry.system.replaced_program import find_listener, find_replaced_program
 
 log = logging.getLogger(__name__)

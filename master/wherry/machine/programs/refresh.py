@@ -21,10 +21,10 @@ from typing import Final
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.install import containerd_drop_ins, file_templates, paths, pod_cleanup, steps
-from wherry.machine.install.commands import as_root, run
-from wherry.machine.install.observe import read_record, read_text_or_empty
-from wherry.machine.install.services import services_of
+from wherry.machine.install.machine_inspection import read_record, read_text_or_empty
+from wherry.machine.install.service_control import services_of
 from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.install.system_commands import as_root, run
 from wherry.machine.programs.package_watch import BUSY
 from wherry.system.replaced_program import find_listener, find_replaced_program
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from wherry.addons.backup.catalogue import ResticSnapshot, sort_by_time
+from wherry.addons.backup.backup_runs import ResticSnapshot, sort_by_time
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
@@ -23,11 +23,11 @@ from wherry.machine.backup import runtime_settings
 from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
-from wherry.machine.datastore.start_check import has_store
+from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.install import paths, steps
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 from wherry.machine.install.install_plan import initial_record
-from wherry.machine.install.observe import read_text_or_empty
+from wherry.machine.install.machine_inspection import read_text_or_empty
 from wherry.machine.life_cycle import Stage, end_stage, is_in_stage, stage_marker_file
 from wherry.machine.recovery import rehearsal
 from wherry.machine.recovery.file import ARCHIVE, RecoveryFile, redact_location

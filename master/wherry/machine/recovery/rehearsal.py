@@ -24,19 +24,19 @@ from wherry.api.volumes.rehearsal import MARKER
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
 from wherry.machine.datastore.flags import ENDPOINT, FILES
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
     ClusterFile,
     format_cluster,
     parse_cluster_file,
 )
-from wherry.machine.settings.values import Values, as_list
-from wherry.store.mvcc.entry import NOBODY, Txn, encode_command
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.settings.flag_merging import Values, as_list
+from wherry.store.mvcc.log_commands import NOBODY, Txn, encode_command
 from wherry.store.mvcc.operation import DeleteOp
 from wherry.store.mvcc.snapshot import new_cluster_snapshot_chunks
 from wherry.store.raft.snapshot import SnapshotEncoder
-from wherry.store.tools import stopped_member
+from wherry.store.tools import offline_state_copy
 from wherry.store.tools.inspection import load_snapshot
 
 _ADDONS: Final = ("backup", "ingress", "mesh")
@@ -92,7 +92,7 @@ def rewrite_for_rehearsal(file: Path, address: str) -> None:
         contents, files = archive.contents, dict(archive.files)
         header, state = load_snapshot(archive.store, SNAPSHOT)
         if LOG in archive.store.file_names():
-            header = stopped_member.replay(state, header.cluster, archive.store, LOG)
+            header = offline_state_copy.replay(state, header.cluster, archive.store, LOG)
     # Each prefix ends with a slash, and "0" is the next character.
     deletions = tuple(DeleteOp(key.encode(), f"{key[:-1]}0".encode()) for key in _DROPPED_KEYS)
     state.apply(encode_command(Txn(NOBODY, (), deletions)))

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import orjson
 
-from wherry.addons.backup.catalogue import BackupRun, group_into_runs
+from wherry.addons.backup.backup_runs import BackupRun, group_into_runs
 from wherry.addons.backup.restic import FILES, Restic, ResticError
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import CONFIG_MAP, PERSISTENT_VOLUME_CLAIM
@@ -27,6 +27,7 @@ from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
+from wherry.machine.recovery.backup_secrets import cluster_id, read_secret, write_secrets
 from wherry.machine.recovery.file import (
     PASSWORD,
     RecoveryFile,
@@ -34,7 +35,6 @@ from wherry.machine.recovery.file import (
     redact_location,
     storage_credentials,
 )
-from wherry.machine.recovery.secret import cluster_id, read_secret, write_secrets
 from wherry.process.config_file import read_config
 from wherry.process.files import atomic_write, sync_directory
 

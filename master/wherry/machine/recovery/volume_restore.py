@@ -26,8 +26,8 @@ from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
+from wherry.machine.recovery.backup_secrets import write_secrets
 from wherry.machine.recovery.file import RecoveryFile
-from wherry.machine.recovery.secret import write_secrets
 from wherry.machine.settings.last_start import last_settings
 
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"

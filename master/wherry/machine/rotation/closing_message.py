@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wherry.machine.remedy import MachineService, RestartMachine, StopMachine
+from wherry.machine.remedy_messages import MachineService, RestartMachine, StopMachine
 from wherry.machine.rotation.steps import RotatedCredential
 
 _NEW_KUBECONFIGS: Final = (

@@ -23,22 +23,21 @@ from wherry.client.api import Api
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine import lock
 from wherry.machine.certificates.key_pairs import KeyPairFiles
-from wherry.machine.datastore import keys
-from wherry.machine.datastore.start_check import cluster_id
+from wherry.machine.datastore import etcd_key_copy
+from wherry.machine.datastore.startup_store_check import cluster_id
 from wherry.machine.default_directory import service_of
 from wherry.machine.join.rest_client import ApiServerAddress
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
-from wherry.machine.masters.stores import make_remote_stores
-from wherry.machine.rotation import objects
+from wherry.machine.masters.remote_stores import make_remote_stores
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.rotation import api_object_updates
 from wherry.machine.rotation.closing_message import format_closing_message
-from wherry.machine.rotation.files import RECORD, create_credential
+from wherry.machine.rotation.credential_files import RECORD, create_credential
 from wherry.machine.rotation.master import get_from_api_server
 from wherry.machine.rotation.node import DONE, ORDER, PROBLEM, annotate_node
-from wherry.machine.rotation.records import RotationRecords, RotationSnapshot
-from wherry.machine.rotation.sealing import seal, verify_and_decode
+from wherry.machine.rotation.signing_and_encryption import seal, verify_and_decode
 from wherry.machine.rotation.steps import (
     STEPS,
     NextMaster,
@@ -51,11 +50,12 @@ from wherry.machine.rotation.steps import (
     next_for_nodes,
     nodes_allowed_to_act,
 )
+from wherry.machine.rotation.stored_state import RotationRecords, RotationSnapshot
 from wherry.pki.request import certificate_matches_key
 from wherry.pki.tls import TlsFiles
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 _RESTART_S: Final = 120.0
 """How long the command waits for the socket of a store that is being restarted."""
@@ -288,14 +288,14 @@ class RotationCoordinator:
         if step in (RotationStep.PREPARE, RotationStep.RETIRE):
             # A master's token holds the old keys, and every token the hash of the old authority.
             only = credential is RotatedCredential.SERVICE_ACCOUNT
-            for name in await objects.delete_join_tokens(api, of_masters_only=only):
+            for name in await api_object_updates.delete_join_tokens(api, of_masters_only=only):
                 self._say(f"  deleted the Secret kube-system/{name}")
         if (credential, step) == (RotatedCredential.SERVICE_ACCOUNT, RotationStep.RENEW):
-            await objects.renew_secret_tokens(api, self._pairs.read("sa", "key"))
+            await api_object_updates.renew_secret_tokens(api, self._pairs.read("sa", "key"))
         if (credential, step) == (RotatedCredential.CA, RotationStep.RETIRE):
-            await objects.retire_for_aggregated_servers(api, state.authority)
+            await api_object_updates.retire_for_aggregated_servers(api, state.authority)
         if (credential, step) == (RotatedCredential.CA, RotationStep.TRUST) and (
-            behind := await objects.namespaces_without_ca(api, state.authority)
+            behind := await api_object_updates.namespaces_without_ca(api, state.authority)
         ):
             reason = (
                 f"the ConfigMap {behind[0]}/kube-root-ca.crt lacks the new CA; see the log of "
@@ -307,7 +307,9 @@ class RotationCoordinator:
     async def _finish(self, found: RotationSnapshot, state: RotationState) -> RotationWait | None:
         tokens: dict[str, bool] = {}
         if state.credential is RotatedCredential.SERVICE_ACCOUNT:
-            tokens = await objects.secret_token_signatures(self._api, self._pairs.read("sa", "key"))
+            tokens = await api_object_updates.secret_token_signatures(
+                self._api, self._pairs.read("sa", "key")
+            )
         behind = [
             n.name
             for n in await self._node_progress()
@@ -333,11 +335,11 @@ class RotationCoordinator:
     async def _masters(self) -> Sequence[ClusterHost]:
         if isinstance(self._store, StoreClient):
             return masters_of(await self._store.members())
-        return await keys.read_hosts(self._store)
+        return await etcd_key_copy.read_hosts(self._store)
 
     async def _node_progress(self) -> list[NodeProgress]:
         port = read_masters(self._directory).ports["agent"]
-        return await objects.list_node_progress(self._api, await self._masters(), port)
+        return await api_object_updates.list_node_progress(self._api, await self._masters(), port)
 
     async def _down_masters(self, masters: Sequence[ClusterHost]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
@@ -400,7 +402,7 @@ async def open_rotation(
             "for a rotation"
         )
     store: Store = (
-        keys.connect(datastore, cluster_id(directory))
+        etcd_key_copy.connect(datastore, cluster_id(directory))
         if datastore
         else StoreClient([f"unix://{socket}"], SocketNetwork(), rng)
     )

@@ -18,30 +18,38 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, WherryError
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
-from wherry.machine import remedy
+from wherry.machine import remedy_messages
 from wherry.machine.certificates.key_pairs import PRIVATE, KeyPairFiles
 from wherry.machine.default_directory import service_of
 from wherry.machine.join import token_files
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.rest_client import ApiServerAddress, RestClientFactory
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.rotation.files import RECORD, apply_step_to_master
-from wherry.machine.rotation.processes import Restart, refuse_external_credential_files, restart_all
-from wherry.machine.rotation.records import RotationRecords
+from wherry.machine.rotation.credential_files import RECORD, apply_step_to_master
+from wherry.machine.rotation.process_restarts import (
+    Restart,
+    refuse_external_credential_files,
+    restart_all,
+)
 from wherry.machine.rotation.retired_credentials import RetiredCredentialsWatcher, held_fingerprints
-from wherry.machine.rotation.sealing import create_private_key, unseal, x25519_public_key
+from wherry.machine.rotation.signing_and_encryption import (
+    create_private_key,
+    unseal,
+    x25519_public_key,
+)
 from wherry.machine.rotation.steps import (
     MasterReport,
     RotatedCredential,
     RotationState,
     RotationStep,
 )
+from wherry.machine.rotation.stored_state import RotationRecords
 from wherry.pki.certificates import issue
 from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write
 from wherry.store.kv import DeleteRange, Range, Store, prefix_end
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 log = logging.getLogger(__name__)
 IDLE_S: Final = 3.0
@@ -257,7 +265,7 @@ class MasterRotation:
             except (UnauthorizedError, UnavailableError):  # TLS refuses without an answer
                 await self._get_from_own_server("/apis")
                 return
-        restart = remedy.RestartMachine(service_of(self._machine.directory))
+        restart = remedy_messages.RestartMachine(service_of(self._machine.directory))
         raise ConfigError(f"its API server still accepts the old credential; {restart}")
 
     async def _get_from_own_server(

@@ -21,12 +21,12 @@ from wherry.client.informer import Informer
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.signing_request import obtain_certificate
 from wherry.machine.process_plan import MachineConfig, agent_identity
-from wherry.machine.rotation.files import update_ca_bundle
-from wherry.machine.rotation.processes import Restart, refuse_external_credential_files
-from wherry.machine.rotation.sealing import verify_and_decode
+from wherry.machine.rotation.credential_files import update_ca_bundle
+from wherry.machine.rotation.process_restarts import Restart, refuse_external_credential_files
+from wherry.machine.rotation.signing_and_encryption import verify_and_decode
 from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by
-from wherry.pki.node import node_certificate_subjects
+from wherry.pki.node_subjects import node_certificate_subjects
 
 log = logging.getLogger(__name__)
 ORDER: Final = "wherry.io/rotation"

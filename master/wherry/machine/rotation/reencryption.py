@@ -12,23 +12,23 @@ from random import SystemRandom
 from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import REGISTRY, EncryptionPolicy
 from wherry.apiserver.encryption.providers import encryption_prefix
-from wherry.apiserver.encryption.rewrite import (
+from wherry.apiserver.encryption.reencryption import (
     count_stale_in_file,
     reencrypt_stale_objects,
     stale_values,
 )
-from wherry.apiserver.history.block import HistoryCorruptError, needs_reencryption
 from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
 from wherry.apiserver.history.database import DiskError, read_provider_counts
+from wherry.apiserver.history.version_blocks import HistoryCorruptError, needs_reencryption
 from wherry.client.grpc_api import GrpcApi
-from wherry.machine.backup.contents import BEFORE_UPGRADE
+from wherry.machine.backup.archive_metadata import BEFORE_UPGRADE
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.process_plan import join_host_port
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
-from wherry.system.text import read_text
+from wherry.store.rpc.framed_connections import SocketNetwork
+from wherry.system.text_decoding import read_text
 
 _HISTORY = f"history/{HISTORY_FILE}"
 Say = Callable[[str], None]

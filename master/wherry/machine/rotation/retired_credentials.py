@@ -13,7 +13,7 @@ from wherry.machine.default_directory import service_of
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.masters.address_files import read_masters, write_if_changed
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.remedy import RenewCredentials
+from wherry.machine.remedy_messages import RenewCredentials
 from wherry.store import retired_keys
 from wherry.store.kv import Store
 from wherry.store.retired_keys import Fingerprints

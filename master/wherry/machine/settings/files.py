@@ -11,12 +11,9 @@ from wherry.machine import machine_file
 from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.default_directory import default_up_directory, installed_directory
 from wherry.machine.install import paths
-from wherry.machine.install.observe import observe_installed
+from wherry.machine.install.machine_inspection import observe_installed
 from wherry.machine.life_cycle import Stage, is_in_stage
-from wherry.machine.settings.flags import read_settings_file, with_absolute_paths
-from wherry.machine.settings.install_settings import settings_from_last_start
-from wherry.machine.settings.last_start import read_last_start
-from wherry.machine.settings.values import (
+from wherry.machine.settings.flag_merging import (
     AUTO,
     IDENTITY,
     NOT_KEPT,
@@ -25,8 +22,11 @@ from wherry.machine.settings.values import (
     overlay_flags,
     overridden_settings,
 )
+from wherry.machine.settings.flags import read_settings_file, with_absolute_paths
+from wherry.machine.settings.install_settings import settings_from_last_start
+from wherry.machine.settings.last_start import read_last_start
 from wherry.process.files import atomic_write
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 log = logging.getLogger(__name__)
 

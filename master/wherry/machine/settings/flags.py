@@ -16,7 +16,7 @@ from wherry.machine.disabled_parts import PARTS, parse_parts
 from wherry.machine.init import SAN_HELP
 from wherry.machine.install.file_templates import PAUSE_IMAGE
 from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP
-from wherry.machine.settings.values import Values, as_arguments
+from wherry.machine.settings.flag_merging import Values, as_arguments
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, from_parameters
 from wherry.process.run import ProcessOptions

@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from wherry.machine.backup.contents import OUTSIDE
+from wherry.machine.backup.archive_metadata import OUTSIDE
 from wherry.machine.install import paths
-from wherry.machine.settings.values import NOT_KEPT, Values, as_list, merge_given_flags
+from wherry.machine.settings.flag_merging import NOT_KEPT, Values, as_list, merge_given_flags
 
 
 def settings_from_manual_start(flags: Values) -> Values:

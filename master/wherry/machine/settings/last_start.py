@@ -12,11 +12,11 @@ import click
 import msgspec
 
 from wherry.machine import machine_file
-from wherry.machine.backup.contents import LAST_START, LastStart
-from wherry.machine.layout import ClusterHost
+from wherry.machine.backup.archive_metadata import LAST_START, LastStart
 from wherry.machine.masters.address_files import read_masters, read_or_empty
+from wherry.machine.pki_layout import ClusterHost
+from wherry.machine.settings.flag_merging import Values
 from wherry.machine.settings.flags import MachineSettings, build_settings
-from wherry.machine.settings.values import Values
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)

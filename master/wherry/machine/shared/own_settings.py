@@ -12,8 +12,8 @@ from wherry.controllers.manifests.masters_config_map import fingerprint
 from wherry.machine.default_directory import service_of
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.rotation.files import RECORD
-from wherry.machine.settings.values import last_argument_value
+from wherry.machine.rotation.credential_files import RECORD
+from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.settings import (
     IDENTITY,
     EncryptionKey,
@@ -22,7 +22,7 @@ from wherry.machine.shared.settings import (
     SharedSettings,
 )
 from wherry.pki.certificates import certificate_hosts
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 ENCRYPTION: Final = "encryption-provider-config"
 NODE_PORTS: Final = "service-node-port-range"

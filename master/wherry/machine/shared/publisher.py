@@ -16,12 +16,12 @@ from wherry.client.api import Api
 from wherry.controllers.manifests.fingerprint_exchange import patch_masters_config_map
 from wherry.controllers.manifests.masters_config_map import MANIFESTS, SETTINGS, master_entry_key
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.remedy import StartedBy
-from wherry.machine.settings.values import last_argument_value
+from wherry.machine.remedy_messages import StartedBy
+from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.compare import find_differences
 from wherry.machine.shared.own_settings import OwnSettings
-from wherry.machine.shared.records import call_api_server, read_settings_records
 from wherry.machine.shared.settings import SettingsRecords, SharedSettings, own_config_map_entries
+from wherry.machine.shared.settings_config_map import call_api_server, read_settings_records
 from wherry.process.supervisor import ChildState
 
 log = logging.getLogger(__name__)

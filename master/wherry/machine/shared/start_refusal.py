@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.machine.shared.compare import is_covered_by_service_cidrs
-from wherry.machine.shared.encryption import find_unreadable_resources, keys_for
+from wherry.machine.shared.encryption_key_mismatch import find_unreadable_resources, keys_for
 from wherry.machine.shared.settings import SettingsRecords, SharedSettings
 
 _MANUAL = "'wherry docs shared-settings'"

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.machine.install import paths
-from wherry.machine.install.commands import output_or_none
 from wherry.machine.install.record import parse_record
+from wherry.machine.install.system_commands import output_or_none
 from wherry.machine.status.report import DailyBackup
 
 

@@ -15,7 +15,7 @@ from cryptography import x509
 from wherry.api.errors import ConfigError
 from wherry.client.endpoints import parse_endpoints
 from wherry.machine import lock, machine_file
-from wherry.machine.backup.contents import LAST_START
+from wherry.machine.backup.archive_metadata import LAST_START
 from wherry.machine.backup.last_backup import read_last_backup
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.health import probe_etcd
@@ -24,11 +24,11 @@ from wherry.machine.life_cycle import STAGES, Stage, is_in_stage, stage_of
 from wherry.machine.masters import address_files
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.remedy import StartMachine
+from wherry.machine.remedy_messages import StartMachine
 from wherry.machine.settings.files import read_if_present, settings_file
+from wherry.machine.settings.flag_merging import as_arguments
 from wherry.machine.settings.flags import MachineSettings, build_settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
-from wherry.machine.settings.values import as_arguments
 from wherry.machine.status.daily_backup import daily_backup_state
 from wherry.machine.status.etcd import EtcdStatus
 from wherry.machine.status.masters import EndpointProbe, MasterStatus
@@ -53,7 +53,7 @@ from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
 from wherry.store.backup.schedule import format_name, parse_name
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 _NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3

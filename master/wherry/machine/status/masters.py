@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.machine.remedy import MachineService, RenewCredentials, StartedBy
+from wherry.machine.remedy_messages import MachineService, RenewCredentials, StartedBy
 from wherry.machine.shared.compare import SettingDifference
 from wherry.machine.status.rows import Severity, StatusRow
 

@@ -25,17 +25,17 @@ from wherry.client.rest import RestApi
 from wherry.client.rest_transport import UntrustedError
 from wherry.controllers.manifests.masters_config_map import SETTINGS, master_entry_key
 from wherry.machine.default_directory import service_of
-from wherry.machine.layout import ClusterHost
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.membership import masters_of
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import join_host_port
-from wherry.machine.shared import records
+from wherry.machine.shared import settings_config_map
 from wherry.machine.shared.compare import find_differences
 from wherry.machine.status.masters import EndpointProbe, MasterStatus, SettingsComparison
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.health import failed_checks
 from wherry.store.rpc.cluster_pin import pin_file, read_pin
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.rpc.probe import ProbedStore, ProbeFailure, probe
 
 ANSWER_S: Final = 5.0
@@ -109,7 +109,7 @@ async def _server_uses_etcd(directory: Path, server: EndpointProbe) -> bool | No
     with suppress(WherryError, TimeoutError):
         async with (
             asyncio.timeout(2 * ANSWER_S),
-            RestApi(records.master_client_config(directory, server.address)) as api,
+            RestApi(settings_config_map.master_client_config(directory, server.address)) as api,
         ):
             try:
                 await api.request("GET", RAFT)
@@ -203,8 +203,10 @@ async def fetch_settings_comparison(
     if len(masters) < 2 or not ready:
         return None
     try:
-        found = await records.call_api_server(
-            directory, join_host_port(ready[0].address, port), records.read_settings_records
+        found = await settings_config_map.call_api_server(
+            directory,
+            join_host_port(ready[0].address, port),
+            settings_config_map.read_settings_records,
         )
     except UnavailableError as error:
         return SettingsComparison(failure=str(error))
@@ -224,7 +226,7 @@ async def probe_readiness(directory: Path, address: str) -> EndpointProbe:
     try:
         async with (
             asyncio.timeout(ANSWER_S),
-            RestApi(records.master_client_config(directory, address)) as api,
+            RestApi(settings_config_map.master_client_config(directory, address)) as api,
             api.stream("GET", "/readyz?verbose", check=False) as response,
         ):
             body = (await response.read(1 << 16)).decode(errors="replace")
@@ -246,7 +248,7 @@ async def fetch_store_members(directory: Path, address: str) -> set[str]:
     with suppress(WherryError, TimeoutError, msgspec.DecodeError):
         async with (
             asyncio.timeout(2 * ANSWER_S),
-            RestApi(records.master_client_config(directory, address)) as api,
+            RestApi(settings_config_map.master_client_config(directory, address)) as api,
         ):
             raft = msgspec.json.decode(await api.request("GET", RAFT), type=Raft)
             return {member.name for member in raft.members}

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from wherry.api.quantity import format_size
 from wherry.api.times import format_time
-from wherry.machine.remedy import MachineService, RestartMachine, StartedBy
+from wherry.machine.remedy_messages import MachineService, RestartMachine, StartedBy
 from wherry.machine.status.etcd import EtcdStatus, etcd_rows
 from wherry.machine.status.masters import (
     EndpointProbe,

@@ -8,12 +8,12 @@ from typing import Final
 
 from wherry.api.errors import WherryError
 from wherry.machine.certificates.key_pairs import KeyPairFiles
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.rotation.records import RotationRecords
+from wherry.machine.rotation.stored_state import RotationRecords
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 _TIMEOUT_S: Final = 3.0
 
@@ -27,7 +27,7 @@ async def unfinished_rotation_problem(
         return {}
     with suppress(WherryError, OSError, ValueError):
         store: Store = (
-            keys.connect(cluster.datastore)
+            etcd_key_copy.connect(cluster.datastore)
             if cluster.datastore
             else StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
         )

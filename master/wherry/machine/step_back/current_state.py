@@ -15,22 +15,22 @@ from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine.backup.encryption import EncryptionConfigFile, config_path, read_key_file
-from wherry.machine.datastore import keys
+from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.life_cycle import Stage, is_in_stage
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.rotation.retired_credentials import held_fingerprints, retired_fingerprints
 from wherry.machine.settings.files import read_if_present, settings_file
+from wherry.machine.settings.flag_merging import Values, overlay_flags
 from wherry.machine.settings.last_start import last_known_start, last_settings
-from wherry.machine.settings.values import Values, overlay_flags
-from wherry.machine.step_back.state import ClusterState, StoreState
-from wherry.machine.step_back.stores import read_path, read_store
+from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
+from wherry.machine.step_back.store_state import read_path, read_store
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import pin_file, read_pin
-from wherry.store.rpc.net import SocketNetwork
-from wherry.store.tools.read_only import in_use
-from wherry.system.text import decode
+from wherry.store.rpc.framed_connections import SocketNetwork
+from wherry.store.tools.read_only_directory import in_use
+from wherry.system.text_decoding import decode
 
 
 def read_machine(directory: Path) -> tuple[ClusterState, EncryptionConfigFile]:
@@ -83,8 +83,8 @@ def read_etcd(datastore: Datastore, encryptions: Sequence[EncryptionPolicy]) -> 
     """Read an etcd, unless it is empty or half filled."""
 
     async def read_etcd_state() -> StoreState | None:
-        async with keys.open_etcd(datastore) as etcd:
-            record = await keys.read_record(etcd)
+        async with etcd_key_copy.open_etcd(datastore) as etcd:
+            record = await etcd_key_copy.read_record(etcd)
             if record is None or not record.id:
                 return None
             return await read_store(etcd, encryptions, record.id, "etcd")

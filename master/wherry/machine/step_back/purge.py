@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from wherry.machine.datastore.start_check import has_store
+from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.step_back.consequences import StepBackPlan, plan_step_back
 from wherry.machine.step_back.current_state import read_machine, read_objects
-from wherry.machine.step_back.plan import StepBackPlan, plan_step_back
-from wherry.machine.step_back.state import ClusterState, StoreState
+from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
 
 
 def plan_purge(directory: Path, *, has_other_masters: bool) -> StepBackPlan:

@@ -17,7 +17,7 @@ No record of removals is needed, so this also holds for what earlier releases or
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from wherry.machine.step_back.state import (
+from wherry.machine.step_back.plan_inputs import (
     BINDINGS,
     JOIN_TOKENS,
     NAMESPACES,

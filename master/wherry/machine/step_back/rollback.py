@@ -15,18 +15,18 @@ from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.objects import fence
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
-from wherry.machine.datastore.start_check import has_store
+from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.step_back.current_state import read_installed_flags, read_machine, read_objects
-from wherry.machine.step_back.plan import (
+from wherry.machine.step_back.consequences import (
     ENFORCE,
     PlanEffect,
     PlanTopic,
     StepBackPlan,
     plan_step_back,
 )
-from wherry.machine.step_back.state import ClusterState, StoreState
+from wherry.machine.step_back.current_state import read_installed_flags, read_machine, read_objects
+from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
 
 _PROBE: Final = {
     "apiVersion": "v1",

@@ -13,7 +13,6 @@ from wherry.client.grpc_channel import RARE_PING_S
 from wherry.client.informer import Informer
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.renewal import CertificateRenewer
-from wherry.machine.disk import RetriedWrite
 from wherry.machine.machine_file import grpc_endpoints
 from wherry.machine.masters.address_files import (
     write_address_files,
@@ -22,8 +21,9 @@ from wherry.machine.process_plan import (
     MachineConfig,
     agent_identity,
 )
+from wherry.machine.unwritable_disk import RetriedWrite
 from wherry.pki.certificates import certificate_hosts, has_key
-from wherry.pki.node import LOCAL_NAMES, node_certificate_subjects
+from wherry.pki.node_subjects import LOCAL_NAMES, node_certificate_subjects
 from wherry.process.run import ProcessRuntime
 
 

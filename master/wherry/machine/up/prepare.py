@@ -14,13 +14,12 @@ from wherry.api.errors import ConfigError
 from wherry.machine import addons, preflight
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.certificates.key_pairs import KeyPairFiles
-from wherry.machine.certificates.sockets import CertificateReloadingNetwork
+from wherry.machine.certificates.reloading_store_connections import CertificateReloadingNetwork
 from wherry.machine.certificates.validity_watch import issue_certificates
-from wherry.machine.datastore.start_check import check_store, cluster_id
-from wherry.machine.disk import retry_until_writable
+from wherry.machine.datastore.startup_store_check import check_store, cluster_id
 from wherry.machine.init import ClusterInitOptions, parse_host
-from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import refuse_unusable
+from wherry.machine.machine_name import resolve_machine_name
 from wherry.machine.masters.address_files import (
     read_api_servers,
     read_masters,
@@ -30,14 +29,15 @@ from wherry.machine.masters.address_files import (
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.masters.former_masters import former_quorum_message
 from wherry.machine.masters.membership import known_masters
-from wherry.machine.own_name import resolve_machine_name
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import (
     PORTS,
     MachineConfig,
 )
 from wherry.machine.ranges import ClusterRanges
 from wherry.machine.shared.start_check import refuse_harmful_start
-from wherry.machine.up.api_address import check_api_address, check_certificate
+from wherry.machine.unwritable_disk import retry_until_writable
+from wherry.machine.up.floating_api_address import check_api_address, check_certificate
 from wherry.machine.up.node_upkeep import finish_interrupted_renewal
 from wherry.pki.tls import TlsFiles
 
@@ -179,7 +179,7 @@ def remember_masters(machine: MachineConfig, masters: Sequence[ClusterHost]) -> 
 
 def discard_directory(directory: Path) -> None:
     """Remove a data directory, but not the files of volumes that are still mounted in it."""
-    from wherry.agent.storage.drivers.built_in import unmount_and_remove
+    from wherry.agent.storage.drivers.base import unmount_and_remove
     from wherry.agent.storage.mounts import LinuxMounter  # late: `up` stays small while it runs
 
     with contextlib.suppress(OSError):

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from wherry.machine import life_cycle, preflight
-from wherry.machine.certificates.sockets import CertificateReloadingNetwork
+from wherry.machine.certificates.reloading_store_connections import CertificateReloadingNetwork
 from wherry.machine.certificates.validity_watch import (
     PeerClockChecker,
     keep_certificates_issued,
@@ -19,13 +19,12 @@ from wherry.machine.certificates.validity_watch import (
 from wherry.machine.data_directory import DIVERGED
 from wherry.machine.datastore.move_follower import MoveFollower
 from wherry.machine.default_directory import is_installed
-from wherry.machine.disk import RetriedWrite, is_disk_full_or_read_only, why_unwritable
 from wherry.machine.install.paths import OWN_ENDPOINT
-from wherry.machine.layout import ClusterHost
 from wherry.machine.life_cycle import Stage
 from wherry.machine.lock import DataDirectoryLock, LockHolder
-from wherry.machine.masters.member import StoreMembership
+from wherry.machine.masters.learner_promotion import StoreMembership
 from wherry.machine.masters.peer_check import make_peer_checker
+from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.problems import ProblemLogger
 from wherry.machine.process_plan import (
     MachineConfig,
@@ -36,10 +35,11 @@ from wherry.machine.process_plan import (
 from wherry.machine.programs.package_watch import ProgramWatcher
 from wherry.machine.rotation.master import MasterRotation
 from wherry.machine.rotation.node import NodeRotation
+from wherry.machine.settings.flag_merging import Values
 from wherry.machine.settings.last_start import write_last_start
-from wherry.machine.settings.values import Values
-from wherry.machine.up.address import raise_on_address_change
-from wherry.machine.up.api_address import FloatingApiAddress
+from wherry.machine.unwritable_disk import RetriedWrite, is_disk_full_or_read_only, why_unwritable
+from wherry.machine.up.address_detection import raise_on_address_change
+from wherry.machine.up.floating_api_address import FloatingApiAddress
 from wherry.machine.up.node_upkeep import (
     connect_as_node,
     maintain_node,
@@ -54,11 +54,11 @@ from wherry.process.supervisor import ChildSpec, Supervisor
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, pin_file
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.system.write_probe import WriteProbe
 
 if TYPE_CHECKING:
-    from wherry.machine.datastore.member import EtcdMasterRegistration
+    from wherry.machine.datastore.master_registration import EtcdMasterRegistration
 
 
 class MovedToEtcdError(Exception):
@@ -204,7 +204,7 @@ async def _restart_after_move(follower: MoveFollower) -> None:
 
 def _connect_store(machine: MachineConfig, runtime: ProcessRuntime) -> Store:
     if machine.datastore:
-        from wherry.machine.datastore.keys import connect  # late: gRPC
+        from wherry.machine.datastore.etcd_key_copy import connect  # late: gRPC
 
         return connect(machine.datastore, machine.datastore_id)
     return StoreClient([f"unix://{machine.directory}/store.sock"], SocketNetwork(), runtime.rng)
@@ -239,9 +239,11 @@ def _make_membership_task(
         lists.try_write(partial(remember_masters, machine, masters))
 
     if machine.datastore:
-        from wherry.machine.datastore import keys, member  # late: gRPC
+        from wherry.machine.datastore import etcd_key_copy, master_registration  # late: gRPC
 
-        return member.EtcdMasterRegistration(machine, keys.connect(machine.datastore), save_masters)
+        return master_registration.EtcdMasterRegistration(
+            machine, etcd_key_copy.connect(machine.datastore), save_masters
+        )
     tls, socket = (
         TlsFiles.for_identity(machine.directory, "apiserver"),
         machine.directory / "store.sock",

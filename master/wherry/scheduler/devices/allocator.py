@@ -85,7 +85,9 @@ class Allocator:
         inventory: Inventory,
         used: InUse,
     ) -> None:
-        from wherry.kinds.cel.device import DeviceSelectorEvaluator  # most clusters have no devices
+        from wherry.kinds.cel.device_selector import (
+            DeviceSelectorEvaluator,  # most clusters have no devices
+        )
 
         self._requests = [(c, request) for c in claims for request in c.spec.devices.requests]
         self._classes = classes

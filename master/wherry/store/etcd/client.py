@@ -8,7 +8,7 @@ surely was not proposed goes elsewhere, too. Reads, renewals and watches can be 
 A member that answers with another cluster id counts as one that does not answer.
 
 The content was replaced if all members show a new id, if the revision has gone back, or if the
-record (`cluster_record.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
+record (`cluster_identity_key.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
 has, reads and writes wait: their answers would not fit the caches that the watches feed.
 
     frozen or cut off     noticed by                          after
@@ -31,7 +31,7 @@ from wherry.client.backoff import Backoff
 from wherry.client.grpc_failure import was_never_sent
 from wherry.pki.tls import TlsFiles
 from wherry.store.etcd import client_messages as wire
-from wherry.store.etcd import cluster_record
+from wherry.store.etcd import cluster_identity_key
 from wherry.store.etcd import large_transaction as large
 from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
 from wherry.store.etcd.credentials import explain_connection_error
@@ -50,7 +50,7 @@ from wherry.store.kv import (
     WatchBatch,
     prefix_end,
 )
-from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction_command
+from wherry.store.mvcc.log_commands import NOBODY, LeaseExistsError, transaction_command
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
@@ -143,11 +143,11 @@ class EtcdStore:
             UnavailableError: etcd does not answer, or does not hold the cluster `holds`.
         """
         if self._offset is None:
-            request = rpc_pb2.RangeRequest(key=cluster_record.KEY)
+            request = rpc_pb2.RangeRequest(key=cluster_identity_key.KEY)
             reply = await self._read_with_failover(
                 lambda ch: rpc_pb2_grpc.KVStub(ch).Range(request), agreed=True
             )
-            found = cluster_record.parse_record(reply.kvs[0].value if reply.kvs else b"")
+            found = cluster_identity_key.parse_record(reply.kvs[0].value if reply.kvs else b"")
             if self._holds not in ("", found.id):
                 raise UnavailableError(f"etcd does not hold the cluster {self._holds}")
             self._offset = found.offset
@@ -368,7 +368,7 @@ class EtcdStore:
                         position = max(position, _revision_reached(response))
                         self._newest = max(self._newest, position if response.events else 0)
                         if self._holds and any(
-                            e.kv.key == cluster_record.KEY for e in response.events
+                            e.kv.key == cluster_identity_key.KEY for e in response.events
                         ):
                             self._raise_content_replaced()
                         events = [wire.parse_event(one, offset) for one in response.events]

@@ -1,6 +1,6 @@
 """Converts the store's types to and from etcd's messages, for a client of etcd. Pure.
 
-`offset` is what the store's revisions have more than etcd's (`cluster_record.py`). Revision 0 means "none"
+`offset` is what the store's revisions have more than etcd's (`cluster_identity_key.py`). Revision 0 means "none"
 or "now" on both sides.
 """
 

@@ -10,10 +10,10 @@ import grpc
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.pki import trust
+from wherry.pki import issuer_check
 from wherry.pki.certificates import has_key, public_key_of
 from wherry.pki.tls import TlsFiles
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 _REFUSED: Final = ("TSI_DATA_CORRUPTED", "_ALERT_")
 
@@ -38,7 +38,7 @@ def channel_credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
 
 def _read_certificates(path: Path) -> bytes:
     try:
-        trust.parse_certificates(pem := read_text(path).encode())
+        issuer_check.parse_certificates(pem := read_text(path).encode())
     except (ConfigError, ValueError) as error:
         if isinstance(error.__cause__, OSError):
             raise
@@ -52,7 +52,9 @@ def explain_connection_error(details: str, tls: TlsFiles | None) -> str:
         return f"its certificate has expired, or is not signed by the CA {tls.ca}"
     if tls and any(word in details for word in _REFUSED):
         end = format_time(
-            trust.not_after_s(trust.parse_certificates(_read_certificates(tls.cert))[0])
+            issuer_check.not_after_s(
+                issuer_check.parse_certificates(_read_certificates(tls.cert))[0]
+            )
         )
         return (
             f"it refuses {tls.cert}, which must be valid (it ends at {end}), allow client "

@@ -8,7 +8,7 @@ import grpc
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd.service import Context, EtcdBackend, RefusedError, unary_handler
 from wherry.store.kv import LeaseNotFoundError, NoSpaceError, Range
-from wherry.store.mvcc.entry import SPACE_EXCEEDED
+from wherry.store.mvcc.log_commands import SPACE_EXCEEDED
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 MAX_TTL_S: Final = 9_000_000_000

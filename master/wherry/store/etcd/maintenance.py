@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.store.backup.stream import snapshot_bytes
-from wherry.store.etcd.cluster import member_change_error
+from wherry.store.etcd.cluster_service import member_change_error
 from wherry.store.etcd.service import EtcdBackend, streaming_handler, unary_handler
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range
 from wherry.store.members.membership import TRANSFER_TIMEOUT, MemberError
-from wherry.store.mvcc.entry import NOSPACE
+from wherry.store.mvcc.log_commands import NOSPACE
 from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.state_machine import NoResult

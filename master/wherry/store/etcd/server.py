@@ -13,7 +13,7 @@ from typing import Any, Final
 import grpc
 
 from wherry.api.errors import ConfigError
-from wherry.store.etcd.cluster import ClusterService
+from wherry.store.etcd.cluster_service import ClusterService
 from wherry.store.etcd.election import ElectionService
 from wherry.store.etcd.kv import KVService
 from wherry.store.etcd.lease import LeaseService
@@ -24,7 +24,7 @@ from wherry.store.etcd.watch import WatchSession
 from wherry.store.replica import Replica
 from wherry.store.rpc.certificate_reload import server_credentials
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import split_host_port
+from wherry.store.rpc.framed_connections import split_host_port
 from wherry.wire.etcd import (
     auth_pb2,
     election_pb2_grpc,

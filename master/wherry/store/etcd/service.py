@@ -19,10 +19,10 @@ from wherry.store.kv import (
     LeaseNotFoundError,
     NoSpaceError,
 )
-from wherry.store.mvcc.entry import LeaseExistsError
+from wherry.store.mvcc.log_commands import LeaseExistsError
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import PeerIdentity
+from wherry.store.rpc.framed_connections import PeerIdentity
 from wherry.store.rpc.server import may_use_store
 from wherry.wire.etcd import rpc_pb2
 

@@ -7,7 +7,7 @@ from typing import Final
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd import messages as wire
 from wherry.store.kv import CompactedError, Event, WatchBatch
-from wherry.store.mvcc.entry import MAX_COMMAND_BYTES, range_contains
+from wherry.store.mvcc.log_commands import MAX_COMMAND_BYTES, range_contains
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.wire.etcd import kv_pb2, rpc_pb2
 

@@ -24,7 +24,7 @@ from wherry.store.members.membership import (
     RemoveMember,
     UpdateMember,
 )
-from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.raft.core import MembersReply
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.state_machine import JoinResult, NoResult

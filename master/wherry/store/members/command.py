@@ -27,7 +27,7 @@ from wherry.store.members.membership import (
 )
 from wherry.store.rpc import messages
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import SocketNetwork, split_host_port
+from wherry.store.rpc.framed_connections import SocketNetwork, split_host_port
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 
 _TIMEOUT_S = 10.0

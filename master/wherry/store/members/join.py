@@ -22,7 +22,7 @@ from typing import Final
 
 from wherry.store.members.membership import MemberConfiguration, MemberInfo, encode
 from wherry.store.raft.state_machine import JoinResult
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 from wherry.store.rpc.peer import Welcome, ask_to_join
 
 log = logging.getLogger(__name__)

@@ -24,7 +24,7 @@ from wherry.store.kv import (
     Range,
     RangeResult,
 )
-from wherry.store.mvcc.entry import range_contains
+from wherry.store.mvcc.log_commands import range_contains
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.mvcc.snapshot import Revision
 

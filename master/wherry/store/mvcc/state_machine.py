@@ -22,7 +22,8 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
 from wherry.store.kv import CompareTarget, DeleteResult, KeyValue, PutResult
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.keyspace import GrantedLease, Keyspace
+from wherry.store.mvcc.log_commands import (
     COMPACTED,
     FUTURE_REVISION,
     KEY_NOT_FOUND,
@@ -54,7 +55,6 @@ from wherry.store.mvcc.entry import (
     decode_outcome,
     encode_outcome,
 )
-from wherry.store.mvcc.keyspace import GrantedLease, Keyspace
 from wherry.store.mvcc.operation import (
     Check,
     DeleteDone,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Event, WatchBatch
-from wherry.store.mvcc.entry import range_contains
+from wherry.store.mvcc.log_commands import range_contains
 from wherry.store.mvcc.state_machine import MvccState
 
 MAX_BATCH_EVENTS = 500

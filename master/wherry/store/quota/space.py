@@ -25,7 +25,7 @@ from typing import Final
 
 from wherry.api.quantity import format_size
 from wherry.store.kv import Compare, CompareTarget
-from wherry.store.mvcc.entry import Command, Transact, Txn
+from wherry.store.mvcc.log_commands import Command, Transact, Txn
 from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
 from wherry.store.raft.message import DiskSpaceLevel
 

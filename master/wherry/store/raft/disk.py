@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 from wherry.api.errors import ConfigError
 from wherry.process.files import sync_directory
-from wherry.system.files import drop_cached, preallocate, sync_data
+from wherry.system.linux_file_syscalls import drop_cached, preallocate, sync_data
 
 T = TypeVar("T")
 _AHEAD_BYTES: Final = 256 << 10

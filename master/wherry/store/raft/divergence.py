@@ -13,7 +13,7 @@ and in two situations a member then commits entries that its cluster does not ha
   committed (`first_conflict_index`).
 
 Applied entries cannot be taken back, so the member stops with `DivergedError`. Its directory is kept
-under another name, and it returns as a member with a new disk (`tools/diverged.py`).
+under another name, and it returns as a member with a new disk (`tools/diverged_directory.py`).
 """
 
 import zlib

@@ -14,8 +14,8 @@ from typing import Final
 import grpc
 
 from wherry.pki.tls import TlsFiles
-from wherry.process.reload import FileReloader, TlsContextReloader
-from wherry.store.rpc.net import SocketNetwork
+from wherry.process.certificate_reload import FileReloader, TlsContextReloader
+from wherry.store.rpc.framed_connections import SocketNetwork
 
 
 async def reload_certificates_forever(files: TlsFiles, *networks: SocketNetwork) -> None:

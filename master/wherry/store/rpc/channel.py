@@ -17,7 +17,7 @@ from wherry.api.errors import UnavailableError
 from wherry.client.endpoints import expand
 from wherry.store.rpc import messages
 from wherry.store.rpc.cluster_pin import ClusterPin
-from wherry.store.rpc.net import Connection, Network, unix_path
+from wherry.store.rpc.framed_connections import Connection, Network, unix_path
 
 _DIAL_S: Final = 2.0
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long

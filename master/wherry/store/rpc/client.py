@@ -32,7 +32,7 @@ from wherry.store.kv import (
     WatchBatch,
 )
 from wherry.store.members.membership import Change, MemberError, MemberInfo
-from wherry.store.mvcc.entry import (
+from wherry.store.mvcc.log_commands import (
     SESSION_EXPIRED,
     Alarm,
     Command,
@@ -58,7 +58,7 @@ from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import StoreEndpoints, WatchStream
 from wherry.store.rpc.cluster_pin import ClusterPin
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
 _PURGE_S: Final = 600.0

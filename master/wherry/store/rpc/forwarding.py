@@ -10,7 +10,7 @@ from random import Random
 from typing import Final
 
 from wherry.api.clock import Clock
-from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages

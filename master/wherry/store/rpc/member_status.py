@@ -15,7 +15,7 @@ from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import StoreEndpoints
 from wherry.store.rpc.cluster_pin import ClusterPin
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 
 _ANSWER_S: Final = 0.75
 _Answer = tuple[messages.Member, Sequence[MemberInfo]]

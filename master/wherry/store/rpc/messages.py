@@ -8,7 +8,7 @@ import msgspec
 
 from wherry.store.kv import Event, RangeResult
 from wherry.store.members.membership import Change, MemberInfo
-from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.mvcc.operation import RangeOp
 
 

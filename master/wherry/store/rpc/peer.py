@@ -31,7 +31,13 @@ from wherry.store.members.membership import REMOVED, MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Append, Message, SnapshotChunk, decode, encode
 from wherry.store.raft.state_machine import JoinResult
-from wherry.store.rpc.net import Connection, ConnectionHandler, Listener, Network, PeerIdentity
+from wherry.store.rpc.framed_connections import (
+    Connection,
+    ConnectionHandler,
+    Listener,
+    Network,
+    PeerIdentity,
+)
 
 log = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Protocol
 
 from wherry.api.clock import Clock
+from wherry.pki.issuer_check import Certificate, ClientCaBundle, parse_certificates
 from wherry.pki.tls import peer_certificate_chain
-from wherry.pki.trust import Certificate, ClientCaBundle, parse_certificates
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from wherry.api.errors import UnavailableError
 from wherry.store.members.membership import MemberInfo
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import Channel
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 
 ANSWER_S: Final = 3.0
 """A running store answers within this time, even without a majority."""

@@ -15,17 +15,23 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.store.backup.stream import snapshot_bytes
+from wherry.store.compacted_data_purge import purge_compacted
 from wherry.store.kv import CompactedError, FutureRevisionError, WatchBatch
 from wherry.store.members.changes import members_answer
 from wherry.store.members.membership import ReplaceMember
 from wherry.store.mvcc.watch import Watcher
 from wherry.store.paging import PAGE_BYTES
-from wherry.store.purge import purge_compacted
 from wherry.store.raft.state_machine import NoResult
 from wherry.store.replica import Replica
 from wherry.store.rpc import messages
 from wherry.store.rpc.forwarding import lease_answer
-from wherry.store.rpc.net import Connection, ConnectionHandler, Listener, Network, PeerIdentity
+from wherry.store.rpc.framed_connections import (
+    Connection,
+    ConnectionHandler,
+    Listener,
+    Network,
+    PeerIdentity,
+)
 
 log = logging.getLogger(__name__)
 MAX_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first

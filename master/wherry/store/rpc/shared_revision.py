@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.system.files import preallocate
+from wherry.system.linux_file_syscalls import preallocate
 
 _SIZE: Final = mmap.PAGESIZE
 _WRITER, _REVISION = 0, 1  # words of eight bytes, each read and written at once

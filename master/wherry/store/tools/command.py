@@ -12,14 +12,14 @@ import orjson
 from wherry.process.flags import Command, Directory, File, Flag, Group, Output
 from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
-from wherry.store.rpc.net import SocketNetwork
+from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools import snapshot_file
 from wherry.store.tools.flags import SOCKET, Socket, WriteOut
 from wherry.store.tools.inspection import Inspection, inspect, load_snapshot
-from wherry.store.tools.read_only import ReadOnlyDirectory, in_use
-from wherry.store.tools.record_format import describe_members, describe_segment, usage_by_prefix
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory, in_use
 from wherry.store.tools.recover_command import recover_command
 from wherry.store.tools.rejoin_command import rejoin_command
+from wherry.store.tools.wal_dump import describe_members, describe_segment, usage_by_prefix
 
 
 @click.command(cls=Command)

@@ -40,7 +40,7 @@ from wherry.store.raft.wal_format import (
     segment_names,
     torn_bytes,
 )
-from wherry.store.tools.read_only import ReadOnlyDirectory
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory
 
 KINDS: Final = {
     META: "META",

@@ -17,7 +17,7 @@ from wherry.api.errors import ConfigError
 from wherry.client.endpoints import FILE, expand
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
-from wherry.store.rpc.net import Network, SocketNetwork, split_host_port
+from wherry.store.rpc.framed_connections import Network, SocketNetwork, split_host_port
 from wherry.store.rpc.probe import ANSWER_S, ProbedStore, ProbeFailure, probe
 
 FORCE_HELP: Final = "Even if a quorum of the old cluster answers."

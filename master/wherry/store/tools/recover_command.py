@@ -14,10 +14,10 @@ from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
 from wherry.process.flags import DIRECTORY, FILE, Command, Flag, Output
 from wherry.process.text_table import format_columns
-from wherry.store.rpc.net import parse_cluster
+from wherry.store.rpc.framed_connections import parse_cluster
 from wherry.store.tools import old_cluster, recovery
-from wherry.store.tools.read_only import in_use, lock_directory
-from wherry.store.tools.rebuild import DEFAULT_BUMP
+from wherry.store.tools.data_directory_builder import DEFAULT_BUMP
+from wherry.store.tools.read_only_directory import in_use, lock_directory
 from wherry.store.tools.recovery import Survivor, SurvivorChoice
 
 _COLUMNS: Final = ("member", "term", "last entry", "committed", "revision", "keys", "last write")

@@ -26,15 +26,15 @@ from wherry.store.members import membership
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.inspection import Inspection, inspect, replay_to_state
-from wherry.store.tools.read_only import ReadOnlyDirectory
-from wherry.store.tools.rebuild import (
+from wherry.store.tools.data_directory_builder import (
     NewClusterConfig,
     SourceState,
     build_directory,
     put_in_place,
     swap_directories,
 )
+from wherry.store.tools.inspection import Inspection, inspect, replay_to_state
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory
 
 ASIDE: Final = "before-recovery"
 BUILDING: Final = "recovering"

@@ -12,9 +12,9 @@ from typing import Final
 from wherry.api.errors import UnavailableError
 from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.wal import Wal
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 from wherry.store.rpc.peer import Welcome, ask_to_join
-from wherry.store.tools.rebuild import remove_partial_directory, swap_directories
+from wherry.store.tools.data_directory_builder import remove_partial_directory, swap_directories
 
 ASIDE: Final = "before-rejoin"
 BUILDING: Final = "rejoining"

@@ -10,10 +10,10 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.flags import DIRECTORY, FILE, Command, Flag
-from wherry.store.rpc.net import SocketNetwork, parse_cluster
+from wherry.store.rpc.framed_connections import SocketNetwork, parse_cluster
 from wherry.store.tools import rejoin
 from wherry.store.tools.old_cluster import renew_pin
-from wherry.store.tools.read_only import lock_directory
+from wherry.store.tools.read_only_directory import lock_directory
 
 
 @click.command("rejoin", cls=Command)

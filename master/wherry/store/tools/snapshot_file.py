@@ -18,10 +18,10 @@ from wherry.store.raft.snapshot import verify_snapshot
 from wherry.store.rpc import messages
 from wherry.store.rpc.channel import StoreEndpoints
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Network
+from wherry.store.rpc.framed_connections import Network
 from wherry.store.tools.inspection import load_snapshot
-from wherry.store.tools.read_only import ReadOnlyDirectory
-from wherry.system.files import sync_data
+from wherry.store.tools.read_only_directory import ReadOnlyDirectory
+from wherry.system.linux_file_syscalls import sync_data
 
 _PIECE_S: Final = 30.0  # a member that sends nothing for so long is given up
 _QUORUM_S: Final = 5.0

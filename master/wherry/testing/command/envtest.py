@@ -14,7 +14,7 @@ import click
 
 from wherry.process.flags import Flag, Group
 from wherry.testing.envtest.arguments import IGNORE
-from wherry.testing.envtest.programs import envtest_variables, write_programs
+from wherry.testing.envtest.launcher_scripts import envtest_variables, write_programs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from wherry.api import Json
 from wherry.api.errors import ConfigError, StatusError, WherryError
 from wherry.testing.cluster import Cluster
 from wherry.testing.command import protocol as calls
-from wherry.testing.faults.controls import Injection
+from wherry.testing.faults.injection_api import Injection
 
 Forks = Callable[[], AbstractContextManager[Cluster]]
 _OURS: Final = ("KUBECONFIG", calls.VARIABLE)

@@ -18,11 +18,11 @@ from wherry.pki.certificates import create_signing_key
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 from wherry.testing.envtest.arguments import translate
 
 if TYPE_CHECKING:
-    from wherry.testing.other_components import InProcessComponents
+    from wherry.testing.controllers_scheduler_nodes import InProcessComponents
 
 log = logging.getLogger(__name__)
 _NAME: Final = "envtest"
@@ -89,10 +89,10 @@ async def _serve(flags: EnvtestApiServerFlags, runtime: ProcessRuntime) -> None:
 def _build_components(
     flags: EnvtestApiServerFlags, config: RegistryConfig
 ) -> "InProcessComponents":
-    from wherry.testing.credentials import Pki
-    from wherry.testing.other_components import (
+    from wherry.testing.controllers_scheduler_nodes import (
         InProcessComponents,  # only here: it loads every component
     )
+    from wherry.testing.credentials import Pki
 
     certificate, everything = flags.apiserver.tls_cert_file, flags.wherry_controllers == "all"
     return InProcessComponents(

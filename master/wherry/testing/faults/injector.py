@@ -16,12 +16,12 @@ import orjson
 from wherry.api.errors import ConfigError
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.verbs import Verbs
+from wherry.testing.faults.active_faults import FaultRule, FaultSchedule, RequestRecord, WatchHold
 from wherry.testing.faults.end_state import NOT_COMPARED, classify_change
 from wherry.testing.faults.fault import Effect, Fault, WriteEffect
-from wherry.testing.faults.operators import FaultHost, OperatorSupervisor
+from wherry.testing.faults.faulty_verbs import FaultyVerbs
+from wherry.testing.faults.operator_restarts import FaultHost, OperatorSupervisor
 from wherry.testing.faults.rival_client import find_target
-from wherry.testing.faults.schedule import FaultRule, FaultSchedule, RequestRecord, WatchHold
-from wherry.testing.faults.verbs import FaultyVerbs
 
 Message = dict[str, Any]
 _TICK_S: Final = 0.05
@@ -42,7 +42,7 @@ _BUSIEST: Final = 3
 
 
 class Injector:
-    """Injects faults in the cluster's process, as `controls.py` and `runs.py` request.
+    """Injects faults in the cluster's process, as `injection_api.py` and `runs.py` request.
 
     The method `do_X` performs the operation `X`.
     """

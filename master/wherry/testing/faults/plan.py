@@ -7,7 +7,7 @@ from typing import Final
 
 from wherry.testing.faults.end_state import State
 from wherry.testing.faults.fault import AT_WATCHES, READS, ApiCall, Effect, Fault, WriteEffect
-from wherry.testing.faults.shared_values import Values
+from wherry.testing.faults.generated_values_check import Values
 
 _LINGERING: Final = ("pods", "persistentvolumeclaims", "namespaces")
 """The resources whose deletion takes time in every real cluster, and so gets `slow-delete`."""

@@ -43,6 +43,6 @@ def pytest_configure(config: pytest.Config) -> None:
     """Register the `SweepPlugin` plugin if a `--wherry-sweep*` or `--wherry-fault` is given."""
     option = config.option
     if option.wherry_sweep or (option.wherry_sweep_only, option.wherry_fault) != (None, None):
-        from wherry.testing.faults.sweep import SweepPlugin
+        from wherry.testing.faults.sweep_plugin import SweepPlugin
 
         config.pluginmanager.register(SweepPlugin(config), "wherry-sweep")

@@ -17,7 +17,6 @@ from typing import Any, Final, Self
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.testing.cluster import Cluster
-from wherry.testing.faults.controls import ClusterCaller, Injection, call_injector
 from wherry.testing.faults.end_state import (
     deleted_object_keys,
     end_state,
@@ -25,6 +24,7 @@ from wherry.testing.faults.end_state import (
     raw_values,
 )
 from wherry.testing.faults.fault import ApiCall, Effect, Fault, parse_effect, parse_fault
+from wherry.testing.faults.injection_api import ClusterCaller, Injection, call_injector
 from wherry.testing.faults.plan import (
     RunOutcome,
     plan_faults,

@@ -1,6 +1,6 @@
 """Finds what went wrong in a run with a fault, compared with the clean runs. Pure.
 
-Most bugs leave other objects behind than the clean runs do (`end_state.py`, `shared_values.py`). Some leave the
+Most bugs leave other objects behind than the clean runs do (`end_state.py`, `generated_values_check.py`). Some leave the
 same, and have destroyed something on the way: a claim that was deleted and created again is empty,
 and a replaced password locks its users out. What a correct operator may also do, such as creating a
 pod too many and deleting it again, is only a remark.
@@ -13,13 +13,13 @@ from typing import Final
 
 from wherry.testing.faults.end_state import Fields, differences, field_differences, object_key
 from wherry.testing.faults.fault import AT_WATCHES, Effect, WriteEffect
+from wherry.testing.faults.generated_values_check import find_shared_value_mismatches
 from wherry.testing.faults.plan import (
     RunOutcome,
     created_objects,
     custom_object_writes,
     rebuild_targets,
 )
-from wherry.testing.faults.shared_values import find_shared_value_mismatches
 
 _DELETIONS: Final = (WriteEffect.DELETED, WriteEffect.FINALIZING)
 _OLD_DATA: Final = (*AT_WATCHES, Effect.STALE_READ)

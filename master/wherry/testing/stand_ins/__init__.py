@@ -2,5 +2,5 @@
 
 client -> API server -> handler.py   finds the stand-in, when the agent has refused the request
                         spdy.py, websocket.py   turn the connection into streams (session.py)
-                        command.py, ports.py    join the streams to a process, or to a socket
+                        command.py, port_forward.py    join the streams to a process, or to a socket
 """

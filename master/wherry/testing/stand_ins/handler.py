@@ -19,7 +19,7 @@ from wherry.api.errors import BadRequestError, NotImplementedStatusError, Status
 from wherry.http.message import Handler, Reply, Request, Response, Upgrade, status_response
 from wherry.testing.credentials import LOOPBACK
 from wherry.testing.stand_ins.command import ExecCommand
-from wherry.testing.stand_ins.ports import forward
+from wherry.testing.stand_ins.port_forward import forward
 from wherry.testing.stand_ins.session import V4, StreamSession
 from wherry.testing.stand_ins.spdy import SpdySession
 from wherry.testing.stand_ins.websocket import WebSocketSession

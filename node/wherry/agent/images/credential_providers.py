@@ -23,7 +23,7 @@ from wherry.api.clock import Clock
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.objects import View
-from wherry.host.program import output_of
+from wherry.host.subprocess_runner import output_of
 from wherry.process.config_file import Warn, parse_config
 
 TIMEOUT_S: Final = 60.0

@@ -1,7 +1,7 @@
 """Keeps the log files that the agent deletes: compressed, and bounded by age, bytes and free disk.
 
     ARCHIVE/NAMESPACE_POD_UID/pod.json      the pod's `PodLogMetadata`, written when the pod starts
-    ARCHIVE/NAMESPACE_POD_UID/*.gz          see `segments.py`
+    ARCHIVE/NAMESPACE_POD_UID/*.gz          see `log_file_identity.py`
 
 A file is compressed, synced and renamed before its original is deleted, so a killed agent loses
 nothing. The archive never keeps a pod from starting or ending: its failures are warnings.
@@ -21,9 +21,9 @@ from typing import Final
 
 import msgspec
 
+from wherry.agent.logs.log_file_identity import list_directory, open_live, parse_archive_name
 from wherry.agent.logs.pod_metadata import PodLogMetadata, pod_log_metadata
 from wherry.agent.logs.retention import ArchivedFile, files_to_remove
-from wherry.agent.logs.segments import list_directory, open_live, parse_archive_name
 from wherry.agent.runtime.config import log_directory, pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock

@@ -18,9 +18,8 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.logs.archive import LogArchive
-from wherry.agent.logs.pod_metadata import PodLogMetadata
-from wherry.agent.logs.records import Found, Pattern, Scanner, record_time_ns
-from wherry.agent.logs.segments import (
+from wherry.agent.logs.line_matching import Found, Pattern, Scanner, record_time_ns
+from wherry.agent.logs.log_file_identity import (
     LiveFile,
     Segment,
     list_directory,
@@ -28,6 +27,7 @@ from wherry.agent.logs.segments import (
     open_segment,
     parse_archive_name,
 )
+from wherry.agent.logs.pod_metadata import PodLogMetadata
 from wherry.api.clock import Clock
 from wherry.api.log_search import ALL_NAMESPACES, SECOND, Batch, LogLine, LogQuery, Selected
 

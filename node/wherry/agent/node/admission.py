@@ -5,7 +5,7 @@ Source of the messages: the kubelet's `lifecycle` package. A pod that is refused
 
 from collections.abc import Sequence
 
-from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import Pod
 from wherry.api.objects import ContainerPort, Node

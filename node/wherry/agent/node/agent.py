@@ -21,20 +21,20 @@ from wherry.agent.images.puller import ImagePuller, NodeLogins
 from wherry.agent.node.admission import admit
 from wherry.agent.node.heartbeat import NodeHeartbeat
 from wherry.agent.node.host_ports import HostPortGate
-from wherry.agent.node.objects import NodeIdentity, NodeState, runtime_problem
+from wherry.agent.node.node_and_lease import NodeIdentity, NodeState, runtime_problem
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
 from wherry.agent.pod.actions import NodeDependencies
 from wherry.agent.pod.checkpoint import Checkpoint, SavedPod
-from wherry.agent.pod.configure import NodePodSettings
-from wherry.agent.pod.host import PodHost
+from wherry.agent.pod.host_resources import PodHost
 from wherry.agent.pod.isolation.plugin import IsolationPlugin
 from wherry.agent.pod.pleg import RECONNECT_S, Pleg
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.probe.runner import ProbeRunner
 from wherry.agent.resources.allocatable import NodeCapacity, ResourceFitPlugin
-from wherry.agent.resources.machine import Machine
+from wherry.agent.resources.machine_info import Machine
 from wherry.agent.runtime.config import DnsSettings, PodRef, pod_ref
 from wherry.agent.runtime.interface import (
     Runtime,

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 import orjson
 
-from wherry.agent.node.objects import (
+from wherry.agent.node.node_and_lease import (
     LEASE_NAMESPACE,
     NodeIdentity,
     NodeState,

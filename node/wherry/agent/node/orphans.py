@@ -10,7 +10,7 @@ from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod
-from wherry.agent.storage.volumes import Volumes
+from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.api.errors import WherryError
 from wherry.process.failure_log import FailureLogger
 

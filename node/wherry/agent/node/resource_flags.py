@@ -14,7 +14,7 @@ from wherry.agent.logs.archive import ArchivePolicy
 from wherry.agent.node.eviction.evictor import EvictionPolicy
 from wherry.agent.node.eviction.garbage import ImageGcPolicy
 from wherry.agent.node.eviction.thresholds import DEFAULTS, Threshold, ThresholdValue
-from wherry.agent.node.resources import ResourceSettings
+from wherry.agent.node.resource_housekeeping import ResourceSettings
 from wherry.agent.spec.resources import STORAGE, parse_amount
 from wherry.api.duration import parse_duration
 from wherry.api.errors import InvalidQuantityError

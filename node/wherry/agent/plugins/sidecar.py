@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import grpc
 
-from wherry.agent.plugins import redirect
+from wherry.agent.plugins import sidecar_iptables
 from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, StartError
 from wherry.agent.runtime.config import Mount, PodRef
 from wherry.agent.runtime.interface import Runtime, Sandbox
@@ -22,7 +22,7 @@ from wherry.api import mesh
 from wherry.api.errors import WherryError
 from wherry.client.credentials import read_pem
 from wherry.client.endpoints import expand
-from wherry.host.program import output_of
+from wherry.host.subprocess_runner import output_of
 
 if TYPE_CHECKING:
     from wherry.xds.relay import Relay
@@ -97,13 +97,13 @@ class SidecarPlugin(PodPlugin):
         try:
             enter = ("nsenter", f"--net={await self._runtime.network_namespace(sandbox.id)}", "--")
             if any(":" in ip for ip in sandbox.ips):
-                source = ("ip", "address", "replace", redirect.SOURCES[6], "dev", "lo")
+                source = ("ip", "address", "replace", sidecar_iptables.SOURCES[6], "dev", "lo")
                 await output_of((*enter, *source), _TIMEOUT_S)
             programs = {4: "iptables-restore"}
             if await asyncio.to_thread(_HAS_IPV6.exists):
                 programs[6] = "ip6tables-restore"
             for version, program in programs.items():
-                rules = redirect.render(pod.metadata.annotations, version).encode()
+                rules = sidecar_iptables.render(pod.metadata.annotations, version).encode()
                 await output_of((*enter, program, "-w", "10"), _TIMEOUT_S, rules)
         except (WherryError, ValueError) as error:
             message = f"cannot redirect the pod's traffic to its sidecar: {error}"

@@ -13,11 +13,11 @@ from wherry.agent.images.puller import ImagePuller
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, SandboxError, StartError
 from wherry.agent.pod.checkpoint import Checkpoint
-from wherry.agent.pod.configure import NodePodSettings, container_config, sandbox_config
-from wherry.agent.pod.host import PodHost
+from wherry.agent.pod.host_resources import PodHost
 from wherry.agent.pod.isolation.plugin import IsolationPlugin, with_isolation
-from wherry.agent.pod.lifecycle.plan import KillContainer, StartContainer
+from wherry.agent.pod.lifecycle.sync_types import KillContainer, StartContainer
 from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
+from wherry.agent.pod.runtime_config import NodePodSettings, container_config, sandbox_config
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.hooks import run_hook

@@ -23,7 +23,7 @@ from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import ConfigMap, Pod, Secret, decode_pod, pod_json
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, wanted_objects
-from wherry.agent.storage.threads import NamedLocks
+from wherry.agent.storage.volume_io_threads import NamedLocks
 from wherry.api.objects import Service
 from wherry.process.failure_log import FailureLogger
 from wherry.process.files import atomic_write

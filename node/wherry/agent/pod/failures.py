@@ -11,8 +11,8 @@ from typing import Final
 
 from wherry.agent.images.puller import ImageError
 from wherry.agent.plugins.events import PodEvents
-from wherry.agent.pod.lifecycle.plan import ActionFailure, PodSnapshot
 from wherry.agent.pod.lifecycle.restart import restart_at, will_restart
+from wherry.agent.pod.lifecycle.sync_types import ActionFailure, PodSnapshot
 from wherry.agent.pod.status.render import crash_loop_message
 from wherry.agent.runtime.interface import ContainerState, latest_attempt
 from wherry.agent.spec.views import Pod

@@ -10,7 +10,6 @@ from dataclasses import replace
 from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.actions import NodeDependencies
 from wherry.agent.pod.failures import PodFailures
-from wherry.agent.pod.lifecycle.plan import PodSnapshot, ResizeContainer
 from wherry.agent.pod.lifecycle.resize import (
     containers_to_resize,
     pod_level_key,
@@ -19,7 +18,8 @@ from wherry.agent.pod.lifecycle.resize import (
     with_actual_resources,
 )
 from wherry.agent.pod.lifecycle.state import termination_reason
-from wherry.agent.resources.cgroups.values import container_resources
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot, ResizeContainer
+from wherry.agent.resources.cgroups.resource_conversion import container_resources
 from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, has_exited
 from wherry.agent.spec.resources import NO_RESOURCES, CpuAndMemory, memory_bytes
 from wherry.agent.spec.views import Container, Pod

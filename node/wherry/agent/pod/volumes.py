@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.agent.plugins.events import PodEvents
-from wherry.agent.pod.host import PodHost
+from wherry.agent.pod.host_resources import PodHost
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.projection import MountError

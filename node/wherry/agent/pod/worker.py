@@ -19,7 +19,14 @@ from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
 from wherry.agent.pod.actions import ContainerActions, NodeDependencies
 from wherry.agent.pod.failures import CrashLoopReporter, PodFailures, begin_image_backoff
-from wherry.agent.pod.lifecycle.plan import (
+from wherry.agent.pod.lifecycle.state import (
+    containers_with_new_image,
+    hastens_deletion,
+    is_status_only_update,
+    termination_reason,
+)
+from wherry.agent.pod.lifecycle.sync import sync_pod
+from wherry.agent.pod.lifecycle.sync_types import (
     Action,
     KillContainer,
     PodSnapshot,
@@ -31,13 +38,6 @@ from wherry.agent.pod.lifecycle.plan import (
     StopSandbox,
     SyncPlan,
 )
-from wherry.agent.pod.lifecycle.state import (
-    containers_with_new_image,
-    hastens_deletion,
-    is_status_only_update,
-    termination_reason,
-)
-from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.pod.resizer import Resizer
 from wherry.agent.pod.status.reporter import PodReporter

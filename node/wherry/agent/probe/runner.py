@@ -18,8 +18,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.results import ProbeResult, port_number
-from wherry.agent.runtime.hollow.lifetime import READY_AFTER, annotation_seconds
 from wherry.agent.runtime.hollow.rules import HollowRule, container_settings
+from wherry.agent.runtime.hollow.simulated_exit import READY_AFTER, annotation_seconds
 from wherry.agent.runtime.interface import ContainerRecord, Runtime, RuntimeRefusedError
 from wherry.agent.spec.environment import ContainerConfigError, expand_all
 from wherry.agent.spec.lifecycle_views import HttpGetAction, Probe

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from wherry.agent.plugins.interface import PodPlugin, Rejection
-from wherry.agent.resources.machine import MachineInfo
+from wherry.agent.resources.machine_info import MachineInfo
 from wherry.agent.spec.resources import (
     HUGEPAGES,
     STORAGE,

@@ -2,7 +2,7 @@
 
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.thresholds import ThresholdValue
-from wherry.agent.node.resources import ResourceSettings
+from wherry.agent.node.resource_housekeeping import ResourceSettings
 from wherry.agent.resources.allocatable import format_quantities
 from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
 from wherry.api import Json

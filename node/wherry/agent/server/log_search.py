@@ -14,8 +14,8 @@ from typing import Final
 import msgspec
 
 from wherry.agent.logs.archive import LogArchive
+from wherry.agent.logs.line_matching import Pattern, record_time_ns
 from wherry.agent.logs.pod_metadata import PodLogMetadata, build_pod_filter, pod_log_metadata
-from wherry.agent.logs.records import Pattern, record_time_ns
 from wherry.agent.logs.search import LogSearch
 from wherry.agent.node.agent import Agent
 from wherry.agent.runtime.interface import ContainerState

@@ -25,7 +25,7 @@ from urllib.parse import unquote
 import orjson
 
 from wherry.agent.node.agent import Agent
-from wherry.agent.node.resources import NodeResources
+from wherry.agent.node.resource_housekeeping import NodeResources
 from wherry.agent.pod.lifecycle.restart import will_restart
 from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.pod.worker import PodWorker
@@ -36,7 +36,7 @@ from wherry.agent.runtime.interface import (
     RuntimeRefusedError,
 )
 from wherry.agent.runtime.logs import LogOptions
-from wherry.agent.server import pod_network
+from wherry.agent.server import pod_diagnostics
 from wherry.agent.server.access import RequestAuthorizer
 from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
@@ -44,7 +44,7 @@ from wherry.agent.server.log_search import LogSearchHandler
 from wherry.agent.server.node_logs import VAR_LOG, node_logs
 from wherry.agent.server.stats_pages import StatsPages
 from wherry.agent.server.streaming import dial, splice
-from wherry.agent.server.volume_files import VolumeFiles
+from wherry.agent.server.volume_transfer import VolumeFiles
 from wherry.agent.spec.views import pod_json
 from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.clock import Clock
@@ -64,7 +64,7 @@ from wherry.api.times import parse_time
 from wherry.client.api import Api
 from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
 from wherry.http.message import TEXT, QueryParameters, status_response
-from wherry.process.neighbour_metrics import with_neighbour_metrics
+from wherry.process.metrics_proxy import with_neighbour_metrics
 
 log = logging.getLogger(__name__)
 LIMITS: Final = Limits(
@@ -234,14 +234,16 @@ class AgentServer:
             case "portForward", [] | [_]:
                 return await self._port_forward(request, namespace, pod)
             case "sockets", [] if request.method == "POST":
-                return await pod_network.sockets_response(*self._find_pod_worker(namespace, pod))
+                return await pod_diagnostics.sockets_response(
+                    *self._find_pod_worker(namespace, pod)
+                )
             case "written", [] if request.method == "POST":
-                return await pod_network.written_files_response(
+                return await pod_diagnostics.written_files_response(
                     self._inspector, self._find_pod_worker(namespace, pod)[1]
                 )
             case "connect", [] if request.method == "POST":
                 host, port = request.query_value("host"), request.query_value("port")
-                return await pod_network.connect_response(
+                return await pod_diagnostics.connect_response(
                     *self._find_pod_worker(namespace, pod), host, port
                 )
             case "dial", []:

@@ -11,8 +11,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.resources.cgroups.values import cgroup_of_class, driver_path, pod_cgroup
-from wherry.agent.resources.machine import Filesystem, filesystem_stats
+from wherry.agent.resources.cgroups.resource_conversion import (
+    cgroup_of_class,
+    driver_path,
+    pod_cgroup,
+)
+from wherry.agent.resources.machine_info import Filesystem, filesystem_stats
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.interface import ContainerState, ContainerStats, Runtime, RuntimePod
 from wherry.agent.runtime.log_files import LogFiles
@@ -29,8 +33,8 @@ from wherry.agent.stats.model import (
     sum_disk_usage,
 )
 from wherry.agent.stats.writable_layer import is_empty, largest_written_dirs, writable_layer
-from wherry.agent.storage.tree import measure_tree
-from wherry.agent.storage.volumes import Volumes
+from wherry.agent.storage.directory_tree import measure_tree
+from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.api.clock import Clock
 from wherry.api.objects.pod_network import Writes
 

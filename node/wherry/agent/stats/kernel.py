@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.resources.machine import read_text
+from wherry.agent.resources.machine_info import read_text
 from wherry.agent.stats.model import CgroupStats, DiskIo, InterfaceStats, SwapAndDiskIo, Traffic
 
 _UNLIMITED: Final = 1 << 62

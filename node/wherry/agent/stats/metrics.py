@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from prometheus_client import Metric, generate_latest
 
 from wherry.agent.probe.results import ProbeMetrics
-from wherry.agent.resources.cgroups.values import PERIOD_US
+from wherry.agent.resources.cgroups.resource_conversion import PERIOD_US
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
 from wherry.agent.stats.model import CgroupStats, InterfaceStats, SwapAndDiskIo

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from wherry.agent.resources.machine import Filesystem, MachineInfo, ResourceSupply
+from wherry.agent.resources.machine_info import Filesystem, MachineInfo, ResourceSupply
 from wherry.agent.stats.model import (
     CgroupStats,
     DiskUsage,

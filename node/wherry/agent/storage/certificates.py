@@ -261,7 +261,7 @@ class PodCertificates(PodPlugin):
         Raises:
             MountError: the signer has refused, or has not answered.
         """
-        from wherry.pki.pod import create_request  # cryptography takes 12 MB
+        from wherry.pki.pod_certificate_request import create_request  # cryptography takes 12 MB
 
         signer, namespace = slot.wanted.signer_name, slot.pod.metadata.namespace
         body = await self._build_certificate_request(slot.pod, slot.wanted)

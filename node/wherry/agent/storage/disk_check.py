@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.process.failure_log import FailureLogger
 from wherry.system.write_probe import WriteProbe
 

@@ -8,8 +8,8 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.spec.environment import ContainerConfigError
-from wherry.agent.storage.tree import open_path_fd, proc_fd_path
-from wherry.system.text import decode
+from wherry.agent.storage.directory_tree import open_path_fd, proc_fd_path
+from wherry.system.text_decoding import decode
 
 MAX_BYTES: Final = 1 << 20
 _LINE: Final = re.compile(r"[ \t]*+(?:([^\s=#][^\s=]*)='([^']*)'[ \t]*)?(?:#.*)?(?:\n|\Z)")

@@ -10,8 +10,8 @@ import contextlib
 from pathlib import Path
 from typing import Final
 
+from wherry.agent.storage.directory_tree import is_mount
 from wherry.agent.storage.mounts import Mounter
-from wherry.agent.storage.tree import is_mount
 
 SHOWN: Final = ("kubernetes.io~empty-dir", "kubernetes.io~local-volume", "kubernetes.io~nfs")
 

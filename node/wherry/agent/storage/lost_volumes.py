@@ -17,10 +17,10 @@ from typing import Final, Literal
 import msgspec
 import orjson
 
+from wherry.agent.storage.directory_tree import is_mount
 from wherry.agent.storage.interface import VolumeRequest
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.storage.tree import is_mount
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM

@@ -9,7 +9,7 @@ from typing import Annotated
 
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, Rejection
-from wherry.agent.plugins.watcher import PluginHandler, PluginWatcher
+from wherry.agent.plugins.registration_watcher import PluginHandler, PluginWatcher
 from wherry.agent.runtime.config import PodRef, pod_ref
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.csi.driver import CSIVolumes
@@ -22,15 +22,15 @@ from wherry.agent.storage.drivers.projected import ProjectedDriver
 from wherry.agent.storage.expansion import VolumeExpander
 from wherry.agent.storage.interface import VolumeDriver
 from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tokens import TokenSource
-from wherry.agent.storage.volumes import Volumes
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.clock import Clock
 from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.process.side_task import keep_running
+from wherry.process.task_restart import keep_running
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -225,7 +225,7 @@ def _render_projection(
     if source.service_account_token is not None:
         token = source.service_account_token
         if token not in sources.tokens:
-            return []  # a later refresh adds the token: see `pod/host.py`
+            return []  # a later refresh adds the token: see `pod/host_resources.py`
         return [_credential_file(token.path, sources.tokens[token].encode(), mode, pod)]
     return []
 

@@ -10,10 +10,10 @@ import os
 import stat
 from pathlib import Path
 
-from wherry.agent.storage.drivers.built_in import unmount_and_remove
+from wherry.agent.storage.directory_tree import open_path_fd, proc_fd_path
+from wherry.agent.storage.drivers.base import unmount_and_remove
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.tree import open_path_fd, proc_fd_path
 
 
 def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -> None:

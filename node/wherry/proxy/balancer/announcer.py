@@ -14,9 +14,9 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from wherry.api.clock import Clock
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
+from wherry.proxy.balancer.arp_socket import ArpSocket, Link, attached_networks
 from wherry.proxy.balancer.election import ArpElection
-from wherry.proxy.balancer.link import ArpSocket, Link, attached_networks
 
 log = logging.getLogger(__name__)
 RESCAN_S: Final = 10.0

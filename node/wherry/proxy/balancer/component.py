@@ -7,9 +7,9 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.host.file import DiskFile
-from wherry.host.thread import HostThread
+from wherry.host.netns_thread import HostThread
+from wherry.proxy.balancer.announceable_ips import CandidateIpTracker
 from wherry.proxy.balancer.announcer import Announcer
-from wherry.proxy.balancer.candidates import CandidateIpTracker
 from wherry.proxy.proxy import Proxy
 
 _BOOT_ID: Final = DiskFile(Path("/proc/sys/kernel/random/boot_id"))

@@ -28,9 +28,9 @@ from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.api.clock import Clock
 from wherry.host.netlink import FLOATING_LABEL
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
+from wherry.proxy.balancer.arp_socket import ArpSocket, Link, attached_networks
 from wherry.proxy.balancer.election import ArpElection
-from wherry.proxy.balancer.link import ArpSocket, Link, attached_networks
 
 log = logging.getLogger(__name__)
 LIFETIME_S: Final = 6

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from wherry.host.iptables import BUILTIN_CHAINS, Iptables
+from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain, Jump, Rule, RuleSet, diff
-from wherry.host.thread import HostError
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables.base_rules import SHARED, UNORDERED, shared_chain_rules
 from wherry.proxy.iptables.render import OWNED_CHAINS, ServicePortRules, combine, render

@@ -35,8 +35,8 @@ from wherry.api.times import format_micro_time
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.file import DiskFile
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand, delete_table_script
-from wherry.host.thread import HostError, HostThread
 from wherry.process.failure_log import FailureLogger
 from wherry.proxy.conntrack import PROTOCOLS, NetlinkConntrack
 from wherry.proxy.link import wireguard

@@ -34,7 +34,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from wherry.api.clock import Clock
 from wherry.api.objects import View
 from wherry.api.objects.cluster_link import Key, LinkSpec, Offer, Offers
-from wherry.host.thread import HostError, HostThread
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.process.failure_log import FailureLogger
 from wherry.proxy.link import wireguard
 from wherry.proxy.link.render import EXCHANGE_PORT

@@ -16,8 +16,8 @@ from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.host.addresses import addresses
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand, delete_table_script
-from wherry.host.thread import HostError, HostThread
 from wherry.proxy.link.render import DEVICES, MTU, TABLE
 
 R = TypeVar("R")

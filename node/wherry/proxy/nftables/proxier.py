@@ -3,8 +3,8 @@
 import logging
 from collections.abc import Sequence
 
+from wherry.host.netns_thread import HostError
 from wherry.host.nft import Nft, delete_table_script
-from wherry.host.thread import HostError
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.nftables.render import SharedChains, render
 from wherry.proxy.nftables.table import NftTable, diff, parse

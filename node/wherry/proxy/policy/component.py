@@ -13,12 +13,12 @@ from random import Random
 from wherry.api.clock import Clock
 from wherry.client.api import Api
 from wherry.host.file import DiskFile
+from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand
 from wherry.host.policy_request import CHECKPOINT
-from wherry.host.thread import HostError, HostThread
 from wherry.process.health import Health
 from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
-from wherry.proxy.policy.server import serve
+from wherry.proxy.policy.sandbox_socket import serve
 
 log = logging.getLogger(__name__)
 

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.client.api import Api
 from wherry.host.file import AtomicFile
+from wherry.host.netns_thread import HostError
 from wherry.host.nft import Nft, delete_table_script
 from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
-from wherry.host.thread import HostError
 from wherry.process.failure_log import FailureLogger
 from wherry.proxy.policy.isolation import isolated_groups
+from wherry.proxy.policy.policy_informers import PolicySource
 from wherry.proxy.policy.render import TABLE, PolicyTable, diff, render
-from wherry.proxy.policy.source import PolicySource
 from wherry.proxy.policy.views import PolicySnapshot
 
 log = logging.getLogger(__name__)

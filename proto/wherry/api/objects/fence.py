@@ -1,10 +1,10 @@
 """The label that fences a namespace, and the names that belong to it (docs/users.md). Pure.
 
-admission/builtin/fence.py     refuses what would reach other namespaces
+admission/builtin/namespace_fence.py     refuses what would reach other namespaces
 admission/pod_security         enforces at least `baseline`
-controllers/policy/fence.py          creates the ResourceQuota and the LimitRange
-addons/ingress/sharing.py            serves no host or backend of another namespace
-addons/acme/desired_certificates.py  counts only the hosts that the namespace routes
+controllers/policy/fenced_namespace_quota.py  creates the ResourceQuota and the LimitRange
+addons/ingress/host_ownership.py              serves no host or backend of another namespace
+addons/acme/desired_certificates.py           counts only the hosts that the namespace routes
 """
 
 from collections.abc import Mapping

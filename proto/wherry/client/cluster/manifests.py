@@ -9,7 +9,7 @@ from typing import Any, Final
 from wherry.api import Object
 from wherry.api.errors import ConfigError
 from wherry.system.manifest import flatten, parse_manifest
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 Source = str | os.PathLike[str] | Mapping[str, Any] | Iterable[Mapping[str, Any]]
 _SUFFIXES: Final = (".yaml", ".yml", ".json")

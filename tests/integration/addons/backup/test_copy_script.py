@@ -12,9 +12,9 @@ from random import Random
 import pytest
 
 from lablib.images import restic
-from wherry.addons.backup import pods
+from wherry.addons.backup import copy_pods
 
-SCRIPT = Path(pods.__file__).with_name("copy.sh")
+SCRIPT = Path(copy_pods.__file__).with_name("copy.sh")
 OPTIONAL = ("LOOK", "ALLOW_EMPTY", "BELOW", "IF_MISSING", "ACCEPT")
 pytestmark = pytest.mark.needs("jq")
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -37,7 +37,9 @@ class Pod:
         environment = self.environment | {"RESTIC_PASSWORD": "right"}
         return subprocess.check_output(["restic", "--no-cache", *arguments], env=environment)
 
-    def __call__(self, step: str, password: str = "right", **variables: str) -> pods.PodOutcome:  # noqa: S107
+    def __call__(
+        self, step: str, password: str = "right", **variables: str
+    ) -> copy_pods.PodOutcome:  # noqa: S107
         shutil.rmtree(self.root / "tmp", ignore_errors=True)
         (self.root / "tmp").mkdir()
         (self.root / "password/once").write_text(password)
@@ -45,9 +47,11 @@ class Pod:
         environment = self.environment | dict.fromkeys(OPTIONAL, "") | given | variables
         confined = ["setpriv", "--bounding-set=-sys_admin"] if os.geteuid() == 0 else []
         done = subprocess.run([*confined, "sh", SCRIPT], env=environment, check=False)
-        return pods.parse_outcome(done.returncode, (self.root / "dev/termination-log").read_text())
+        return copy_pods.parse_outcome(
+            done.returncode, (self.root / "dev/termination-log").read_text()
+        )
 
-    def save(self) -> pods.ScriptReport:
+    def save(self) -> copy_pods.ScriptReport:
         """Save the directory, and leave it empty."""
         self.stock("init")
         outcome = self("save", HOST="h", TAGS="t")
@@ -135,7 +139,11 @@ def test_restore_reports_a_damaged_file_and_waits_for_acceptance(pod: Pod) -> No
     flip(pack)
     outcome = pod("fill", NAME="new")
     (name,) = outcome.report.damaged
-    assert (outcome.code, name[:6], (pod.data / "new").exists()) == (pods.DAMAGED, "photo ", False)
+    assert (outcome.code, name[:6], (pod.data / "new").exists()) == (
+        copy_pods.DAMAGED,
+        "photo ",
+        False,
+    )
     pack.unlink()  # so the good ones cannot be fetched again
     outcome = pod("fill", NAME="new", ACCEPT="yes")
     assert (outcome.code, outcome.report.damaged) == (0, (name,))
@@ -149,13 +157,13 @@ def test_restore_reports_a_damaged_file_and_waits_for_acceptance(pod: Pod) -> No
 
 def test_verification_passes_a_good_backup_finds_each_fault_and_leaves_nothing(pod: Pod) -> None:
     pack = pod.photos()
-    assert pod("verify") == pods.PodOutcome(0, "", pods.ScriptReport())
+    assert pod("verify") == copy_pods.PodOutcome(0, "", copy_pods.ScriptReport())
     assert "wrong password" in pod("verify", password="wrong").said
     flip(pack)
     assert pod("verify").report.damaged_files == 1
     pack.unlink()
     outcome = pod("verify")
-    assert (outcome.code, outcome.report.damaged_files, pod.files()) == (pods.DAMAGED, 3, [])
+    assert (outcome.code, outcome.report.damaged_files, pod.files()) == (copy_pods.DAMAGED, 3, [])
 
 
 @as_root

@@ -20,7 +20,7 @@ from support.clusters import helm
 from wherry.addons.helm.helm_cli import HelmError, sandboxed_helm
 from wherry.addons.helm.inputs import REGISTRY_CONFIG
 from wherry.addons.helm.views import BlockedError
-from wherry.system.confine import USER
+from wherry.system.chroot_exec import USER
 from wherry.system.jail import remove_leftovers
 
 PRIVATE = "only-the-master-knows"

@@ -10,7 +10,7 @@ import pytest
 
 from support.network.ingress_rig import ingress_rig
 from support.search import sized
-from wherry.addons.ingress import pattern
+from wherry.addons.ingress import path_regex
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.escaping import bounded_regex
 from wherry.addons.ingress.routing_table import RequestMatch, path_pattern
@@ -58,10 +58,10 @@ def test_haproxy_compiles_every_regex_the_controller_accepts(tmp_path):
     }
     texts |= {f"[{each}]" for each in texts}
     texts |= {f"({each}){{{n}}}" for each in ("a", "[ab]+", "(a|b){9}") for n in range(0, 9999, 70)}
-    accepted = [pattern.validate_regex(each) for each in USUAL]
+    accepted = [path_regex.validate_regex(each) for each in USUAL]
     for text in sorted(texts):
         with suppress(ValueError):
-            accepted.append(pattern.validate_regex(text))
+            accepted.append(path_regex.validate_regex(text))
     assert len(accepted) > len(texts) / 20
     matches = (RequestMatch(path_type="regex-prefix", path=each) for each in accepted)
     lines = (

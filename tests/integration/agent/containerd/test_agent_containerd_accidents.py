@@ -14,11 +14,11 @@ from support.agent.containerd_world import Play, World
 from support.objects.agent import ready
 from support.waiting import eventually
 from wherry.agent.node.eviction.evictor import EvictionPolicy
-from wherry.agent.node.resources import ResourceSettings
+from wherry.agent.node.resource_housekeeping import ResourceSettings
 from wherry.api.kinds import EVENT, NODE, POD
 from wherry.host.policy_request import SOCKET
 from wherry.process.health import Health, fetch_problems
-from wherry.proxy.policy.server import serve
+from wherry.proxy.policy.sandbox_socket import serve
 
 DETACH = 2
 

@@ -9,7 +9,7 @@ from support.waiting import eventually
 from wherry.agent.plugins import policy_gate
 from wherry.api.kinds import POD
 from wherry.host.policy_request import CHECKPOINT, ENFORCED, PolicyRequest
-from wherry.proxy.policy.server import serve
+from wherry.proxy.policy.sandbox_socket import serve
 
 
 def test_new_pod_waits_until_the_proxy_enforces_its_network_policies(

@@ -9,7 +9,7 @@ import pytest
 from support.agent.containerd_world import Play, World, waiting
 from support.objects.agent import phase
 from support.waiting import eventually
-from wherry.agent.runtime.cri import netns
+from wherry.agent.runtime.cri import leaked_netns_cleanup
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.kinds import CONFIG_MAP
 
@@ -49,10 +49,10 @@ def test_only_orphaned_network_namespaces_are_removed(play: Play, monkeypatch) -
         of_pods, forgotten = there(), directory / "cni-forgotten"
         forgotten.touch()
         await asyncio.to_thread(subprocess.check_call, ["unshare", f"--net={forgotten}", "true"])
-        assert netns._unused_namespaces(directory) == {forgotten}
+        assert leaked_netns_cleanup._unused_namespaces(directory) == {forgotten}
         # From here on as if the pause process had died: the sandbox alone keeps its namespace.
-        monkeypatch.setattr(netns, "_unused_namespaces", lambda _: there())
-        sweeper = netns.LeakedNetnsCleaner(runtime, LinuxMounter().unmount)
+        monkeypatch.setattr(leaked_netns_cleanup, "_unused_namespaces", lambda _: there())
+        sweeper = leaked_netns_cleanup.LeakedNetnsCleaner(runtime, LinuxMounter().unmount)
         await sweeper.sweep()
         runtime.sandboxes_starting += 1
         await sweeper.sweep()

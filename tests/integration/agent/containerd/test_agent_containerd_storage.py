@@ -18,8 +18,8 @@ from support.agent.storage_world import EXAMPLE, claimed, restart, run, spec, su
 from support.controllers.storage_story import CLAIM, VOLUME, Masters, claim_spec
 from support.objects.agent import phase
 from support.waiting import eventually
-from wherry.agent.storage import tree
-from wherry.agent.storage.drivers.built_in import unmount_and_remove
+from wherry.agent.storage import directory_tree
+from wherry.agent.storage.drivers.base import unmount_and_remove
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.agent.storage.projection import MountError
@@ -44,10 +44,10 @@ def test_directory_removal_never_crosses_a_mount_point(containerd: ContainerdHos
         directory.mkdir(parents=True)
     (host / "file").write_text("kept")
     mounter.bind(host, volume / "a b/mounted")
-    assert tree.measure_tree(volume)[1] == 1
+    assert directory_tree.measure_tree(volume)[1] == 1
     for path in (volume, volume / "a b/mounted"):
         with pytest.raises(OSError, match=r"not empty|busy"):
-            tree.remove_tree(path)
+            directory_tree.remove_tree(path)
     unmount_and_remove(volume, mounter)
     assert not volume.exists()
     assert (host / "file").read_text() == "kept"
@@ -59,7 +59,7 @@ def test_fs_group_on_a_read_only_file_system_is_skipped(containerd: ContainerdHo
     try:
         (path / "file").touch()
         run("mount", "-o", "remount,ro", path)
-        tree.apply_fs_group(path, 2000, "Always")
+        directory_tree.apply_fs_group(path, 2000, "Always")
         assert (path / "file").stat().st_gid == 0
     finally:
         mounter.unmount(path)
@@ -266,7 +266,7 @@ def test_csi_volume_lifecycle_works_end_to_end(play: Play, containerd: Container
         assert node["status"]["volumesInUse"] == [f"kubernetes.io/csi/{name}^{handle}"]
         usage, _ = await world.agent.storage.volumes.usage(*world.agent.agent.pods())
         assert usage.claim == "a-v"
-        assert usage.capacity_bytes == tree.file_system_usage(data).capacity_bytes
+        assert usage.capacity_bytes == directory_tree.file_system_usage(data).capacity_bytes
 
         await m.patch(CLAIM, "a-v", spec=claim_spec("2Gi"))
         await m.event("Require file system resize")

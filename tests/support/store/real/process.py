@@ -23,7 +23,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Range, Store
 from wherry.store.rpc.client import StoreClient
-from wherry.store.rpc.net import Connection, ConnectionHandler, SocketNetwork
+from wherry.store.rpc.framed_connections import Connection, ConnectionHandler, SocketNetwork
 
 
 @dataclass(frozen=True, slots=True)

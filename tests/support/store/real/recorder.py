@@ -33,7 +33,7 @@ from wherry.store.kv import (
     Range,
     Store,
 )
-from wherry.store.mvcc.entry import SessionExpiredError
+from wherry.store.mvcc.log_commands import SessionExpiredError
 from wherry.store.rpc.client import StoreClient
 
 REGISTERS: Final = 5

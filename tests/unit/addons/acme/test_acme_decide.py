@@ -4,15 +4,6 @@ import msgspec
 import pytest
 import yaml
 
-from wherry.addons.acme.decide import (
-    ISSUER_NAME,
-    SERVER,
-    AcmeSnapshot,
-    Secret,
-    decide_order,
-    failing_certificate_line,
-    record_order_attempt,
-)
 from wherry.addons.acme.desired_certificates import (
     DesiredCertificate,
     HostClaim,
@@ -23,6 +14,15 @@ from wherry.addons.acme.desired_certificates import (
     hosts_by_fenced_namespace,
 )
 from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
+from wherry.addons.acme.order_decision import (
+    ISSUER_NAME,
+    SERVER,
+    AcmeSnapshot,
+    Secret,
+    decide_order,
+    failing_certificate_line,
+    record_order_attempt,
+)
 from wherry.api.gateway import Gateway, HttpRoute
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.objects.acme import CertificateStatus, ManagedCertificate

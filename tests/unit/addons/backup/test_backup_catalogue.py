@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from wherry.addons.backup.catalogue import (
+from wherry.addons.backup.backup_runs import (
     ResticSnapshot,
     Retention,
     expired_archives,

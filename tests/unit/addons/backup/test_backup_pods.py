@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from wherry.addons.backup import pods
+from wherry.addons.backup import copy_pods
 from wherry.addons.backup.restic import Restic, repository_flags, summarize_output
 
 SECRET = {
@@ -19,9 +19,9 @@ SECRET = {
 
 
 def rendered(name: str, secret: dict[str, bytes]) -> dict:
-    text = Path(pods.__file__).with_name("manifests").joinpath("pod.yaml").read_text()
-    step = pods.CopyStep(claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name})
-    return pods.render_pod(yaml.safe_load(text)["template"], "p", step, Restic(secret))["spec"]
+    text = Path(copy_pods.__file__).with_name("manifests").joinpath("pod.yaml").read_text()
+    step = copy_pods.CopyStep(claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name})
+    return copy_pods.render_pod(yaml.safe_load(text)["template"], "p", step, Restic(secret))["spec"]
 
 
 @pytest.mark.parametrize(
@@ -73,5 +73,5 @@ def test_error_message_omits_url_credentials() -> None:
 
 
 def test_a_pod_that_leaves_no_report_has_failed() -> None:
-    assert pods.parse_outcome(0, "").code == 1
-    assert pods.parse_outcome(137, "killed") == pods.PodOutcome(137, "killed")
+    assert copy_pods.parse_outcome(0, "").code == 1
+    assert copy_pods.parse_outcome(137, "killed") == copy_pods.PodOutcome(137, "killed")

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.backup import jobs, schedule, task_queue
+from wherry.addons.backup import periodic_jobs, schedule, task_queue
 from wherry.addons.backup.restore import choose_node
 from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, pods_by_claim
 from wherry.api import local_path
@@ -137,7 +137,7 @@ def test_startable_tasks_respect_running_tasks_and_concurrency_limits() -> None:
     assert started(task("0", claim=""), *three) == "0ab", "it would wait for its own tasks"
     assert started(task("a"), task("b", "Restore"), task("c", "List")) == "bc"
     assert started(task("a"), task("b", "Restore"), running="a") == ""
-    assert started(*three, task("d", "Restore"), blocked=jobs.BLOCKS["check"]) == "d"
+    assert started(*three, task("d", "Restore"), blocked=periodic_jobs.BLOCKS["check"]) == "d"
     assert started(task("a", phase="Failed")) == ""
     lists = [task(name, "List", claim=name) for name in "ab"]
     assert started(task("0", "List", claim=""), *lists) == "0a"
@@ -221,8 +221,8 @@ def test_restore_node_is_chosen_from_volume_and_node_state() -> None:
 
 def test_repository_jobs_become_due_after_the_pvc_backups() -> None:
     def due(hours_ago: float, of: BackupClusterView, *, busy: bool = False) -> list[str]:
-        state = dict.fromkeys(jobs.JOBS, format_time(NIGHT - hours_ago * HOUR))
-        return list(jobs.due_jobs(of, state, NIGHT, NIGHT + 2 * HOUR, busy=busy))
+        state = dict.fromkeys(periodic_jobs.JOBS, format_time(NIGHT - hours_ago * HOUR))
+        return list(periodic_jobs.due_jobs(of, state, NIGHT, NIGHT + 2 * HOUR, busy=busy))
 
     assert due(-1, world(saved(0))) == []
     assert due(-1, world(saved(-1.5))) == ["archive"]
@@ -369,7 +369,7 @@ def test_verification_is_off_unless_the_setting_enables_it() -> None:
 
 
 def test_failed_job_backoff_survives_a_leader_change() -> None:
-    state = jobs.record_job_outcome("archive", {}, "no space", NIGHT, NIGHT)
-    state = jobs.record_job_outcome("archive", state, "no space", NIGHT, NIGHT)
-    assert jobs.due_jobs(world(), state, NIGHT, NIGHT + 239, busy=True) == []
-    assert jobs.due_jobs(world(), state, NIGHT, NIGHT + 240, busy=True) == ["archive"]
+    state = periodic_jobs.record_job_outcome("archive", {}, "no space", NIGHT, NIGHT)
+    state = periodic_jobs.record_job_outcome("archive", state, "no space", NIGHT, NIGHT)
+    assert periodic_jobs.due_jobs(world(), state, NIGHT, NIGHT + 239, busy=True) == []
+    assert periodic_jobs.due_jobs(world(), state, NIGHT, NIGHT + 240, busy=True) == ["archive"]

@@ -13,7 +13,7 @@ import pytest
 from support import virtual_loop
 from support.objects.claims import Json, claim, mounts, volume
 from wherry.addons.backup import save as saving
-from wherry.addons.backup.pods import UNREADABLE, CopyStep, PodOutcome, ScriptReport
+from wherry.addons.backup.copy_pods import UNREADABLE, CopyStep, PodOutcome, ScriptReport
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from wherry.addons.helm.decide import (
+from wherry.addons.helm.next_operation import (
     DesiredRelease,
     ReleaseStep,
     decide_release_step,
     failure_policy_for,
 )
-from wherry.addons.helm.release import ReleaseRevision
+from wherry.addons.helm.release_records import ReleaseRevision
 from wherry.addons.helm.views import HelmChartStatus
 from wherry.api.times import format_time
 

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from wherry.addons.helm import inputs
-from wherry.addons.helm.release import ReleaseRecord
+from wherry.addons.helm.release_records import ReleaseRecord
 from wherry.addons.helm.views import BlockedError, DataObject, HelmChart, HelmChartConfigSpec
 from wherry.api import kinds
 from wherry.api.objects import ObjectMeta

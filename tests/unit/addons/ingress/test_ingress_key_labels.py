@@ -5,7 +5,7 @@ from base64 import b64encode
 import pytest
 
 from support.pki import drafts
-from wherry.addons.ingress.secret import parse_tls_secret
+from wherry.addons.ingress.secret_parsing import parse_tls_secret
 from wherry.addons.ingress.views import SecretData
 
 

@@ -10,8 +10,8 @@ from wherry.addons.ingress import views
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
-from wherry.addons.ingress.plan import build_routing_plan
 from wherry.addons.ingress.routing_table import HTTP, Certificate, Port, Rule
+from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.api import gateway, kinds
 from wherry.api.objects import EndpointSlice, Service, fence
 from wherry.explain.dispatch import explain_state

@@ -10,8 +10,8 @@ from wherry.addons.ingress import external_hosts, views
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
-from wherry.addons.ingress.plan import build_routing_plan
 from wherry.addons.ingress.routing_table import Certificate
+from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.api.objects import EndpointSlice, Service
 
 TRAEFIK = "traefik.ingress.kubernetes.io/"

@@ -9,7 +9,7 @@ import pytest
 from support.apiserver.mesh_identity import running
 from support.apiserver.registry_world import in_world
 from support.objects.mesh import KINDS, obj
-from wherry.addons.mesh.istio import is_real_istio_installed
+from wherry.addons.mesh.crd_installer import is_real_istio_installed
 from wherry.addons.mesh.master import run_crd_controller
 from wherry.addons.mesh.pilot import Pilot
 from wherry.api import kinds

@@ -17,9 +17,9 @@ from support.controllers.default_rights import Rights, user_named
 from wherry.addons.mesh.identity import root_ca as roots
 from wherry.addons.mesh.identity.signer import BUNDLE, NAME, REPLACE
 from wherry.agent.pod.checkpoint import NoCheckpoint
-from wherry.agent.pod.configure import NodePodSettings
-from wherry.agent.pod.host import LinuxPodHost
-from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.configmap_secret_cache import ReferenceCache
+from wherry.agent.pod.host_resources import LinuxPodHost
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.views import decode_pod
@@ -31,7 +31,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.clock import SystemClock
 from wherry.client.events import EventRecorder
 from wherry.control.manager import run_controllers
-from wherry.controllers.certificates.pod_cleaner import PodCertificateCleaner
+from wherry.controllers.certificates.pod_certificate_cleaner import PodCertificateCleaner
 from wherry.pki.certificates import create_key, has_key, public_key_of
 
 DAY_S = roots.DAY_S

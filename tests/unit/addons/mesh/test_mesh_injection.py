@@ -8,7 +8,7 @@ import pytest
 
 from support.apiserver.mesh_identity import ENABLED, create_pod, leader, prepare, running
 from support.apiserver.registry_world import ADMIN, in_world
-from wherry.addons.ingress.sidecar import SidecarController
+from wherry.addons.ingress.mesh_sidecar import SidecarController
 from wherry.agent.spec.views import decode_pod
 from wherry.api import kinds, mesh
 from wherry.api.errors import StatusError

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.addons.multicluster.clusterset import merge_exports
+from wherry.addons.multicluster.export_merging import merge_exports
 from wherry.addons.multicluster.links import allocate_link_ports, choose_gateway
 from wherry.addons.multicluster.token import InvitationToken, parse
 from wherry.api.errors import ConfigError

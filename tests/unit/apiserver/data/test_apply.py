@@ -11,7 +11,7 @@ from wherry.apiserver.apply import ManagedFieldsTracker, find_schema_errors
 from wherry.apiserver.apply.field_diff import configured_fields
 from wherry.apiserver.apply.fieldset import FieldSet, difference, iter_paths
 from wherry.apiserver.apply.managed_fields import ANCIENT, MAX_UPDATERS, decode
-from wherry.apiserver.apply.types import merge_type_of
+from wherry.apiserver.apply.merge_strategies import merge_type_of
 from wherry.apiserver.rest.query import manager_from_user_agent
 
 DEPLOYMENT = ("apps", "v1", "Deployment")

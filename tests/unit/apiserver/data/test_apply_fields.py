@@ -16,7 +16,7 @@ from wherry.apiserver.apply.fieldset import (
     iter_paths,
     union,
 )
-from wherry.apiserver.apply.types import merge_type_of
+from wherry.apiserver.apply.merge_strategies import merge_type_of
 
 POD = ("", "v1", "Pod")
 DEPLOYMENT = ("apps", "v1", "Deployment")

@@ -11,7 +11,7 @@ import pytest
 from support.apiserver.documents import CATALOGUE, OPENAPI
 from support.objects.every_kind import SERVED
 from wherry.api import kinds
-from wherry.apiserver.documents.openapi import V2_PROTOBUF_TYPE, OpenApi, gnostic
+from wherry.apiserver.documents.openapi import V2_PROTOBUF_TYPE, OpenApi, v2_protobuf
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 
 METHODS = ("get", "put", "post", "delete", "options", "head", "patch")
@@ -311,7 +311,7 @@ def test_gnostic_encoding_uses_the_openapi_v2_field_numbers() -> None:
     """Field numbers written out: a transcript of OpenAPIv2.proto."""
     small = OpenApi(Catalogue([BUILT_IN[kinds.NETWORK_CONFIG]]))
     content = orjson.loads(small.v2_json().body)
-    assert gnostic.encode(content).startswith(b"\x0a\x032.0\x12")
+    assert v2_protobuf.encode(content).startswith(b"\x0a\x032.0\x12")
 
 
 def test_v3_documents_have_no_empty_fields_that_go_would_omit() -> None:

@@ -8,7 +8,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.bodies.decode import decode_object
-from wherry.apiserver.registry.request import apply_patch
+from wherry.apiserver.registry.request_options import apply_patch
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN, normalize

@@ -7,7 +7,7 @@ import orjson
 from kubernetes_asyncio.client import models
 
 from wherry.api import kinds, version
-from wherry.apiserver.rest.documents import VERSION
+from wherry.apiserver.rest.non_resource_handler import VERSION
 from wherry.kinds.catalogue import normalize
 
 SCHEMA = orjson.loads((files("wherry.kinds.schema") / "data/definitions.json").read_bytes())

@@ -5,8 +5,8 @@ import pytest
 from wherry.kinds.cel.admission import ANYTHING, MUTATIONS, Compiler
 from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, ExpressionError
+from wherry.kinds.cel.json_conversion import encode_json
 from wherry.kinds.cel.program import Activation
-from wherry.kinds.cel.values import encode_json
 
 APPLY, PATCH = (purpose for _, purpose in MUTATIONS.values())
 

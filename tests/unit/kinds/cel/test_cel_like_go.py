@@ -9,9 +9,9 @@ from wherry.api import kinds
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.cost import CostBudget
+from wherry.kinds.cel.custom_resource_validator import Validator, check_in_steps
 from wherry.kinds.cel.errors import CompileError, ExpressionError
 from wherry.kinds.cel.program import Activation
-from wherry.kinds.cel.validations import Validator, check_in_steps
 from wherry.kinds.rules.ratchet import drop_ratcheted_errors
 
 OBJECT = {"l": [1, 2], "a": "me", "b": "me", "n": None, "m": {"k": 1}, "long": list(range(120))}

@@ -9,8 +9,8 @@ import pytest
 from wherry.kinds.cel.admission import ANYTHING, Compiler
 from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import CostError, ExpressionError
+from wherry.kinds.cel.json_conversion import encode
 from wherry.kinds.cel.program import Activation
-from wherry.kinds.cel.values import encode
 
 VALUES = {
     "object.l.map(x, [x, [x]])": lambda n: [[x, [x]] for x in range(n)],

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.kinds.cel.validations import Validator, check_validation_rules
+from wherry.kinds.cel.custom_resource_validator import Validator, check_validation_rules
 
 INT, TEXT = {"type": "integer"}, {"type": "string"}
 

@@ -1,4 +1,4 @@
-# The pod that copies one directory. pods.py adds its node, the script copy.sh, and the volume `data`.
+# The pod that copies one directory. copy_pods.py adds its node, the script copy.sh, and the volume `data`.
 apiVersion: v1
 kind: PodTemplate
 metadata: {name: wherry-backup, namespace: kube-system}

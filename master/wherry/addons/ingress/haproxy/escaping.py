@@ -5,7 +5,7 @@ import re
 from typing import Final
 
 from wherry.addons.ingress.nginx_variables import VARIABLE
-from wherry.addons.ingress.pattern import LONGEST_SUBJECT
+from wherry.addons.ingress.path_regex import LONGEST_SUBJECT
 
 MAX_STEPS: Final = 10_000
 """How often PCRE2 may branch in one match. An ordinary expression takes a few steps for each byte."""

@@ -16,7 +16,7 @@ metadata: {name: "wherry:ingress:files", namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress:files"}
 subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}]
 ---
-# It gives the pods a sidecar while the mesh is on (sidecar.py).
+# It gives the pods a sidecar while the mesh is on (mesh_sidecar.py).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "wherry:ingress:sidecar"}

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import pattern, syntax
+from wherry.addons.ingress import input_validation, path_regex
 from wherry.addons.ingress.routing_table import (
     HTTP,
     HTTPS,
@@ -39,7 +39,7 @@ def apply_filters(
             redirect = _translate_redirect(each.request_redirect, port)
         elif each.type == "URLRewrite":
             rewrite = _translate_rewrite(each.url_rewrite.path, match) or rewrite
-            if host := syntax.validate_host(each.url_rewrite.hostname):
+            if host := input_validation.validate_host(each.url_rewrite.hostname):
                 request.append(HeaderChange("set", "Host", host))
         else:
             raise ValueError(f"the filter {each.type!r} is not supported")
@@ -53,14 +53,14 @@ def apply_filters(
 
 
 def _header_changes(given: HeaderModifier) -> list[HeaderChange]:
-    name = syntax.validate_changeable_header
+    name = input_validation.validate_changeable_header
     return [
         *(
-            HeaderChange("set", name(each.name), syntax.validate_single_line(each.value))
+            HeaderChange("set", name(each.name), input_validation.validate_single_line(each.value))
             for each in given.set
         ),
         *(
-            HeaderChange("add", name(each.name), syntax.validate_single_line(each.value))
+            HeaderChange("add", name(each.name), input_validation.validate_single_line(each.value))
             for each in given.add
         ),
         *(HeaderChange("del", name(each)) for each in given.remove),
@@ -71,12 +71,14 @@ def _translate_rewrite(given: PathModifier | None, match: RequestMatch) -> UrlRe
     if given is None:
         return None
     if given.replace_full_path is not None:
-        return UrlRewrite("", syntax.validate_url_path(given.replace_full_path or "/"))
+        return UrlRewrite("", input_validation.validate_url_path(given.replace_full_path or "/"))
     if match.path_type != "prefix":
         raise ValueError("ReplacePrefixMatch needs a match of type PathPrefix")
     if prefix := given.replace_prefix_match.rstrip("/"):
-        return UrlRewrite(path_pattern(match), rf"{syntax.validate_url_path(prefix)}\1")
-    return UrlRewrite(f"{pattern.escape_path_as_regex(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
+        return UrlRewrite(path_pattern(match), rf"{input_validation.validate_url_path(prefix)}\1")
+    return UrlRewrite(
+        f"{path_regex.escape_path_as_regex(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1"
+    )
 
 
 def _translate_redirect(given: UrlModifier, listener: Port) -> Redirect:
@@ -86,6 +88,6 @@ def _translate_redirect(given: UrlModifier, listener: Port) -> Redirect:
     return Redirect(
         code=given.status_code,
         scheme="https" if tls else "http",
-        host=syntax.validate_host(given.hostname),
+        host=input_validation.validate_host(given.hostname),
         port=0 if port == (HTTPS if tls else HTTP) else port,
     )

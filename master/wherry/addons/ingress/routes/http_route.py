@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import pattern, syntax
+from wherry.addons.ingress import input_validation, path_regex
 from wherry.addons.ingress.cluster_view import IngressClusterView, ResolvedBackend, oldest_first
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
 from wherry.addons.ingress.routes.filters import apply_filters
@@ -184,7 +184,9 @@ def _translate_match(host: RequestMatch, given: RouteMatch) -> RequestMatch:
     return replace(
         host,
         path_type=path_type,
-        path=validate_route_path(path_type, syntax.validate_single_line(given.path.value or "/")),
+        path=validate_route_path(
+            path_type, input_validation.validate_single_line(given.path.value or "/")
+        ),
         method=given.method,
         headers=_translate_field_matches(
             [replace(each, name=each.name.lower()) for each in given.headers]
@@ -197,15 +199,15 @@ def _translate_field_matches(given: Sequence[Value]) -> tuple[FieldMatch, ...]:
     firsts = {each.name: each for each in reversed(given)}.values()
     found = tuple(
         FieldMatch(
-            syntax.validate_field_name(each.name),
-            syntax.validate_single_line(each.value),
+            input_validation.validate_field_name(each.name),
+            input_validation.validate_single_line(each.value),
             each.type == "RegularExpression",
         )
         for each in firsts
     )
     for each in found:
         if each.regex:
-            pattern.validate_regex(each.value)
+            path_regex.validate_regex(each.value)
     return found
 
 

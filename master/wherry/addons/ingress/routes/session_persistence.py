@@ -4,7 +4,7 @@ import hashlib
 import re
 from typing import Final
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import input_validation
 from wherry.addons.ingress.routing_table import RequestMatch, SessionPersistence
 from wherry.api.duration import parse_duration
 from wherry.api.gateway import BackendRef, RouteRule
@@ -38,9 +38,9 @@ def translate_session(
     )
     path = "" if header else cookie_path(match)
     session = SessionPersistence(
-        name=syntax.validate_changeable_header(name)
+        name=input_validation.validate_changeable_header(name)
         if header
-        else syntax.validate_field_name(name),
+        else input_validation.validate_field_name(name),
         header=header,
         path=path,
         backend=_short_hash(

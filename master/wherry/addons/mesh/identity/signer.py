@@ -30,7 +30,7 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import normal, patch, patch_status, warning
-from wherry.pki.pod import requested_key
+from wherry.pki.pod_certificate_request import requested_key
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-mesh-ca"

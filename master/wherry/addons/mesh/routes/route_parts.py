@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 import re2
 
-from wherry.addons.mesh.envoy import REPEATABLE, RETRY_HEADER
 from wherry.addons.mesh.object_index import ObjectIndex, describe_service
+from wherry.addons.mesh.shared_envoy_config import REPEATABLE, RETRY_HEADER
 from wherry.addons.mesh.views import DESTINATION_RULE, DestinationRule
 from wherry.api import Json
 from wherry.api.duration import parse_duration

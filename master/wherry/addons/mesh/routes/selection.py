@@ -5,7 +5,7 @@ gets 404. An object none of whose rules is valid is left out. A port that is dec
 as HTTP if it is the Service's only one and has routes, or if an HTTPRoute names it.
 """
 
-from wherry.addons.mesh import envoy
+from wherry.addons.mesh import shared_envoy_config
 from wherry.addons.mesh.object_index import ObjectIndex, service_parents
 from wherry.addons.mesh.routes import http_route, route_parts, virtual_service
 from wherry.addons.mesh.views import VIRTUAL_SERVICE, IstioObject
@@ -31,7 +31,7 @@ def attaches_to_port(ref: Reference, service: Service, port: ServicePort) -> boo
     """
     if ref.port or ref.section_name:
         is_named = ref.port in (0, port.port) and ref.section_name in ("", port.name)
-        return is_named and not envoy.is_opaque(port)
+        return is_named and not shared_envoy_config.is_opaque(port)
     return accepts_portless_routes(service, port)
 
 
@@ -40,8 +40,8 @@ def accepts_portless_routes(service: Service, port: ServicePort) -> bool:
 
     They do if it is HTTP, or is the Service's only port and declares no other protocol.
     """
-    undeclared = not port.app_protocol and not envoy.is_opaque(port)
-    return envoy.is_http(port) or (len(service.spec.ports) == 1 and undeclared)
+    undeclared = not port.app_protocol and not shared_envoy_config.is_opaque(port)
+    return shared_envoy_config.is_http(port) or (len(service.spec.ports) == 1 and undeclared)
 
 
 def effective_virtual_service(
@@ -75,7 +75,7 @@ def routes_for_port(objects: ObjectIndex, service: Service, port: ServicePort) -
         return sorted(
             (one for each in attached for one in each.routes), key=http_route.precedence_key
         )
-    if not envoy.is_http(port):
+    if not shared_envoy_config.is_http(port):
         return None
     action = route_parts.weighted_route_action(
         [{"name": str(route_parts.RouteTarget(key, port.port)), "weight": 1}]

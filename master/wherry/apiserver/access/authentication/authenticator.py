@@ -45,7 +45,7 @@ from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
-from wherry.pki.trust import ClientCaBundle
+from wherry.pki.issuer_check import ClientCaBundle
 
 BOOTSTRAPPERS = "system:bootstrappers"
 BOOTSTRAP_TYPE = "bootstrap.kubernetes.io/token"

@@ -18,7 +18,7 @@ from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.credential_cache import CredentialCache
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import fingerprint, identity
-from wherry.pki.trust import (
+from wherry.pki.issuer_check import (
     Certificate,
     ClientCaBundle,
     is_valid_at,

@@ -28,7 +28,7 @@ from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.verbs import RequestAttributes, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
-from wherry.pki.node import BOOTSTRAPPERS, MASTERS
+from wherry.pki.node_subjects import BOOTSTRAPPERS, MASTERS
 
 log = logging.getLogger(__name__)
 RBAC_KINDS: Final = (kinds.CLUSTER_ROLE, kinds.CLUSTER_ROLE_BINDING, kinds.ROLE, kinds.ROLE_BINDING)

@@ -14,7 +14,7 @@ import orjson
 
 from wherry.api import Object
 from wherry.apiserver.access.authorization.rule import PolicyRule
-from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
+from wherry.pki.node_subjects import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
 GROUP: Final = "rbac.authorization.k8s.io"

@@ -10,7 +10,7 @@ Source: kubernetes `plugin/pkg/auth/authorizer/node`.
 from collections.abc import Callable
 from typing import Final
 
-from wherry.apiserver.access.authorization.references import Reference
+from wherry.apiserver.access.authorization.pod_references import Reference
 from wherry.apiserver.access.gate import (
     ALLOWED,
     NO_OPINION,
@@ -18,7 +18,7 @@ from wherry.apiserver.access.gate import (
     required_field_value,
 )
 from wherry.apiserver.verbs import RequestAttributes, User
-from wherry.pki.node import NODE_PREFIX, NODES
+from wherry.pki.node_subjects import NODE_PREFIX, NODES
 
 Related = Callable[[str, Reference], bool]
 """Tells whether an object belongs to the node of that name."""

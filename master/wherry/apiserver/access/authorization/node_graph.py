@@ -15,7 +15,7 @@ from typing import Any
 import orjson
 
 from wherry.api import kinds, local_path
-from wherry.apiserver.access.authorization.references import (
+from wherry.apiserver.access.authorization.pod_references import (
     CLAIMS,
     Reference,
     pod_references,

@@ -7,10 +7,10 @@ from wherry.api import Object
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST, Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes
-from wherry.kinds.certificate import decode_base64
-from wherry.pki.node import API_CLIENT, MASTERS
+from wherry.kinds.certificate_signing_request import decode_base64
+from wherry.pki.node_subjects import API_CLIENT, MASTERS
 from wherry.pki.request import parse_request
 from wherry.pki.reserved import TRUSTED_USERS
 

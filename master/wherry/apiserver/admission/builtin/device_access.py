@@ -7,9 +7,9 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.device_claim_status import allocation_results
+from wherry.kinds.resource_claim_status import allocation_results
 from wherry.kinds.rules import fields
 
 _LABEL: Final = "resource.kubernetes.io/admin-access"

@@ -22,7 +22,7 @@ from wherry.apiserver.access.authorization.rule import (
     uncovered_rules,
 )
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
 

@@ -14,7 +14,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.process.config_file import convert
 
 _CACHE_SIZE: Final = 4096

@@ -1,7 +1,7 @@
 """Admission of a Service's `externalIPs`, with which any user could intercept any address.
 
 That is CVE-2020-8554. `ClusterPortProtection` always protects the cluster itself, and the proxy does the same
-for Services that exist (`proxy/cluster_ports.py`). `DenyServiceExternalIPs` is upstream's remedy.
+for Services that exist (`proxy/external_ip_guard.py`). `DenyServiceExternalIPs` is upstream's remedy.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects.cluster_ports import cluster_ports
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 

@@ -5,7 +5,7 @@ from wherry.api.errors import Cause, ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, CompareTarget, Put

@@ -12,13 +12,13 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.apiserver import status_errors
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_name_of_user
-from wherry.apiserver.access.authorization.references import used_resources, values_at_path
+from wherry.apiserver.access.authorization.pod_references import used_resources, values_at_path
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.certificate import decode_base64
+from wherry.kinds.certificate_signing_request import decode_base64
 from wherry.kinds.pod import MIRROR
-from wherry.pki.node import HELPERS, NODE_PREFIX
+from wherry.pki.node_subjects import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
 
 _OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)

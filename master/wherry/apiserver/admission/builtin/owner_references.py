@@ -8,7 +8,7 @@ Source: kubernetes `plugin/pkg/admission/gc`.
 
 from wherry.api import Object, kinds
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes
 
 

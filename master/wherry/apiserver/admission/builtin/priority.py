@@ -8,9 +8,9 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.pod_classes import SYSTEM_CLASSES
+from wherry.kinds.priority_runtime_class import SYSTEM_CLASSES
 
 _PRIORITY_CLASS = BUILT_IN[kinds.PRIORITY_CLASS]
 _IS_DEFAULT = b'"globalDefault":true'  # inside of a string its quotes would be escaped

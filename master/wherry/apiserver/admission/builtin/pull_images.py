@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.kinds.rules import fields
 

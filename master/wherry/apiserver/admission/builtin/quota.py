@@ -33,7 +33,7 @@ from wherry.apiserver.admission.builtin.limited_resources import (
     missing_quota_message,
 )
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.verbs import ApiRequest
 from wherry.apiserver.write_plan import TxnGuard

@@ -12,7 +12,7 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.formats import quantity_value
 

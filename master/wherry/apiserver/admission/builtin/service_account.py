@@ -9,9 +9,9 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.kinds import Kind
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
-from wherry.apiserver.access.authorization.references import used_resources
+from wherry.apiserver.access.authorization.pod_references import used_resources
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
 from wherry.kinds.rules import names

@@ -8,7 +8,7 @@ from wherry.api import kinds
 from wherry.api.objects import storage
 from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 
 _CLASSES: Final = BUILT_IN[kinds.STORAGE_CLASS]

@@ -5,7 +5,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from wherry.api import Object
-from wherry.apiserver.admission.pod_security.pod import (
+from wherry.apiserver.admission.pod_security.pod_fields import (
     CheckedPod,
     get_nested,
     join_quoted,

@@ -11,6 +11,7 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.pod_security.levels import (
     PREFIX,
     NamespacePolicy,
@@ -18,9 +19,8 @@ from wherry.apiserver.admission.pod_security.levels import (
     SecurityStandard,
     read_policy,
 )
-from wherry.apiserver.admission.pod_security.pod import all_containers, get_nested, pluralize
+from wherry.apiserver.admission.pod_security.pod_fields import all_containers, get_nested, pluralize
 from wherry.apiserver.admission.review import object_name
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.config_file import convert
 

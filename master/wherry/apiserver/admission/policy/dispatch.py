@@ -11,8 +11,8 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, DynamicPlugin
 from wherry.apiserver.admission.expressions import build_activation, expressions_for_spec
 from wherry.apiserver.admission.matching import RequestMatcher
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.policy import params
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.program import Activation
 from wherry.kinds.resource import Resource

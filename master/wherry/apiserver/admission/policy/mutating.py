@@ -9,12 +9,12 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request, replace_object
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.apply.merge import merge
+from wherry.apiserver.apply.merge_strategies import DEDUCED, MergeShape, MergeType, merge_type_of
 from wherry.apiserver.apply.type_check import find_schema_errors
-from wherry.apiserver.apply.types import DEDUCED, MergeShape, MergeType, merge_type_of
 from wherry.apiserver.bodies.patch import FailedTestError, copy_json, json_patch
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import MUTATIONS

@@ -9,7 +9,7 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
-from wherry.apiserver.admission.view import AdmissionView
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.verbs import RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource

@@ -9,9 +9,9 @@ import orjson
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause, StatusError, error_from_status
 from wherry.apiserver.admission.chain import AdmissionAttempt
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, VALIDATION, ExpressionPurpose
 from wherry.kinds.cel.cost import CostBudget

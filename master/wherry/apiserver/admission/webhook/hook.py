@@ -23,15 +23,15 @@ from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt
 from wherry.apiserver.admission.expressions import match_conditions
 from wherry.apiserver.admission.matching import RequestMatcher
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.review import admission_request
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.admission.webhook.response import (
     GROUP,
     AdmissionResponse,
     DeniedError,
     read_response,
 )
-from wherry.apiserver.tunnel.outbound import OutboundClient
+from wherry.apiserver.tunnel.webhook_https_client import OutboundClient
 from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.resource import Resource
 from wherry.system.name import new_uid

@@ -14,8 +14,8 @@ from wherry.api import Object, kinds
 from wherry.api.errors import StatusError
 from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, DynamicPlugin
+from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.review import replace_object
-from wherry.apiserver.admission.view import AdmissionView
 from wherry.apiserver.admission.webhook.hook import (
     Webhook,
     WebhookCaller,
@@ -23,7 +23,7 @@ from wherry.apiserver.admission.webhook.hook import (
     parse_webhooks,
 )
 from wherry.apiserver.bodies.patch import json_patch
-from wherry.apiserver.tunnel.outbound import OutboundClient
+from wherry.apiserver.tunnel.webhook_https_client import OutboundClient
 from wherry.kinds.catalogue import BUILT_IN
 
 

@@ -20,7 +20,7 @@ import orjson
 
 from wherry.api import version
 from wherry.apiserver.documents.document import CachedDocument
-from wherry.apiserver.documents.openapi import custom, gnostic, gnostic_v3, v2, v3
+from wherry.apiserver.documents.openapi import crd_definitions, v2, v2_protobuf, v3, v3_protobuf
 from wherry.apiserver.documents.openapi.operations import OpenApiOperation, list_operations
 from wherry.kinds.catalogue import Catalogue, get_schema
 from wherry.kinds.resource import Resource
@@ -60,7 +60,7 @@ class OpenApi:
         """Encode `document`, the OpenAPI v3 JSON of `path`, as gnostic's protobuf."""
 
         def convert(_: Rows) -> CachedDocument:
-            return CachedDocument(gnostic_v3.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
+            return CachedDocument(v3_protobuf.encode(orjson.loads(document.body)), V3_PROTOBUF_TYPE)
 
         rows, current = self._kept.get(path, ((), None))
         return (
@@ -82,7 +82,7 @@ class OpenApi:
         return self._cached_document(
             "v2pb",
             self._described_resources,
-            lambda rows: CachedDocument(gnostic.encode(self._build_v2(rows)), V2_PROTOBUF_TYPE),
+            lambda rows: CachedDocument(v2_protobuf.encode(self._build_v2(rows)), V2_PROTOBUF_TYPE),
         )
 
     def evict_stale_documents(self) -> None:
@@ -112,11 +112,15 @@ class OpenApi:
         return CachedDocument(orjson.dumps({"paths": paths}))
 
     def _build_v2(self, rows: Rows) -> dict[str, Any]:
-        known = custom.with_custom_definitions(self._definitions_with_descriptions, rows, v2=True)
+        known = crd_definitions.with_custom_definitions(
+            self._definitions_with_descriptions, rows, v2=True
+        )
         return v2.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)
 
     def _build_v3(self, rows: Rows) -> CachedDocument:
-        known = custom.with_custom_definitions(self._definitions_with_descriptions, rows, v2=False)
+        known = crd_definitions.with_custom_definitions(
+            self._definitions_with_descriptions, rows, v2=False
+        )
         return CachedDocument(
             orjson.dumps(
                 v3.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)

@@ -12,8 +12,8 @@ from typing import Final
 
 import grpc.aio
 
-from wherry.apiserver.grpc.calls import RequestLimits
-from wherry.apiserver.grpc.public.guard import AuthInterceptor
+from wherry.apiserver.grpc.call_handler import RequestLimits
+from wherry.apiserver.grpc.public.auth_interceptor import AuthInterceptor
 from wherry.apiserver.grpc.public.relay import ConnectionRelay
 from wherry.apiserver.grpc.server import DRAIN_S, OPTIONS, GrpcServer
 from wherry.http import HttpServer

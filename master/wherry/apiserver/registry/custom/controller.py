@@ -17,8 +17,8 @@ from wherry.api import Object
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
 from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.registry import update
+from wherry.apiserver.registry.custom.converting_storage import DEFINITIONS
 from wherry.apiserver.registry.custom.crd_tracker import RETRY_S, CrdTracker, TrackedCrd
-from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.apiserver.registry.delete import plan_deletion
 from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User

@@ -19,9 +19,9 @@ from wherry.api import Object
 from wherry.api.errors import UnavailableError
 from wherry.apiserver import status_errors
 from wherry.apiserver.cache.entry_codec import decode, encode, with_revision
-from wherry.apiserver.offload import split_into_batches
+from wherry.apiserver.cpu_offload import split_into_batches
 from wherry.apiserver.registry.custom import review
-from wherry.apiserver.tunnel.outbound import OutboundClient
+from wherry.apiserver.tunnel.webhook_https_client import OutboundClient
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema.type_errors import TypeCheckReport
 from wherry.system.name import new_uid

@@ -21,9 +21,9 @@ from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.cache.store_feed import CacheSubscriber, StoreFeed
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
-from wherry.apiserver.registry.custom.storage import DEFINITIONS
+from wherry.apiserver.registry.custom.converting_storage import DEFINITIONS
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
-from wherry.kinds.custom.resources import served_resources, storage_resource
+from wherry.kinds.custom.served_resources import served_resources, storage_resource
 from wherry.kinds.custom.status import is_established
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Event, KeyValue

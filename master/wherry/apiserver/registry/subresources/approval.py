@@ -4,7 +4,7 @@ from wherry.api import Object, kinds
 from wherry.api.times import format_time
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ApiRequest
-from wherry.kinds.certificate import validate_approval
+from wherry.kinds.certificate_signing_request import validate_approval
 
 
 def apply_approval(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:

@@ -29,7 +29,11 @@ from wherry.apiserver.access.authentication.tokens import (
     TokenIssuer,
 )
 from wherry.apiserver.access.authorization.node import node_name_of_user
-from wherry.apiserver.access.authorization.references import CLAIMS, pod_references, values_at_path
+from wherry.apiserver.access.authorization.pod_references import (
+    CLAIMS,
+    pod_references,
+    values_at_path,
+)
 from wherry.apiserver.admission.builtin.service_account import LIFETIME_S
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN

@@ -22,7 +22,7 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.apiserver.metrics import RequestMetrics
-from wherry.apiserver.tunnel.agent import (
+from wherry.apiserver.tunnel.agent_dialer import (
     Dialer,
 )
 from wherry.apiserver.tunnel.proxy.html import HtmlUrlRewriter, is_rewritable_html
@@ -39,7 +39,7 @@ from wherry.apiserver.tunnel.proxy.target import (
     parse_proxy_target,
     unreachable_error,
 )
-from wherry.apiserver.tunnel.routes import NetworkRoute, RouteResolver
+from wherry.apiserver.tunnel.route_resolver import NetworkRoute, RouteResolver
 from wherry.apiserver.tunnel.streams import relay_streams
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, Verbs
 from wherry.http.client import ClientResponse, send_request

@@ -25,7 +25,7 @@ from wherry.control.framework import (
 from wherry.control.guarded import patch, patch_status, remove_finalizer
 from wherry.controllers.volume.provisioning.backend import BackendError, WrongNodeError
 from wherry.controllers.volume.provisioning.csi import BY_VOLUME, CSIBackend, attachment_volume_keys
-from wherry.controllers.volume.provisioning.lifecycle import build_lifecycle_controllers
+from wherry.controllers.volume.provisioning.volume_controllers import build_lifecycle_controllers
 
 NAME: Final = "csi-controller"
 RETRY_S: Final = 5.0

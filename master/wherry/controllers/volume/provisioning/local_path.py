@@ -34,7 +34,10 @@ from wherry.controllers.volume.provisioning.backend import (
     ProvisionRequest,
     WrongNodeError,
 )
-from wherry.controllers.volume.provisioning.lifecycle import RETRY_S, build_lifecycle_controllers
+from wherry.controllers.volume.provisioning.volume_controllers import (
+    RETRY_S,
+    build_lifecycle_controllers,
+)
 
 NAME: Final = "local-path-provisioner"
 CLASS_NAME: Final = "local-path"

@@ -11,19 +11,29 @@ from typing import Any, Final
 from wherry.kinds.cel.library import (
     authorizer,
     conversion,
+    list_map_format,
     lists,
     network,
-    printing,
     quantity,
     semver,
-    text,
+    string_functions,
     url,
 )
-from wherry.kinds.cel.library.function import OpaqueValue, Overload, Table
+from wherry.kinds.cel.library.function_overload import OpaqueValue, Overload, Table
 
 _TABLE: Final[Table] = {
     signature: implementation
-    for module in (authorizer, conversion, lists, network, printing, quantity, semver, text, url)
+    for module in (
+        authorizer,
+        conversion,
+        lists,
+        network,
+        list_map_format,
+        quantity,
+        semver,
+        string_functions,
+        url,
+    )
     for signature, implementation in module.TABLE.items()
 }
 _COMPARISONS: Final = [
@@ -52,7 +62,7 @@ IN_CEL: Final = {
     # Nor a string that is not UTF-8, which `%s` makes of bytes.
     "format": "string(bytes(NATIVE))",
 }
-"""The functions that are written in CEL itself, as templates for `rewrite.py`."""
+"""The functions that are written in CEL itself, as templates for `ast_rewrite.py`."""
 TYPE_NAMES: Final = {"net.IP": "IP", "net.CIDR": "CIDR"}
 """The opaque types that an expression can name. At run time such a type is its name."""
 EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from wherry.kinds.cel.library.function import Table
+from wherry.kinds.cel.library.function_overload import Table
 from wherry.kinds.rules import names
 
 

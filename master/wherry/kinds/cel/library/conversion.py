@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from wherry.kinds.cel.durations import NS_PER_S, duration_ns, duration_text
-from wherry.kinds.cel.library.function import Table
+from wherry.kinds.cel.library.function_overload import Table
 
 _DIGITS: Final = "[0-9]+(?:_[0-9]+)*"
 _HEX: Final = "[0-9a-f]+(?:_[0-9a-f]+)*"

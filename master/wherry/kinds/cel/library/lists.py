@@ -6,7 +6,7 @@ from itertools import accumulate, pairwise
 from typing import Any, Final
 
 from wherry.kinds.cel.durations import INT64, duration_ns, duration_text
-from wherry.kinds.cel.library.function import Table
+from wherry.kinds.cel.library.function_overload import Table
 
 _SUMMABLE: Final = ("int", "uint", "double", "duration")
 _ORDERED: Final = (*_SUMMABLE, "bool", "timestamp", "string", "bytes")

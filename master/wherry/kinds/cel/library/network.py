@@ -11,7 +11,7 @@ from ipaddress import (
 )
 from typing import Final
 
-from wherry.kinds.cel.library.function import Table, parser_to_predicate
+from wherry.kinds.cel.library.function_overload import Table, parser_to_predicate
 
 _Address = IPv4Address | IPv6Address
 _Prefix = IPv4Interface | IPv6Interface

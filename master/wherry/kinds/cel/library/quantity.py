@@ -14,7 +14,11 @@ from typing import Final
 from wherry.api.errors import InvalidQuantityError
 from wherry.api.quantity import parse_quantity
 from wherry.kinds.cel.durations import INT64
-from wherry.kinds.cel.library.function import Table, comparison_functions, parser_to_predicate
+from wherry.kinds.cel.library.function_overload import (
+    Table,
+    comparison_functions,
+    parser_to_predicate,
+)
 
 _PARTS: Final = re.compile(r"[+-]?([0-9]*)\.?([0-9]*)(.*)", re.DOTALL)
 _EXPONENTS: Final = dict(zip([*"num", "", *"kMGTPE"], range(-9, 19, 3), strict=True))

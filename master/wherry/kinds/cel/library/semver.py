@@ -3,7 +3,11 @@
 import re
 from typing import Final, NamedTuple
 
-from wherry.kinds.cel.library.function import Table, comparison_functions, parser_to_predicate
+from wherry.kinds.cel.library.function_overload import (
+    Table,
+    comparison_functions,
+    parser_to_predicate,
+)
 
 _NUMBER: Final = "(0|[1-9][0-9]{0,18})"
 _WORDS: Final = r"[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*"

@@ -9,7 +9,7 @@ from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 from urllib.parse import parse_qs, quote, unquote, unquote_to_bytes
 
-from wherry.kinds.cel.library.function import Table, parser_to_predicate
+from wherry.kinds.cel.library.function_overload import Table, parser_to_predicate
 
 _PARTS: Final = re.compile(r"(?:([a-zA-Z][-+.a-zA-Z0-9]*):)?([^?]*)\??(.*)")
 _AUTHORITY: Final = re.compile(

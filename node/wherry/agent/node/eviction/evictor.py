@@ -26,7 +26,7 @@ from wherry.agent.node.eviction.thresholds import (
 )
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
-from wherry.agent.resources.machine import Filesystem, ResourceSupply
+from wherry.agent.resources.machine_info import Filesystem, ResourceSupply
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.inspector import Placed, StatsInspector

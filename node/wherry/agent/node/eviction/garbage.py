@@ -19,7 +19,7 @@ from typing import Final
 
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.victims import EVICTED
-from wherry.agent.resources.machine import Filesystem
+from wherry.agent.resources.machine_info import Filesystem
 from wherry.agent.runtime.interface import Image, RuntimeRefusedError, has_exited, latest_attempt
 from wherry.agent.stats.inspector import StatsInspector
 from wherry.api.clock import Clock

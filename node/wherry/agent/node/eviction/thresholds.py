@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from wherry.agent.resources.machine import ResourceSupply
+from wherry.agent.resources.machine_info import ResourceSupply
 from wherry.agent.spec.resources import STORAGE
 
 

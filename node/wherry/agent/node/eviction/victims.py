@@ -5,7 +5,7 @@ from typing import Final
 
 from wherry.agent.node.eviction.thresholds import SIGNALS, Threshold
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.resources.machine import ResourceSupply
+from wherry.agent.resources.machine_info import ResourceSupply
 from wherry.agent.spec.resources import (
     STORAGE,
     container_requests,

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
 
-from wherry.host.program import output_of, run_program
+from wherry.host.subprocess_runner import output_of, run_program
 from wherry.process.files import atomic_write
 
 TIMEOUT_S: Final = 30.0

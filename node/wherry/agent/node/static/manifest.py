@@ -15,7 +15,7 @@ from wherry.kinds.pod import PodStrategy
 from wherry.kinds.rules import names
 from wherry.kinds.schema.type_check import Schema
 from wherry.process.config_file import Warn, single_document, warn_duplicate_keys
-from wherry.system.text import decode
+from wherry.system.text_decoding import decode
 
 _REFERENCES: Final = {
     "configmaps": ("configMap", "configMapRef", "configMapKeyRef"),

@@ -12,9 +12,9 @@ from typing import Final
 import orjson
 
 from wherry.agent.plugins.interface import PodPlugin, Rejection, SandboxError
-from wherry.agent.pod.configure import NodePodSettings
 from wherry.agent.pod.isolation.security import apparmor_profile, selinux_label
 from wherry.agent.pod.isolation.sysctls import why_forbidden
+from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.runtime.config import IDS_PER_POD, PodRef, SandboxConfig
 from wherry.agent.runtime.interface import Runtime, RuntimeFeatures, Sandbox
 from wherry.agent.spec.views import Pod

@@ -20,7 +20,8 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.agent.pod.lifecycle.plan import (
+from wherry.agent.pod.lifecycle.state import termination_reason
+from wherry.agent.pod.lifecycle.sync_types import (
     Action,
     Applied,
     KillContainer,
@@ -28,7 +29,6 @@ from wherry.agent.pod.lifecycle.plan import (
     ResizeContainer,
     SyncPlan,
 )
-from wherry.agent.pod.lifecycle.state import termination_reason
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,

@@ -19,7 +19,7 @@ has the number of its round in an annotation, so no state is needed besides the 
 
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import PodSnapshot
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
 from wherry.agent.spec.views import Container, Pod
 

@@ -6,8 +6,8 @@
 from typing import Final
 
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.pod.lifecycle.restart import predates_restart_all, will_restart
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot
 from wherry.agent.runtime.config import IMAGE_ANNOTATION
 from wherry.agent.runtime.interface import (
     ContainerRecord,

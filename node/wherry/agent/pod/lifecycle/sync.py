@@ -18,17 +18,6 @@ pass. It recomputes everything each time, so a lost or repeated event is harmles
 from collections.abc import Iterator
 from dataclasses import replace
 
-from wherry.agent.pod.lifecycle.plan import (
-    Action,
-    KillContainer,
-    PodSnapshot,
-    RemoveContainer,
-    RemoveSandbox,
-    RunSandbox,
-    StartContainer,
-    StopSandbox,
-    SyncPlan,
-)
 from wherry.agent.pod.lifecycle.resize import (
     actual_resources,
     is_pod_resize_granted,
@@ -50,6 +39,17 @@ from wherry.agent.pod.lifecycle.state import (
     needs_replacement,
     termination_reason,
     usable_sandbox,
+)
+from wherry.agent.pod.lifecycle.sync_types import (
+    Action,
+    KillContainer,
+    PodSnapshot,
+    RemoveContainer,
+    RemoveSandbox,
+    RunSandbox,
+    StartContainer,
+    StopSandbox,
+    SyncPlan,
 )
 from wherry.agent.pod.lifecycle.termination import live_containers, next_kills
 from wherry.agent.runtime.interface import (

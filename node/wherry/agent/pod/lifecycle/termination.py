@@ -13,7 +13,7 @@ The end time of a deleted pod is its `deletionTimestamp`, so a restarted agent k
 import math
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import KillContainer, PodSnapshot
+from wherry.agent.pod.lifecycle.sync_types import KillContainer, PodSnapshot
 from wherry.agent.runtime.config import GRACE_ANNOTATION
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
 from wherry.api.times import parse_time

@@ -3,13 +3,13 @@
 from collections.abc import Iterable
 from typing import Any, Final
 
-from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.pod.lifecycle.resize import resize_conditions
 from wherry.agent.pod.lifecycle.restart import can_restart_all, predates_restart_all
 from wherry.agent.pod.lifecycle.state import (
     is_initialized,
     usable_sandbox,
 )
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot
 from wherry.agent.pod.lifecycle.termination import live_containers
 from wherry.agent.spec.views import Pod
 from wherry.api import Json

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import PodSnapshot
 from wherry.agent.pod.lifecycle.resize import pod_level_fields, resource_fields
 from wherry.agent.pod.lifecycle.restart import (
     predates_restart_all,
@@ -25,6 +24,7 @@ from wherry.agent.pod.lifecycle.state import (
     termination_reason,
     usable_sandbox,
 )
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot
 from wherry.agent.pod.status.conditions import render_conditions, was_initialized
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, latest_attempt
 from wherry.agent.spec.resources import qos_class

@@ -11,7 +11,7 @@ import msgspec
 from prometheus_client import Counter
 
 from wherry.agent.pod.actions import NodeDependencies
-from wherry.agent.pod.lifecycle.plan import PodSnapshot, SyncPlan
+from wherry.agent.pod.lifecycle.sync_types import PodSnapshot, SyncPlan
 from wherry.agent.pod.status.conditions import OURS
 from wherry.agent.pod.status.render import StatusInputs, render_status
 from wherry.agent.probe.prober import Prober

@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from wherry.agent.resources.cgroups.resource_conversion import PERIOD_US, PodCgroup, cpu_weight
 from wherry.agent.resources.cgroups.systemd import Call, SystemdError, SystemdSlices
-from wherry.agent.resources.cgroups.values import PERIOD_US, PodCgroup, cpu_weight
-from wherry.agent.resources.machine import read_text
+from wherry.agent.resources.machine_info import read_text
 
 log = logging.getLogger(__name__)
 _KILL_ROUNDS: Final = 60

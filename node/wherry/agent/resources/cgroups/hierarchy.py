@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from prometheus_client import Histogram
 
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.resources.cgroups.resource_conversion import (
     UNLIMITED,
     NodeLimits,
     PodCgroup,

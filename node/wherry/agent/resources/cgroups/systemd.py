@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from wherry.agent.resources.cgroups.values import PERIOD_US, PodCgroup, cpu_weight
+from wherry.agent.resources.cgroups.resource_conversion import PERIOD_US, PodCgroup, cpu_weight
 from wherry.api.errors import WherryError
 
 TIMEOUT_S: Final = 30.0

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.agent.plugins.watcher import PluginInfo
+from wherry.agent.plugins.registration_watcher import PluginInfo
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import RESOURCE_SLICE
 from wherry.api.objects import ObjectReference

@@ -3,7 +3,7 @@
 One gRPC channel carries the CRI and containerd's own event stream; the channel re-connects by
 itself when containerd returns. Exits and OOM kills come from the event stream (containerd 1.6
 does not serve CRI's own); the stream loses events while it is cut off, so it begins with RESYNC.
-gRPC's errors are mapped in `calls.py`; `values.py` and `requests.py` convert the messages.
+gRPC's errors are mapped in `grpc_errors.py`; `values.py` and `requests.py` convert the messages.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -23,7 +23,7 @@ from wherry.agent.runtime.config import (
     SandboxConfig,
 )
 from wherry.agent.runtime.cri import values as values
-from wherry.agent.runtime.cri.calls import (
+from wherry.agent.runtime.cri.grpc_errors import (
     QUICK_TIMEOUT_S,
     await_ignoring_not_found,
     await_reply,
@@ -54,7 +54,7 @@ from wherry.agent.runtime.interface import (
 )
 from wherry.api.errors import UnavailableError
 from wherry.client.grpc_failure import NO_RETRIES
-from wherry.host.program import run_program
+from wherry.host.subprocess_runner import run_program
 from wherry.system.replaced_program import find_listener, find_replaced_program
 from wherry.wire.containerd import events_pb2, events_pb2_grpc
 from wherry.wire.cri import runtime_pb2 as pb

@@ -6,7 +6,11 @@ import orjson
 
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.cri import values as values
-from wherry.agent.runtime.cri.calls import QUICK_TIMEOUT_S, await_reply, raise_unless_not_found
+from wherry.agent.runtime.cri.grpc_errors import (
+    QUICK_TIMEOUT_S,
+    await_reply,
+    raise_unless_not_found,
+)
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     RuntimePod,

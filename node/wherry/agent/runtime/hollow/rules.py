@@ -7,7 +7,7 @@
       readyAfter: 30
 
 Every rule that matches a container applies. A later rule wins field by field, `creates` adds up,
-and the pod's annotations (`lifetime.py`) win over all rules.
+and the pod's annotations (`simulated_exit.py`) win over all rules.
 """
 
 import re
@@ -19,14 +19,14 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from wherry.agent.runtime.hollow.lifetime import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.runtime.hollow.load import LOAD, annotated_cpu_load
+from wherry.agent.runtime.hollow.simulated_exit import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.errors import ConfigError, InvalidSelectorError
 from wherry.api.selectors import parse_labels
 from wherry.process.config_file import convert, parse_config
-from wherry.system.text import read_text
+from wherry.system.text_decoding import read_text
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)] | Literal["never"]
 _Key = Annotated[str, msgspec.Meta(pattern=r"\A[-._a-zA-Z0-9]+\Z")]

@@ -3,7 +3,7 @@
 
 Made for tests, for CI of operators, and for a thousand nodes on a laptop. All images exist,
 except those whose name begins with `does-not-exist/`. A container's environment, else its pod's
-annotations, say how it ends (`lifetime.py`). A killed container ends at once, with 137.
+annotations, say how it ends (`simulated_exit.py`). A killed container ends at once, with 137.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ from wherry.agent.runtime.config import (
     SandboxConfig,
 )
 from wherry.agent.runtime.hollow.images import HollowImages
-from wherry.agent.runtime.hollow.lifetime import KILLED, simulated_exit, simulated_stats
 from wherry.agent.runtime.hollow.load import SharedLoad, annotated_cpu_load, load_group_key
+from wherry.agent.runtime.hollow.simulated_exit import KILLED, simulated_exit, simulated_stats
 from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,

@@ -7,7 +7,7 @@ import orjson
 
 from wherry.agent.spec.volume_views import TokenProjection
 from wherry.agent.storage.csi.plugins import NodePlugin
-from wherry.agent.storage.csi.record import CSIVolumeRecord, access_modes, volume_context
+from wherry.agent.storage.csi.volume_record import CSIVolumeRecord, access_modes, volume_context
 from wherry.agent.storage.interface import VolumeRequest, VolumeUsage
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import SECRET

@@ -26,13 +26,23 @@ from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.csi.calls import Can, NodeServiceCalls
 from wherry.agent.storage.csi.plugins import CSIPlugins
-from wherry.agent.storage.csi.record import CSIVolumeRecord, allows_fs_group, csi_source, new_record
+from wherry.agent.storage.csi.volume_record import (
+    CSIVolumeRecord,
+    allows_fs_group,
+    csi_source,
+    new_record,
+)
+from wherry.agent.storage.directory_tree import (
+    apply_fs_group,
+    file_system_usage,
+    is_mount,
+    remove_tree,
+)
 from wherry.agent.storage.expansion import VolumeExpander
 from wherry.agent.storage.interface import MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import NamedLocks, VolumeThreads
 from wherry.agent.storage.tokens import TokenSource
-from wherry.agent.storage.tree import apply_fs_group, file_system_usage, is_mount, remove_tree
+from wherry.agent.storage.volume_io_threads import NamedLocks, VolumeThreads
 from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError
 from wherry.api.kinds import VOLUME_ATTACHMENT
 from wherry.api.objects import Node

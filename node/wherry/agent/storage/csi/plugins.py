@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.agent.plugins.watcher import PluginInfo
+from wherry.agent.plugins.registration_watcher import PluginInfo
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import CSI_DRIVER, CSI_NODE, NODE
 from wherry.api.objects import Node

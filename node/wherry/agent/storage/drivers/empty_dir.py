@@ -8,12 +8,16 @@ from pathlib import Path
 
 from wherry.agent.spec.views import Pod
 from wherry.agent.spec.volume_views import EmptyDirSource
-from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.directory_tree import (
+    directory_usage,
+    file_system_usage,
+    make_world_writable_dir,
+)
+from wherry.agent.storage.drivers.base import BuiltInDriver
 from wherry.agent.storage.interface import MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.storage.tree import directory_usage, file_system_usage, make_world_writable_dir
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.quantity import parse_whole_units
 
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.drivers.base import BuiltInDriver
 from wherry.agent.storage.interface import MountedVolume, VolumeRequest
 from wherry.agent.storage.projection import MountError
 from wherry.api.objects.storage import HostPathSource

@@ -8,14 +8,14 @@ from functools import partial
 from pathlib import Path
 
 from wherry.agent.spec.views import Pod
-from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.directory_tree import apply_fs_group, file_system_usage, is_mount
+from wherry.agent.storage.drivers.base import BuiltInDriver
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
 from wherry.agent.storage.expansion import VolumeExpander
 from wherry.agent.storage.interface import STATE, MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import NamedLocks, VolumeThreads
-from wherry.agent.storage.tree import apply_fs_group, file_system_usage, is_mount
+from wherry.agent.storage.volume_io_threads import NamedLocks, VolumeThreads
 from wherry.api import local_path
 
 

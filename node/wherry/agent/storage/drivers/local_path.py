@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 import orjson
 
+from wherry.agent.storage.directory_tree import make_world_writable_dir, remove_tree
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.storage.tree import make_world_writable_dir, remove_tree
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api import local_path
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME

@@ -1,6 +1,6 @@
 """NFS volumes, of pods and of PersistentVolumes, mounted by the kernel's client."""
 
-from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.drivers.base import BuiltInDriver
 from wherry.agent.storage.interface import MountedVolume, VolumeRequest
 from wherry.api.objects.storage import NFSSource
 

@@ -16,12 +16,12 @@ from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.directory_tree import directory_usage, file_system_usage
+from wherry.agent.storage.drivers.base import BuiltInDriver
 from wherry.agent.storage.interface import MountedVolume, VolumeRequest, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import VolumeFile
-from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.storage.tree import directory_usage, file_system_usage
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 
 _DATA: Final = "..data"
 

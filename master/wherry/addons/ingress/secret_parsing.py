@@ -1,0 +1,110 @@
+"""Reads certificates and password files from Secrets. Pure."""
+
+import base64
+import functools
+import re
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from wherry.addons.ingress.views import SecretData
+from wherry.pki.pem import normalize_chain, normalize_key
+from wherry.system.text_decoding import decode
+
+_USER: Final = re.compile(
+    r"([^\s:\x00]{1,255}):(\$(?:apr1|[156])\$[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}"
+    r"|\$2[aby]\$0[4-8]\$[./0-9A-Za-z]{53}|\{SHA\}[+/0-9A-Za-z]{27}=)(?::.*)?"
+)
+"""Matches an htpasswd line whose hash is fast to compute: HAProxy serves nobody else meanwhile."""
+_MAX_USERS: Final = 1000
+"""The most users in one password file: HAProxy computes a hash for each at every start."""
+Users = tuple[tuple[str, str], ...]
+_CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
+
+
+@functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
+def parse_tls_secret(data: SecretData) -> str:
+    """Return a TLS Secret's certificate chain and key as one PEM text for HAProxy.
+
+    Both are encoded anew, so that nothing else in the Secret reaches HAProxy.
+
+    Raises:
+        ValueError: certificate or key is unreadable, too weak for OpenSSL, or they do not match.
+    """
+    try:
+        chain = x509.load_pem_x509_certificates(
+            normalize_chain(_decode_base64_text(data.certificate).encode())
+        )
+        public = chain[0].public_key()
+        # Clients have the roots.
+        chain[1:] = (each for each in chain[1:] if each.issuer != each.subject)
+        weakness = next(filter(None, map(_describe_weakness, chain)), "")
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        raise ValueError("tls.crt is not a PEM certificate") from error
+    if weakness:
+        raise ValueError(f"tls.crt has {weakness}")
+    try:
+        key = serialization.load_pem_private_key(
+            normalize_key(_decode_base64_text(data.key).encode()), None
+        )
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise ValueError("tls.key is not a PEM key without a password") from error
+    if key.public_key() != public:
+        raise ValueError("tls.key is not the key of tls.crt")
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return b"".join([*(each.public_bytes(Encoding.PEM) for each in chain), private]).decode()
+
+
+def _describe_weakness(certificate: x509.Certificate) -> str:
+    """Describe a certificate's key or signature that is too weak for HAProxy, or return "".
+
+    HAProxy does not start with a certificate below OpenSSL's security level 2.
+    """
+    key, digest = certificate.public_key(), certificate.signature_hash_algorithm
+    if certificate.public_key_algorithm_oid == x509.PublicKeyAlgorithmOID.RSASSA_PSS or not (
+        (isinstance(key, rsa.RSAPublicKey) and key.key_size >= 2048)
+        or (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES)
+        or isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey)
+    ):
+        return "a key that is not RSA with 2048 bits or more, P-256, P-384, P-521 or EdDSA"
+    if digest and digest.name in ("md5", "sha1"):
+        return f"a signature with {digest.name}"
+    return ""
+
+
+@functools.lru_cache(maxsize=256)
+def parse_htpasswd(data: SecretData) -> Users:
+    """Return (user, password hash) pairs from the htpasswd file in a Secret's key `auth`.
+
+    Raises:
+        ValueError: there are none, or a line is not usable.
+    """
+    lines = (each.strip() for each in _decode_base64_text(data.auth).splitlines())
+    found = [_USER.fullmatch(each) for each in lines if each and not each.startswith("#")]
+    if not 0 < len(found) <= _MAX_USERS or not all(found):
+        raise ValueError(
+            f"the key auth needs 1 to {_MAX_USERS} lines of htpasswd, with its default hash or "
+            "that of -2, -5, -s, or -B up to cost 8"
+        )
+    return tuple({each[1]: each[2] for each in found if each}.items())
+
+
+def estimate_hashing_ms(found: Users) -> int:
+    """Estimate how long HAProxy hashes a password file when it starts, on a slow core."""
+    total = 0.0
+    for _, hashed in found:
+        if hashed.startswith("$2"):
+            total += 2 ** int(hashed[4:6]) / 16
+        elif hashed.startswith(("$5$", "$6$")):
+            total += 3
+        elif hashed.startswith("$1$"):
+            total += 0.2
+    return round(total)
+
+
+def _decode_base64_text(value: str | None) -> str:
+    return decode(base64.b64decode(value or ""))

@@ -1,0 +1,167 @@
+"""`wherry volume list`, `import`, `export` and `move`: their flags and results."""
+
+import sys
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final, TypeVar
+
+import click
+import orjson
+
+from wherry.api.errors import AlreadyExistsError, ConfigError
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
+from wherry.cli.volume import import_export
+from wherry.cli.volume.import_export import create_holds, format_tally, print_status, run_with_holds
+from wherry.cli.volume.listing import claim_rows, unused_directory_rows
+from wherry.cli.volume.move import VolumeMove
+from wherry.cli.volume.options import with_cluster
+from wherry.client.claim_hold import pods_of, read_claim
+from wherry.client.rest import RestApi
+from wherry.process.flags import Argument, Command, Directory, Flag, Word
+from wherry.process.text_table import format_columns
+
+T = TypeVar("T")
+_Timeout = Annotated[
+    float,
+    click.FloatRange(min=0),
+    "How long to wait for pods.",
+    Flag("--timeout", metavar="SECONDS"),
+]
+_Stop = Annotated[bool, "Stop the PVC's pods for the copy."]
+
+
+@click.command("list", cls=Command)
+@with_cluster
+async def list_(
+    api: RestApi,
+    namespace: str,
+    *,
+    everywhere: Annotated[bool, "List all namespaces.", Flag("-A", "--all-namespaces")] = False,
+    old: Annotated[bool, "List instead the nodes' directories that no volume uses."] = False,
+) -> None:
+    """Show each claim's node, used space, pods and last backup."""
+    rows = await (
+        unused_directory_rows(api) if old else claim_rows(api, "" if everywhere else namespace)
+    )
+    if len(rows) > 1:
+        click.echo("\n".join(format_columns(rows, gap=3)))
+    elif old:
+        print_status("No old directories.")
+    else:
+        print_status(
+            "No PVCs." if everywhere else f"No PVCs in namespace {namespace}; -A shows all."
+        )
+
+
+@click.command("import", cls=Command)
+@with_cluster
+async def import_(
+    api: RestApi,
+    namespace: str,
+    *,
+    claim: Word,
+    folder: Annotated[Path, click.Path(exists=True, file_okay=False, path_type=Path), Argument()],
+    create: Annotated[bool, "Create the PVC if it is missing."] = False,
+    node: Annotated[str, "The node for a PVC that no pod has used yet."] = "",
+    overwrite: Annotated[bool, "Overwrite files that exist, and keep the others."] = False,
+    replace: Annotated[bool, "Stop the pods, and set all present files aside."] = False,
+    stop: _Stop = False,
+    timeout_s: _Timeout = 300,
+) -> None:
+    """Copy the content of a folder into a claim."""
+    if overwrite and replace:
+        raise ConfigError("--overwrite and --replace are mutually exclusive")
+    if create:
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        body = orjson.dumps({"metadata": {"name": claim}, "spec": spec})
+        with suppress(AlreadyExistsError):
+            await api.create(PERSISTENT_VOLUME_CLAIM, body, namespace)
+    if not (await read_claim(api, namespace, claim)).bound:
+        await import_export.provision_and_bind(api, namespace, claim, node)
+    existing = "replace" if replace else "overwrite" if overwrite else ""
+    copy = partial(import_export.import_folder, api, namespace, claim, folder, existing)
+    if stop or replace:
+        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an import", timeout_s, copy)
+    done = await copy()
+    click.echo(f"imported {format_tally(done.tally)} into PVC {claim} on {done.node}")
+    if node not in ("", done.node):
+        print_status(f"warning: --node had no effect, because the PVC is on {done.node} already")
+    for path in done.directories:
+        click.echo(f"its previous files are kept: {path} on {done.node}")
+
+
+@click.command(cls=Command)
+@with_cluster
+async def export(
+    api: RestApi,
+    namespace: str,
+    *,
+    claim: Word,
+    folder: Directory,
+    stop: _Stop = False,
+    timeout_s: _Timeout = 300,
+) -> None:
+    """Copy the files of a claim into a new or empty folder."""
+    import_export.check_empty(folder)
+    copy = partial(import_export.export_to_folder, api, namespace, claim, folder)
+    if stop:
+        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an export", timeout_s, copy)
+    elif any(pod.spec.node_name for pod in await pods_of(api, namespace, claim)):
+        print_status("warning: pods may write during the copy; a database needs --stop")
+    click.echo(f"exported {format_tally(await copy())} to {folder}")
+
+
+async def _copy_with_pods_stopped(
+    api: RestApi,
+    namespace: str,
+    claim: str,
+    reason: str,
+    timeout_s: float,
+    copy: Callable[[], Coroutine[Any, Any, T]],
+) -> T:
+    # No pod is stopped for a copy that the user's rights or the node would refuse.
+    path, holds = (
+        import_export.claims_path(namespace),
+        create_holds(api, namespace, [claim], reason),
+    )
+    async with import_export.open_agent_channel(
+        api, path, action="measure", claim=claim
+    ) as channel:
+        await channel.done()
+
+    async def stop_pods_and_copy() -> T:
+        await import_export.stop_pods(holds, timeout_s)
+        result = await copy()
+        await import_export.retry_while_unavailable(
+            holds[0].renew
+        )  # the hold has lasted through the copy
+        return result
+
+    return await run_with_holds(holds, stop_pods_and_copy)
+
+
+@click.command(cls=Command)
+@with_cluster
+async def move(
+    api: RestApi,
+    namespace: str,
+    *,
+    claims: Annotated[tuple[str, ...], Argument(metavar="CLAIM...")],
+    to: Annotated[str, "The node that gets the files.", Flag(metavar="NODE")],
+    yes: Annotated[bool, "Do not ask.", Flag("-y", "--yes")] = False,
+    timeout_s: _Timeout = 300,
+) -> None:
+    """Move claims to another node; their pods are stopped for the copy."""
+
+    def confirm() -> None:
+        if not (yes or sys.stdin.isatty()):
+            raise ConfigError("nothing was moved: add --yes")
+        if not yes:
+            click.confirm("Move?", abort=True, err=True)
+
+    await VolumeMove(api, namespace, to, timeout_s).run(claims, confirm)
+
+
+COMMANDS: Final = (list_, import_, export, move)

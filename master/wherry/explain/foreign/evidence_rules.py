@@ -1,0 +1,426 @@
+"""The rules of evidence, which hold for every answer. Pure.
+
+The explainers reason as if Kubernetes' own controllers were the only actors. These rules then weigh
+what they have found against what others say and do:
+
+1. What the responsible controller has said comes before stock advice, and is quoted.
+2. `broken` needs evidence that nobody else is at work. What is idle on purpose is `fine`.
+3. A command never changes a field that another controller manages.
+
+An answer is never better than its causes, so `apply_evidence_rules` is called for each object before another answer
+takes it as a cause. `drop_conflicting_fixes` changes no state, and is called for the whole tree at the end.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from wherry.api import kinds as k
+from wherry.api.conditions import find
+from wherry.api.errors import ForbiddenError
+from wherry.api.objects import Condition, Node, ObjectMeta
+from wherry.api.times import parse_time
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write, worst
+from wherry.explain.answer import Answer, event_table, walk_answers
+from wherry.explain.foreign import other_writers
+from wherry.explain.foreign.dependencies import queue_entries
+from wherry.explain.foreign.events import (
+    RECENT_S,
+    last_seen_time,
+    quote_events,
+    sort_by_relevance,
+    unresolved_warnings,
+)
+from wherry.explain.foreign.generic_status import (
+    describe_bad_conditions,
+    has_succeeded,
+    is_queued,
+    is_settled,
+)
+from wherry.explain.other_kinds import explain_any_kind
+from wherry.explain.owners import meta_of
+from wherry.explain.reader import CachedReader
+from wherry.explain.views import AnyObject, Event
+
+_NO_ANSWER_YET: Final = frozenset(
+    {
+        "ClaimPending",
+        "FinalizerPending",
+        "NoAddress",
+        "NoExternalAddress",
+        "NoIngressClass",
+        "NotObserved",
+        "ProvisionerNotFound",
+        "ResizePending",
+        "SchedulerNotFound",
+        "TerminationOverdue",
+    }
+)
+"""Reasons that only say that a controller has not done its work; their advice is a guess."""
+_UNDER_WAY: Final = frozenset({"Progressing", "Running", "Starting", "Terminating"})
+"""Reasons that name no cause. A Warning is quoted, and is a fault once it has lasted."""
+_LASTING_S: Final = 120.0
+_SAID_ALREADY: Final = (
+    "FailedScheduling",
+    "FailedToRetrieveImagePullSecret",
+    "BackOff",
+    "Unhealthy",
+)
+"""Reasons of Warnings that the explainers of pods read themselves."""
+_OWN_REPORTERS: Final = ("persistentvolume-controller", "default-scheduler", "kubelet", "")
+_ADDS_NODE: Final = ("TriggeredScaleUp", "Nominated")
+_ADDS_NO_NODE: Final = ("NotTriggerScaleUp", "FailedScaleUp")
+_AT_LIMIT: Final = re.compile(r"max|back-?off|quota|limit|capacity|FailedScaleUp", re.I)
+_OF_NODE: Final = ("NodeNotReady", "NodePressure", "Cordoned")
+_NEW_NODE_S: Final = 120.0
+_NEW_CLOUD_NODE_S: Final = 300.0
+_FROM_SPEC_ALONE: Final = frozenset(
+    {
+        "ContainerStillRuns",
+        "NoMatchingNode",
+        "NoSelector",
+        "NotListening",
+        "Paused",
+        "SelectorMatchesNoPod",
+        "Suspended",
+        "TargetPortNotFound",
+        "WaitForFirstConsumer",
+    }
+)
+"""Reasons for which no component reports a failure. An operator may want its object that way."""
+
+
+@dataclass(frozen=True, slots=True)
+class _AnswerContext:
+    """An answer, with what the rules need to know of its object."""
+
+    answer: Answer
+    meta: ObjectMeta
+    events: Sequence[Event]
+    reader: CachedReader
+
+    def recent_events(self, events: Sequence[Event]) -> list[Event]:
+        return [each for each in events if last_seen_time(each) > self.reader.now - RECENT_S]
+
+    def events_since_deletion(self, events: Sequence[Event]) -> list[Event]:
+        """Return those of `events` that came after the object's deletion; all if there was none."""
+        if (end := self.meta.deletion_timestamp) is None:
+            return list(events)
+        began = parse_time(end) - (self.meta.deletion_grace_period_seconds or 0)
+        return [each for each in events if last_seen_time(each) >= began]
+
+    def blamed_node(self) -> Node | None:
+        """Return the node whose state the answer blames, unless that state has lasted long."""
+        ref = self.answer.culprit or self.answer.about
+        if ref.kind != k.NODE or self.answer.reason not in _OF_NODE:
+            return None
+        node = self.reader.get_if_permitted(k.NODE, Node, ref.name)
+        changed = _ready_condition(node).last_transition_time if node else None
+        is_old = changed is not None and self.reader.now - parse_time(changed) > RECENT_S
+        return None if is_old and self.answer.reason != "Cordoned" else node
+
+
+def _ready_condition(node: Node) -> Condition:
+    return find(node.status.conditions, "Ready") or Condition(status="False")
+
+
+def apply_evidence_rules(answer: Answer, reader: CachedReader) -> Answer:
+    """Apply the first rule that has something to say on an answer's own object."""
+    is_quiet = answer.state == FINE and answer.reason not in ("Running", "ScaledToZero")
+    if is_quiet or answer.is_weighed:
+        return answer
+    if (meta := meta_of(answer.about, reader)) is None:
+        return answer
+    case = _AnswerContext(answer, meta, reader.events_for(meta), reader)
+    return replace(next(filter(None, (rule(case) for rule in _RULES)), answer), is_weighed=True)
+
+
+# Rule 1: the controller's own words
+
+
+def _quote_warning(case: _AnswerContext) -> Answer | None:
+    """Put a standing Warning in the place of a guess."""
+    answer = case.answer
+    is_guess = answer.reason in _NO_ANSWER_YET
+    if not is_guess and (answer.reason not in _UNDER_WAY or answer.because):
+        return None
+    warnings = [
+        each for each in unresolved_warnings(case.events) if each.reason not in _SAID_ALREADY
+    ]
+    warnings = case.events_since_deletion(warnings if is_guess else case.recent_events(warnings))
+    if not warnings:
+        return None
+    first = warnings[0]
+    is_quoted = any(first.message.rstrip(". ") in each.cause for each in walk_answers(answer))
+    if is_quoted and answer.reason != "ClaimPending":
+        return answer
+    return replace(
+        answer,
+        state=BROKEN if is_guess or _is_long_lasting(first) else worst(answer.state, HINT),
+        cause=f"{_cause_without_guess(answer)}: {quote_events(warnings)}",
+        helps=f"correct what {first.reporter or 'its controller'} reports; it retries by itself",
+        fix=None,
+        culprit=None,
+        details=answer.details or event_table(case.events),
+    )
+
+
+def _is_long_lasting(event: Event) -> bool:
+    return (
+        bool(event.first_seen) and last_seen_time(event) - parse_time(event.first_seen) > _LASTING_S
+    )
+
+
+def _cause_without_guess(answer: Answer) -> str:
+    """Return an answer's sentence without the guess that a controller is absent."""
+    match answer.reason:
+        case "NoIngressClass" | "NoAddress":
+            return "has no address"
+        case "ProvisionerNotFound" | "SchedulerNotFound" | "ClaimPending":
+            return "is Pending"
+        case "NoExternalAddress":
+            return answer.cause.partition(": ")[0]
+        case _:
+            return answer.cause
+
+
+# Rule 2: others at work
+
+
+def _wait_for_active_controller(case: _AnswerContext) -> Answer | None:
+    """Wait for a controller that has lately reported progress, instead of calling it absent."""
+    answer = case.answer
+    if answer.reason not in _NO_ANSWER_YET or answer.state != BROKEN or case.reader.is_wherry:
+        return None
+    progress = [e for e in case.recent_events(case.events) if e.reporter not in _OWN_REPORTERS]
+    progress = case.events_since_deletion(progress)
+    begun = (parse_time(each.first_seen) for each in progress if each.first_seen)
+    if not progress or min(begun, default=case.reader.now) < case.reader.now - RECENT_S:
+        return None
+    last = sort_by_relevance(progress)[0]
+    return replace(
+        answer,
+        state=WAITING,
+        cause=f"{_cause_without_guess(answer)}: {quote_events([last])}",
+        helps=f"wait; if it persists, check the log of {last.reporter}",
+        fix=None,
+        culprit=None,
+    )
+
+
+def _defer_to_node_autoscaler(case: _AnswerContext) -> Answer | None:
+    """Let a node autoscaler's word on a pod without a node come before our own proposals."""
+    answer = case.answer
+    if answer.reason not in ("Unschedulable", "NoNodes"):
+        return None
+    events = case.recent_events(case.events)
+    adding = sort_by_relevance([each for each in events if each.reason in _ADDS_NODE])
+    refusing = sort_by_relevance([each for each in events if _is_scale_up_refusal(each)])
+    if adding and not (refusing and last_seen_time(refusing[0]) >= last_seen_time(adding[0])):
+        cause = f"waits for a new node: {quote_events(adding[:1])}"
+        then = "the autoscaler adds a node, and the scheduler places the pod there"
+        return Answer(answer.about, WAITING, answer.reason, cause, "", then, details=answer.details)
+    if not refusing:
+        return None
+    answer = replace(answer, cause=f"{answer.cause}; {quote_events(refusing)}")
+    if not any(_AT_LIMIT.search(f"{each.reason} {each.message}") for each in refusing):
+        return answer
+    helps = "raise the limit that the autoscaler reports"
+    return replace(answer, helps="; or ".join(filter(None, (helps, answer.helps))), fix=None)
+
+
+def _is_scale_up_refusal(event: Event) -> bool:
+    is_scheduler = "scheduler" in event.reporter or not event.reporter
+    return event.reason in _ADDS_NO_NODE or (
+        event.reason == "FailedScheduling" and not is_scheduler
+    )
+
+
+def _excuse_draining_node(case: _AnswerContext) -> Answer | None:
+    """Call a node `waiting` that somebody is taking out of service."""
+    answer = case.answer
+    if (node := case.blamed_node()) is None:
+        return None
+    remover = other_writers.find_node_drainer(node, case.reader)
+    if node.spec.unschedulable and answer.reason == "NodeNotReady" and not case.reader.is_wherry:
+        remover = remover or "whoever has cordoned it"
+    if not remover:
+        return None
+    cause = f"{answer.cause}; {remover} is taking node/{node.metadata.name} out of service"
+    helps = "" if answer.reason == "Cordoned" else f"if it persists, {answer.helps}"
+    return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
+
+
+def _excuse_joining_node(case: _AnswerContext) -> Answer | None:
+    """Call a new node `waiting` that is not ready yet: its CNI plugin takes a while to start."""
+    answer, node = case.answer, case.blamed_node()
+    if node is None or case.reader.is_wherry or _ready_condition(node).status != "False":
+        return None
+    age_s = case.reader.now - parse_time(node.metadata.creation_timestamp or "1970-01-01T00:00:00Z")
+    if age_s > (_NEW_CLOUD_NODE_S if node.spec.provider_id else _NEW_NODE_S):
+        return None
+    cause = f"{answer.cause}; node/{node.metadata.name} has joined only {age_s:.0f} s ago"
+    helps = f"wait; if it persists, {answer.helps}"
+    return replace(answer, state=WAITING, cause=cause, helps=helps, fix=None)
+
+
+def _excuse_scaled_to_zero(case: _AnswerContext) -> Answer | None:
+    """Call a workload at 0 replicas, or its autoscaler, `fine` if another autoscaler has it there."""
+    answer = case.answer
+    if answer.reason != "ScaledToZero":
+        return None
+    actor = other_writers.foreign_owner(answer.about, case.reader)
+    if not (actor := other_writers.autoscaler_of(answer.about, case.reader) or actor):
+        return None
+    for scaler in other_writers.custom_autoscalers(answer.about, case.reader):
+        found = case.reader.get_object(scaler.kind, AnyObject, scaler.name, scaler.namespace)
+        if found and (own := explain_any_kind(scaler.kind, found, case.reader)).state == BROKEN:
+            return replace(answer, helps="", fix=None, because=(own,))
+    cause = f"is idle: {actor} keeps the workload at 0 replicas"
+    return replace(answer, state=FINE, cause=cause, helps="", fix=None)
+
+
+def _explain_queued_job(case: _AnswerContext) -> Answer | None:
+    """Name the queue that has suspended a Job or gated a pod: to resume it would jump the queue.
+
+    A backlog is a queue's normal state, so it is only a hint once the queue has confirmed the wait.
+    """
+    answer = case.answer
+    if answer.reason not in ("Suspended", "SchedulingGated") or answer.about.kind == k.CRON_JOB:
+        return None
+    if not (queue := other_writers.queue_of(answer.about, case.reader)):
+        return None
+    cause = f"{answer.cause}; it waits for its turn in {queue}"
+    for ref in queue_entries(answer.about, case.reader):
+        entry = case.reader.get_object(ref.kind, AnyObject, ref.name, ref.namespace)
+        if entry and is_queued(entry):
+            cause = f"{cause}: {'; '.join(describe_bad_conditions(entry.conditions))}"
+            return replace(answer, state=HINT, cause=cause, helps="", fix=None)
+    return replace(answer, cause=cause, helps="", fix=None)
+
+
+def _downgrade_operator_spec(case: _AnswerContext) -> Answer | None:
+    """Make a hint of what only the spec suggests, if an operator has written that spec."""
+    answer = case.answer
+    if answer.reason not in _FROM_SPEC_ALONE:
+        return None
+    actor = other_writers.foreign_owner(answer.about, case.reader)
+    if not actor and answer.reason == "SelectorMatchesNoPod":
+        manager = other_writers.field_manager(answer.about, ("spec", "selector"), case.reader)
+        actor = "" if other_writers.is_deployer(manager) else manager
+    if not actor:
+        return None
+    helps = f"{actor} manages it, and this may be intended; if not, change it there"
+    return replace(answer, state=HINT, helps=helps, fix=None)
+
+
+def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
+    """Make a hint of a failed attempt or an old revision, if its operator is content."""
+    answer = case.answer
+    is_attempt = answer.reason == "ConditionFailed" and answer.about.kind not in k.KINDS
+    if answer.state != BROKEN or not (is_attempt or answer.reason == "JobFailed"):
+        return None
+    for ref, owner in other_writers.custom_owners(answer.about.kind, case.meta, case.reader):
+        if is_settled(owner):
+            cause = f"{answer.cause}; but {ref}, which owns it, is Ready"
+            return replace(answer, state=HINT, cause=cause, helps="", fix=None, because=())
+    return None
+
+
+def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
+    """Make a hint of a failed run, such as a backup, after which one like it has succeeded."""
+    answer, meta = case.answer, case.meta
+    is_run = answer.reason == "ConditionFailed" and answer.about.kind not in k.KINDS
+    if not (is_run or answer.reason == "JobFailed") or answer.about.kind == k.CRON_JOB:
+        return None
+    with suppress(ForbiddenError):
+        runs = case.reader.index_by(
+            answer.about.kind, AnyObject, meta.namespace, _successful_run_prefixes
+        )
+        for each in runs.get(_run_name_prefix(meta), ()):
+            if (each.metadata.creation_timestamp or "") > (meta.creation_timestamp or ""):
+                later = Ref.of(answer.about.kind, each.metadata)
+                cause = f"{answer.cause}; but {later} has succeeded since"
+                return replace(answer, state=HINT, cause=cause, helps="", fix=None, because=())
+    return None
+
+
+def _run_name_prefix(meta: ObjectMeta) -> str:
+    """Return what the names of an object's other runs begin with; "" if it has no such name."""
+    numbered = re.fullmatch(r"(.+-)\w*\d\w*", meta.name)
+    return meta.generate_name or (numbered[1] if numbered else "")
+
+
+def _successful_run_prefixes(run: AnyObject) -> list[str]:
+    return [series] if has_succeeded(run) and (series := _run_name_prefix(run.metadata)) else []
+
+
+_RULES: Final[Sequence[Callable[[_AnswerContext], Answer | None]]] = (
+    _quote_warning,
+    _wait_for_active_controller,
+    _defer_to_node_autoscaler,
+    _excuse_draining_node,
+    _excuse_joining_node,
+    _excuse_scaled_to_zero,
+    _explain_queued_job,
+    _downgrade_operator_spec,
+    _downgrade_if_owner_ready,
+    _downgrade_superseded_run,
+)
+
+
+# Rule 3: commands
+
+
+def drop_conflicting_fixes(answer: Answer, reader: CachedReader) -> Answer:
+    """Replace each command that another controller would fight by the name of that controller."""
+    if answer.because:
+        answer = replace(
+            answer, because=tuple(drop_conflicting_fixes(a, reader) for a in answer.because)
+        )
+    for write in answer.fix.writes if answer.fix and answer.reason != "FinalizerPending" else ():
+        if actor := _manager_of(write, reader):
+            helps = (
+                f"{answer.helps}. {actor} manages that part of {write.about}, so change it there"
+            )
+            return replace(answer, helps=helps, fix=None)
+    return answer
+
+
+def _manager_of(write: Write, reader: CachedReader) -> str:
+    """Return the controller that manages what `write` changes, or ""."""
+    if write.verb not in ("patch", "replace", "undo"):
+        return ""
+    if write.about.kind != k.NODE and (owner := other_writers.foreign_owner(write.about, reader)):
+        return owner
+    paths = (
+        [("spec", "template")] if write.verb == "undo" else list(_patched_field_paths(write.body))
+    )
+    if ("spec", "replicas") in paths and (scaler := _find_autoscaler(write.about, reader)):
+        return scaler
+    return next(
+        filter(None, (other_writers.field_manager(write.about, p, reader) for p in paths)), ""
+    )
+
+
+def _find_autoscaler(workload: Ref, reader: CachedReader) -> str:
+    """Return any autoscaler of a workload; Kubernetes' own does not count at 0 replicas."""
+    whole = reader.get_json(workload.kind, workload.name, workload.namespace) or {}
+    is_running = whole.get("spec", {}).get("replicas") != 0
+    own = other_writers.horizontal_autoscalers(workload, reader) if is_running else iter(())
+    return other_writers.autoscaler_of(workload, reader) or str(next(own, ""))
+
+
+def _patched_field_paths(patch: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """Yield the fields that a merge patch or JSON patch sets, each up to its first list."""
+    if isinstance(patch, dict) and patch:
+        for name, value in patch.items():
+            yield from _patched_field_paths(value, (*above, name))
+    elif above:
+        yield above
+    else:
+        for operation in patch or ():
+            names = re.split(r"/(?:\d+|-)(?:/|$)", operation["path"])[0].split("/")[1:]
+            yield tuple(name.replace("~1", "/").replace("~0", "~") for name in names)

@@ -1,0 +1,330 @@
+"""Why requests do not pass an Ingress, a Gateway or a route. Pure.
+
+The Services behind them are explained like those of any object that calls one (`dispatch.py`).
+"""
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from wherry.addons.ingress.views import CONTROLLER, ControllerClass
+from wherry.api import Json
+from wherry.api.errors import BadRequestError, ForbiddenError
+from wherry.api.kinds import INGRESS, INGRESS_CLASS, SECRET, SERVICE, Kind
+from wherry.api.objects import Meta, ObjectMeta, Service
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, worst
+from wherry.explain import fix
+from wherry.explain.answer import Answer
+from wherry.explain.fix import Remedy
+from wherry.explain.foreign.generic_status import describe_bad_conditions, read_status
+from wherry.explain.observe.access_log import NGINX, WHERRY
+from wherry.explain.other_kinds import UNREPORTED, explain_any_kind
+from wherry.explain.packet import network_policy
+from wherry.explain.packet.connection_ends import ConnectionEnd, address_of
+from wherry.explain.reader import CachedReader
+from wherry.explain.references import HTTP_ROUTE, find_references
+from wherry.explain.traffic.ingress_controller_warnings import (
+    AUTH_SECRET,
+    OLD_CLASS,
+    find_overriding_route,
+    ingress_warnings,
+)
+from wherry.explain.traffic.service import EMPTY, explain_service, ready_backends
+from wherry.explain.views import AnyObject, Event
+from wherry.proxy.policy import isolation
+
+_IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
+_CONTROLLERS: Final = {CONTROLLER: WHERRY, "k8s.io/ingress-nginx": NGINX}
+_WARNINGS: Final = {
+    "InvalidAnnotation": ("Closed", "answers 503", "remove or correct that annotation"),
+    "TooManyPasswords": ("Closed", "answers 503", "shorten the file that auth-secret names"),
+    "Fenced": (
+        "NotAccepted",
+        "has a host that is not served",
+        "use a host that your namespace owns",
+    ),
+    "TooLarge": ("Closed", "is too large", "split it into several Ingresses"),
+    "Conflict": (
+        "Conflict",
+        "loses requests",
+        "change host or path in spec.rules, or delete one of the two",
+    ),
+    "InvalidRule": ("NotAccepted", "has a rule that is not served", "correct it in spec.rules"),
+    "InvalidBackend": (
+        "NotAccepted",
+        "answers 503 for a path",
+        "correct its backend in spec.rules",
+    ),
+    "InvalidCertificate": (
+        "NotAccepted",
+        "lacks its certificate",
+        "correct the Secret that spec.tls names",
+    ),
+}
+"""For each warning of Wherry's controller, the worst first: reason, effect and remedy."""
+_UNSHARE: Final = (
+    "if that is not intended, an administrator can give the other namespace the label "
+    "wherry.io/fenced=true"
+)
+_ROUTE_REMEDIES: Final = {
+    "NotAllowedByListeners": "allow this namespace in allowedRoutes of the Gateway's listener",
+    "NoMatchingListenerHostname": "set spec.hostnames to a name that a listener of the Gateway has",
+    "NoMatchingParent": "correct sectionName or port in parentRefs",
+    "RefNotPermitted": "create a ReferenceGrant in the namespace of what it refers to",
+}
+
+
+def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
+    """Say whether a controller serves an Ingress, and whether it reaches the backends."""
+    meta = obj.metadata
+    whole = reader.get_json(INGRESS, meta.name, meta.namespace) or {}
+    told = _recompute_with_controller(explain_any_kind(INGRESS, obj, reader), whole, reader)
+    given = _get_dict_list(_get_field(obj.status, "loadBalancer"), "ingress")
+    addresses = [each.get("ip") or each.get("hostname") or "" for each in given]
+    if not addresses:
+        return _explain_missing_address(told, whole, reader)
+    if told.state == BROKEN:
+        return told
+    served = f"has the address {', '.join(addresses)}"
+    for key in (
+        k for k, v in meta.annotations.items() if k.endswith("/backends") and "UNHEALTHY" in v
+    ):
+        cause = f"{served}, but its load balancer reports in {key}: {meta.annotations[key]}"
+        helps = (
+            "make the load balancer's health check pass: compare its path and port with the pods' "
+            "readinessProbe"
+        )
+        return replace(told, state=BROKEN, reason="BackendNotReady", cause=cause, helps=helps)
+    if told.state == FINE:
+        told = replace(told, reason="Ready", cause=served)
+    else:
+        told = replace(told, cause=f"{served}, but {told.cause}")
+    with suppress(ForbiddenError):
+        if because := _entry_point_problems(whole, addresses[0], reader):
+            return replace(told, reason="BackendNotReady", because=because)
+    return told
+
+
+def _explain_missing_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+    """Explain an Ingress that has no address. The rules of evidence add its controller's Events."""
+    old_class = ingress["metadata"].get("annotations", {}).get(OLD_CLASS, "")
+    named = ingress.get("spec", {}).get("ingressClassName") or old_class
+    with suppress(ForbiddenError):
+        if unserved := _explain_missing_class(told.about, named, reader):
+            cause, remedy = unserved
+            return replace(
+                told,
+                state=BROKEN,
+                reason="NoIngressClass",
+                cause=cause,
+                helps=remedy.text,
+                fix=remedy.fix,
+            )
+    if told.state == BROKEN:
+        return told
+    helps = (
+        "check that the ingress controller of its class runs, and that its Service has an address"
+    )
+    cause = "has no address from its controller yet"
+    return replace(told, state=WAITING, reason="NoAddress", cause=cause, helps=helps)
+
+
+def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+    """Recompute an Ingress's answer with the code of Wherry's controller, not from Events.
+
+    For another controller's Ingress, `told` is returned unchanged.
+    """
+    warnings = ingress_warnings(ingress, reader) if reader.is_wherry else None
+    if warnings is None:
+        return told
+    told = replace(told, state=FINE, reason="Exists", cause=UNREPORTED)
+    for warning, (reason, effect, helps) in _WARNINGS.items():
+        for message in (text for word, text in warnings if word == warning):
+            cause = f"{effect}: {message}"
+            return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
+    for message in (text for word, text in warnings if word == "SharedHost"):
+        cause = f"shares its host: {message}"
+        return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
+    for message in (text for word, text in warnings if word == "IgnoredAnnotation"):
+        cause, helps = f"ignores annotations ({message})", "remove or correct them"
+        return replace(told, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
+    meta = ingress["metadata"]
+    events = reader.events_for(
+        ObjectMeta(name=meta["name"], namespace=meta["namespace"], uid=meta["uid"])
+    )
+    for event in (
+        each for each in reversed(events) if _is_event_only_warning(each, ingress, reader)
+    ):
+        cause = f"its controller has warned within the last hour: {event.message}"
+        if event.reason == "SharedHost":
+            return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
+        return replace(told, state=HINT, reason="ConditionFailed", cause=cause)
+    return told
+
+
+def _is_event_only_warning(event: Event, ingress: Json, reader: CachedReader) -> bool:
+    """Tell whether an ingress controller's warning cannot be recomputed, and must be trusted.
+
+    That is so if only HAProxy knows the cause, or the user may not read the objects involved.
+    """
+    try:
+        if event.reason == "InvalidCertificate":
+            for each in (one for one in find_references(INGRESS, ingress) if one.kind == SECRET):
+                reader.get_json(SECRET, each.name, each.namespace)
+        if event.reason in ("InvalidAnnotation", "TooManyPasswords"):
+            meta = ingress["metadata"]
+            if name := (meta.get("annotations") or {}).get(AUTH_SECRET, "").rpartition("/")[2]:
+                reader.get_json(SECRET, name, meta["namespace"])
+        if event.reason in ("Conflict", "SharedHost", "Fenced"):
+            reader.list_raw(INGRESS)
+    except ForbiddenError:
+        return True
+    except BadRequestError:  # the annotation is no name
+        return False
+    return event.reason == "Rejected"
+
+
+def controller_of(kind: Kind, route: Json, reader: CachedReader) -> str:
+    """Return the controller of an Ingress or HTTPRoute as `access_log` names it; "" for others."""
+    if kind != INGRESS:
+        names = [
+            each.get("controllerName") for each in _get_dict_list(route.get("status"), "parents")
+        ]
+        return WHERRY if any(str(each).startswith("wherry.io/") for each in names) else ""
+    name = route["spec"].get("ingressClassName") or route["metadata"].get("annotations", {}).get(
+        OLD_CLASS
+    )
+    if reader.is_wherry and ingress_warnings(route, reader) is not None:
+        return WHERRY
+    found = reader.get_if_permitted(INGRESS_CLASS, ControllerClass, name) if name else None
+    return _CONTROLLERS.get(found.spec.controller, "") if found else ""
+
+
+def _explain_missing_class(
+    ingress: Ref, name: str, reader: CachedReader
+) -> tuple[str, Remedy] | None:
+    classes = [each.metadata for each in reader.list_objects(INGRESS_CLASS, Meta)]
+    names = ", ".join(each.name for each in classes)
+    if not classes:
+        helps = reader.choose_advice(
+            "start an ingress controller; Wherry's is --enable ingress, on every master",
+            "install an ingress controller",
+        )
+        return "is served by no controller: the cluster has no IngressClass", Remedy(helps)
+    remedy = Remedy(f"set spec.ingressClassName to one of: {names}")
+    if len(classes) == 1:
+        notes = {"metadata": {"annotations": {OLD_CLASS: None}}} if name else {}
+        found = fix.patch_fix(ingress, notes | {"spec": {"ingressClassName": names}}, reader)
+        remedy = Remedy(f"set spec.ingressClassName to {names}", found)
+    if not name and not any(each.annotations.get(_IS_DEFAULT) == "true" for each in classes):
+        return (
+            "names no IngressClass, and none is the default",
+            remedy,
+        )
+    if name and name not in (each.name for each in classes):
+        return (
+            f"is served by no controller: there is no IngressClass {name}",
+            remedy,
+        )
+    return None
+
+
+def _entry_point_problems(ingress: Json, address: str, reader: CachedReader) -> tuple[Answer, ...]:
+    """Return problems between an Ingress's `address` and its backends.
+
+    Either the ingress controller's own Service has no pods, or NetworkPolicies keep the
+    controller's pods from the backends.
+    """
+    for entrance in reader.index_by(SERVICE, Service, "", _web_addresses).get(address, ())[:1]:
+        proxy = next((pod for _, pod, _ in ready_backends(entrance, reader)), None)
+        if proxy is None:
+            found = explain_service(entrance, reader)
+            found = replace(found, state=BROKEN) if found.reason in EMPTY else found
+            return (found,) if found.state != FINE else ()
+        denials = {}
+        for each in find_references(INGRESS, ingress):
+            service = (
+                reader.get_object(SERVICE, Service, each.name, each.namespace)
+                if each.kind == SERVICE
+                else None
+            )
+            called = (
+                b
+                for b in (ready_backends(service, reader) if service else ())
+                if each.port in (b[0].port, b[0].name)
+            )
+            for _, pod, port in list(called)[:1]:
+                ends = ConnectionEnd(address_of(proxy), proxy), ConnectionEnd(address_of(pod), pod)
+                step = network_policy.check_network_policies(
+                    isolation.INGRESS, *ends, "TCP", port, reader
+                )
+                if step.state == BROKEN:
+                    cause = f"blocks the ingress controller: {step.text}"
+                    denials[step.objects[0]] = Answer(
+                        step.objects[0], BROKEN, step.reason, cause, step.helps, fix=step.fix
+                    )
+        return tuple(denials.values())
+    return ()
+
+
+def _web_addresses(service: Service) -> list[str]:
+    web = any(port.port in (80, 443) for port in service.spec.ports)
+    return [each.ip or each.hostname for each in service.status.load_balancer.ingress if web]
+
+
+def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
+    """Explain a route by what each parent's controller reports, or a Gateway by its listeners."""
+    told = explain_any_kind(kind, obj, reader)
+    parts = [
+        (f"at {_get_field(p.get('parentRef'), 'name')}", p)
+        for p in _get_dict_list(obj.status, "parents")
+    ]
+    parts += [
+        (f"at listener {each.get('name')}", each)
+        for each in _get_dict_list(obj.status, "listeners")
+    ]
+    for where, part in parts:
+        conditions = AnyObject(status=part).conditions
+        report = read_status(AnyObject(status=part), reader.now)
+        if report.state in (WAITING, BROKEN):
+            helps = next(
+                (_ROUTE_REMEDIES[c.reason] for c in conditions if c.reason in _ROUTE_REMEDIES), ""
+            )
+            cause = f"is not accepted {where}: {'; '.join(describe_bad_conditions(conditions))}"
+            return replace(
+                told,
+                state=worst(report.state, told.state),
+                reason="NotAccepted",
+                cause=cause,
+                helps=helps,
+            )
+    if told.state == HINT and parts:  # an Event is older than the conditions
+        told = replace(told, state=FINE, reason="Ready", cause="is accepted")
+    if told.state != FINE or obj.conditions:
+        return told
+    if parts and kind == HTTP_ROUTE and (rival := find_overriding_route(obj.metadata, reader)):
+        cause = f"is accepted, but loses requests: {rival[0]!r} is served by {rival[1]}"
+        helps = "change spec.hostnames or the rule's matches, or delete one of the two"
+        return replace(told, state=BROKEN, reason="Conflict", cause=cause, helps=helps)
+    if parts:
+        return replace(
+            told, reason="Ready", cause=f"is accepted {', '.join(where for where, _ in parts)}"
+        )
+    helps = "check that the controller of the Gateway's class is running"
+    return replace(
+        told,
+        state=WAITING,
+        reason="NotObserved",
+        cause="is not accepted by any controller yet",
+        helps=helps,
+    )
+
+
+def _get_field(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else None
+
+
+def _get_dict_list(value: Any, name: str) -> list[Json]:
+    """Return the dicts in the list `value[name]`; empty if `value` has another shape."""
+    found = _get_field(value, name)
+    return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []

@@ -1,0 +1,69 @@
+"""Restarts the processes that a step of a rotation names, and finds flags that would defeat it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.default_directory import service_of
+from wherry.machine.process_plan import MachineConfig, plan_processes
+from wherry.machine.remedy_messages import DropFlag
+from wherry.machine.rotation.steps import RotatedCredential
+
+Restart = Callable[[str], Awaitable[None]]
+"""`Supervisor.restart`."""
+_SERVERS: Final = ("store", "apiserver")
+_FILE_FLAGS: Final[Mapping[RotatedCredential, tuple[str, ...]]] = {
+    RotatedCredential.TOKEN: ("token-auth-file",),
+    RotatedCredential.SERVICE_ACCOUNT: (
+        "service-account-signing-key-file",
+        "service-account-private-key-file",
+    ),
+    RotatedCredential.CA: (
+        *("ca-file", "cert-file", "client-ca-file", "tls-cert-file", "kube-root-ca-file"),
+        *("kubelet-client-certificate", "cluster-signing-cert-file"),
+    ),
+}
+
+
+def refuse_external_credential_files(machine: MachineConfig, credential: RotatedCredential) -> None:
+    """Refuse a machine whose processes would go on reading the old credential from another file.
+
+    Raises:
+        ConfigError: names the flag.
+    """
+    for planned in plan_processes(machine):
+        words = [part for word in planned.arguments for part in _split_flag(word)]
+        given = dict(pairwise(words))  # the last one wins, as in the process
+        for flag in _FILE_FLAGS[credential]:
+            path = given.get(f"--{flag}")
+            if path and str(Path(path).parent) not in (
+                str(machine.pki_directory),
+                str(machine.directory),
+            ):
+                raise ConfigError(
+                    f"its {planned.name} runs with --{flag} {path}, a file that a rotation does "
+                    f"not replace; {DropFlag(service_of(machine.directory))}"
+                )
+
+
+def _split_flag(word: str) -> list[str]:
+    return word.split("=", 1) if word.startswith("--") else [word]
+
+
+async def restart_all(machine: MachineConfig, names: Sequence[str], restart: Restart) -> None:
+    """Restart the machine's processes that match `names`: store and API server, then the rest.
+
+    Raises:
+        ConfigError: one of them keeps failing.
+    """
+    chosen = [each for each in plan_processes(machine) if each.name.startswith(tuple(names))]
+    for server in (each for each in chosen if each.name in _SERVERS):
+        await restart(server.name)
+    clients = [each for each in chosen if each.name not in _SERVERS]
+    results = await asyncio.gather(*(restart(c.name) for c in clients), return_exceptions=True)
+    for client, result in zip(clients, results, strict=True):
+        if result is not None and not client.dispensable:
+            raise result

@@ -1,0 +1,111 @@
+"""What a master's token carries beside the keys: shared flags, names, encryption keys, manifests."""
+
+import logging
+from collections.abc import Sequence
+from pathlib import Path, PurePath
+from typing import Final
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.controllers.manifests.listing import list_files
+from wherry.machine.addons import former_images_in_use
+from wherry.machine.join.master_files import ENCRYPTION_FILE, MANIFESTS, SHARED
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.settings.flag_merging import Values, last_argument_value
+from wherry.machine.settings.last_start import last_known_start, last_settings
+from wherry.machine.shared.compare import extra_san_hosts
+from wherry.machine.shared.own_settings import ENCRYPTION, NODE_PORTS, SERVICE_RANGE
+from wherry.pki.certificates import certificate_hosts
+
+log = logging.getLogger(__name__)
+MAX_MANIFEST_BYTES: Final = 400_000
+"""A Secret holds 1 MiB, and the files are in it as base64 of base64."""
+_API_SERVER: Final = "kube-apiserver-arg"
+
+
+class InheritedSettings(msgspec.Struct, frozen=True):
+    """The settings that a joining master inherits, kept as `shared.json` in its token's Secret.
+
+    The token of an earlier release has none.
+
+    Attributes:
+        flags: Of `wherry up`.
+        arguments: Values of `--kube-apiserver-arg`.
+        sans: Further names of the API servers.
+        encrypts: The API server is to use `ENCRYPTION_FILE`.
+    """
+
+    flags: Values = {}
+    arguments: tuple[str, ...] = ()
+    sans: tuple[str, ...] = ()
+    encrypts: bool = False
+
+    def machine_flags(self, directory: Path) -> Values:
+        """Return the flags for the `machine.yaml` of a new master."""
+        arguments = list(self.arguments)
+        if self.encrypts:
+            arguments.append(f"{ENCRYPTION}={directory.absolute() / ENCRYPTION_FILE}")
+        return {**self.flags, _API_SERVER: arguments} if arguments else dict(self.flags)
+
+
+def parse_handover(data: bytes) -> InheritedSettings:
+    """Parse a master token's `shared.json`; an earlier release's empty one gives the defaults."""
+    return msgspec.json.decode(data or b"{}", type=InheritedSettings)
+
+
+def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, bytes]:
+    """Return the files beyond the keys that a master's join token carries, by name.
+
+    They are `shared.json`, the manifests and the encryption config of the master in `directory`.
+
+    Raises:
+        ConfigError: one cannot be read.
+    """
+    settings, working_directory = (
+        last_settings(directory),
+        last_known_start(directory).working_directory,
+    )
+    arguments, enabled = settings.kube_apiserver_arg, settings.enabled_addons
+    kept = former_images_in_use(directory)
+    shared: Values = {
+        "disable": list(settings.disable),
+        **{
+            f"{name}-image": image or kept.get(name, "")
+            for name, image in settings.addon_images.items()
+        },
+        "enable": list(enabled),
+    }
+    encryption = last_argument_value(arguments, ENCRYPTION)
+    own = [part for master in cluster.masters for part in (master.name, master.address)]
+    try:
+        names = certificate_hosts((directory / "pki/apiserver.crt").read_bytes())
+        files = _read_user_manifests(directory / MANIFESTS, enabled)
+        if encryption:
+            files[ENCRYPTION_FILE] = Path(working_directory, encryption).read_bytes()
+    except OSError as error:
+        raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from error
+    except ValueError as error:
+        raise ConfigError(f"{directory / 'pki/apiserver.crt'} is damaged: restart") from error
+    ranges = {flag: last_argument_value(arguments, flag) for flag in (NODE_PORTS, SERVICE_RANGE)}
+    handover = InheritedSettings(
+        {flag: value for flag, value in shared.items() if value},
+        tuple(f"{flag}={value}" for flag, value in ranges.items() if value),
+        tuple(extra_san_hosts(names, cluster.service_cidr, own)),
+        encrypts=bool(encryption),
+    )
+    return {**files, SHARED: msgspec.json.encode(handover)}
+
+
+def _read_user_manifests(directory: Path, addons: Sequence[str]) -> dict[str, bytes]:
+    """Return the manifest files, but not those of add-ons: each master writes these itself."""
+    generated = {f"wherry-{name}.yaml" for name in addons}
+    sizes = {n: size for n, (_, size) in list_files(directory).files.items() if n not in generated}
+    if sum(size + len(name) for name, size in sizes.items()) > MAX_MANIFEST_BYTES:
+        log.warning("the files in %s are too large for a token: copy them to the master", directory)
+        return {}
+    return {
+        str(PurePath(MANIFESTS, name)): (directory / name).read_bytes()
+        for name in sizes
+        if name.isprintable()
+    }

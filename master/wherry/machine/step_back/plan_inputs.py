@@ -1,0 +1,198 @@
+"""The inputs of a plan: a cluster as it is now, or as a command would leave it. Pure."""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+import orjson
+
+from wherry.api import Json
+from wherry.api.objects import fence
+from wherry.machine.install.facts import InstalledRelease
+from wherry.machine.settings.flag_merging import Values
+from wherry.machine.shared.settings import EncryptionRule
+
+NAMESPACES: Final = "/registry/namespaces/"
+ACCOUNTS: Final = "/registry/serviceaccounts/"
+SECRETS: Final = "/registry/secrets/"
+BINDINGS: Final = "/registry/rolebindings/"
+CLAIMS: Final = "/registry/persistentvolumeclaims/"
+VOLUMES: Final = "/registry/persistentvolumes/"
+USERS: Final = f"{ACCOUNTS}{fence.USERS}/"
+USER_TOKENS: Final = f"{SECRETS}{fence.USERS}/"
+JOIN_TOKENS: Final = f"{SECRETS}kube-system/bootstrap-token-"
+TRANSIENT: Final = (
+    *(b"/registry/events/", b"/registry/leases/", b"/registry/masterleases/"),
+    *(b"/registry/endpointslices/", b"/registry/services/endpoints/", b"/registry/ipaddresses/"),
+    *(b"/registry/configmaps/kube-system/wherry-masters", b"/coreos.com/network/subnets/"),
+    b"/registry/configmaps/kube-system/wherry-apiserver-names",
+    b"/registry/configmaps/kube-system/extension-apiserver-authentication",
+    *(b"/wherry/", b"compact_rev_key"),
+)
+"""Keys that the cluster writes for itself. A plan does not list them."""
+_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES)
+_SYSTEM: Final = f"{NAMESPACES}kube-system"
+EtcdObjects = Literal["keep", "replace"]
+
+
+@dataclass(frozen=True, slots=True)
+class StoredObject:
+    """What a plan needs of one value in a store.
+
+    Attributes:
+        digest: Of the parts that users write, so a new status or encryption key does not change it.
+        readable: False if no known key decrypts it; it has no `uid` then.
+        is_token: It is a Secret with a ServiceAccount's token.
+        body: The whole object, for Namespaces, RoleBindings and PersistentVolumes.
+        stored: The bytes in the store, for the objects that a restore may carry over.
+    """
+
+    digest: bytes
+    uid: str = ""
+    readable: bool = True
+    is_token: bool = False
+    body: Json = field(default_factory=dict)
+    stored: bytes = b""
+
+    @property
+    def labels(self) -> Mapping[str, str]:
+        return self.body.get("metadata", {}).get("labels") or {}
+
+    def is_replaced_by(self, other: "StoredObject | None") -> bool:
+        """Tell whether this object was deleted, if its key now has `other`."""
+        return other is None or bool(self.uid and other.uid and self.uid != other.uid)
+
+
+def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObject:
+    """Return the summary of a stored value; `clear` is None if it cannot be decrypted."""
+    try:
+        body = orjson.loads(clear or b"")
+    except orjson.JSONDecodeError:
+        body = None
+    if not isinstance(body, dict) or not isinstance(meta := body.get("metadata"), dict):
+        return StoredObject(hashlib.sha256(stored).digest(), readable=clear is not None)
+    written = {
+        **body,
+        "status": None,
+        "metadata": {**meta, "managedFields": None, "resourceVersion": None},
+    }
+    return StoredObject(
+        hashlib.sha256(orjson.dumps(written, option=orjson.OPT_SORT_KEYS)).digest(),
+        uid=str(meta.get("uid", "")),
+        is_token=body.get("type") == "kubernetes.io/service-account-token",
+        body=body if key.startswith(_WITH_BODY) else {},
+        stored=stored if key.startswith((USER_TOKENS, BINDINGS)) else b"",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class StoreState:
+    """The content of a store, an etcd or a snapshot.
+
+    Attributes:
+        objects: By key.
+        source: Where it was read.
+        cluster: The store's cluster id, which changes with each restore.
+        retired: Its list of the credentials that `wherry rotate` has retired.
+        is_current: False for a scheduled snapshot that stands in for a damaged store, and for the
+            copy in an etcd that the cluster has left.
+    """
+
+    objects: Mapping[str, StoredObject] = field(default_factory=dict)
+    source: str = ""
+    cluster: str = ""
+    revision: int = 0
+    retired: Mapping[str, str] = field(default_factory=dict)
+    is_current: bool = True
+
+    def objects_with_prefix(self, prefix: str) -> dict[str, StoredObject]:
+        """Return the objects whose key begins with `prefix`, by the rest of the key."""
+        return {k.removeprefix(prefix): v for k, v in self.objects.items() if k.startswith(prefix)}
+
+    @property
+    def users(self) -> dict[str, StoredObject]:
+        """Return the ServiceAccount of each user of `wherry user add`."""
+        return {
+            name: account
+            for name, account in self.objects_with_prefix(USERS).items()
+            if name != "default"
+        }
+
+    def is_same_cluster(self, other: "StoreState") -> bool:
+        """Tell this by the uid of `kube-system`, which outlasts restores and moves."""
+        own, others = self.objects.get(_SYSTEM), other.objects.get(_SYSTEM)
+        return self.cluster == other.cluster if own is None else not own.is_replaced_by(others)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterState:
+    """A cluster as one machine sees it. None stands for what cannot be read.
+
+    Attributes:
+        flags: Of this machine's `wherry up`.
+        credentials, retired: The name of each credential of `wherry rotate`, by fingerprint.
+        static_tokens: The user of each token in `tokens.csv`, by the token's digest.
+        volumes: The directories of local-path volumes on this machine.
+        release: The program; it is only given for a rollback.
+        has_store: This machine has files of Wherry's own store.
+    """
+
+    store: StoreState | None = None
+    flags: Values | None = None
+    credentials: Mapping[str, str] = field(default_factory=dict)
+    retired: Mapping[str, str] = field(default_factory=dict)
+    static_tokens: Mapping[bytes, str] | None = None
+    encryption: Sequence[EncryptionRule] | None = None
+    volumes: Sequence[str] = ()
+    release: InstalledRelease | None = None
+    has_store: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EtcdQuota:
+    """etcd's quota and what a restore needs of it; `quota_bytes` is None if etcd does not tell."""
+
+    needed_bytes: int = 0
+    quota_bytes: int | None = None
+    has_alarm: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TargetEtcd:
+    """The etcd that a restore is to use.
+
+    Attributes:
+        store: Its content, if that is a whole cluster.
+        is_same_cluster: That is the backup's cluster.
+        is_foreign: It has the keys of another cluster or program.
+        serving: The API servers that use it.
+    """
+
+    store: StoreState | None = None
+    is_same_cluster: bool = False
+    is_foreign: bool = False
+    serving: Sequence[str] = ()
+    room: EtcdQuota = EtcdQuota()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreEnvironment:
+    """What a restore has found beside the two states.
+
+    Attributes:
+        majority: The refusal of `old_cluster.py` if the old cluster still has a quorum.
+        other_authority: The masters whose CA is neither the backup's nor this machine's.
+        etcd_objects: The owner's choice between etcd's objects and the backup's.
+        key_file: Where the owner can put the encryption keys that etcd's objects need.
+        fills_unused_store: The command would write Wherry's own store for a master on etcd.
+        revoked: The keys that `revocations.py` has deleted from the result, or lowered there.
+    """
+
+    majority: str = ""
+    other_authority: Sequence[str] = ()
+    etcd: TargetEtcd | None = None
+    etcd_objects: EtcdObjects | None = None
+    key_file: str = ""
+    fills_unused_store: bool = False
+    revoked: Sequence[str] = ()
