@@ -38,8 +38,11 @@ class Pod:
         return subprocess.check_output(["restic", "--no-cache", *arguments], env=environment)
 
     def __call__(
-        self, step: str, password: str = "right", **variables: str
-    ) -> copy_pods.PodOutcome:  # noqa: S107
+        self,
+        step: str,
+        password: str = "right",  # noqa: S107
+        **variables: str,
+    ) -> copy_pods.PodOutcome:
         shutil.rmtree(self.root / "tmp", ignore_errors=True)
         (self.root / "tmp").mkdir()
         (self.root / "password/once").write_text(password)
