@@ -114,6 +114,20 @@ def test_docs_rejects_an_unknown_page(page):
     assert isinstance(CliRunner().invoke(wherry, ["docs", page]).exception, ConfigError)
 
 
+@pytest.mark.parametrize(
+    ("words", "section"),
+    [
+        ("QUORUM", "emergencies#the-majority-is-lost"),
+        ("real client IP", "services#who-reaches-what"),
+    ],
+)
+def test_docs_lists_the_sections_that_mention_other_words(words, section):
+    error = str(CliRunner().invoke(wherry, ["docs", words]).exception)
+    listed = re.findall(r"\n  wherry docs (\S+)", error)
+    assert section in listed
+    assert [each for each in listed if CliRunner().invoke(wherry, ["docs", each]).exit_code] == []
+
+
 def test_a_section_ends_at_the_next_heading_of_its_level():
     section = "## It's `b`\n```\n# a comment\n```\n### c\n"
     assert docs.extract_section(f"# a\n{section}## d\n", "its-b") == section

@@ -4,6 +4,8 @@ Error messages refer to pages of the manual with this command.
 """
 
 import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator
 from typing import Annotated
 
 import click
@@ -13,6 +15,7 @@ from wherry.process.flags import Argument, Command
 from wherry.system import release
 
 _INDEX = "README"
+_MAX_SECTIONS = 10
 _ALIASES = {"recovery": "backup", "volume-backups": "backup", "../CHANGELOG": "changelog"}
 """The pages of earlier releases that are now part of another, and the links to the changelog."""
 
@@ -34,16 +37,50 @@ def command(
     """Print a page of the manual, or one section of it. Without PAGE, print the index.
 
     PAGE may be written as the manual's links have it, such as masters.md. The page
-    changelog says what to know before an upgrade.
+    changelog says what to know before an upgrade. Other words are searched for.
     """
     name, _, anchor = page.removeprefix("docs/").partition("#")
     name = _ALIASES.get(name.removesuffix(".md"), name.removesuffix(".md"))
     if name and name not in _manual_page_names():
+        if name.strip() and (sections := _search_manual(name)):
+            listed = "".join(f"\n  wherry docs {section}" for section in sections)
+            raise ConfigError(f"the manual has no page {name!r}; these mention it most:{listed}")
         raise ConfigError(
             f"the manual has no page {name!r}; it has {', '.join(_manual_page_names())}"
         )
     text = release.manual_pages()[name or _INDEX].read_text("utf-8")
     click.echo_via_pager((extract_section(text, anchor) if anchor else text).rstrip("\n"))
+
+
+def _search_manual(words: str) -> list[str]:
+    """Return PAGE or PAGE#SECTION for the sections that have `words` most often."""
+    wanted = re.compile(r"\b" + r"\s+".join(map(re.escape, words.split())), re.IGNORECASE)
+    counts: Counter[str] = Counter()
+    for name in _manual_page_names():
+        if name == "changelog":  # its headings repeat
+            continue
+        text = release.manual_pages()[name].read_text("utf-8")
+        sections: dict[str, str] = defaultdict(str)
+        section = name
+        for line, depth, anchor in _lines_with_headings(text):
+            if depth > 1:
+                section = f"{name}#{anchor}"
+            sections[section] += line
+        counts.update({each: len(wanted.findall(body)) for each, body in sections.items()})
+    return [section for section, _ in (+counts).most_common(_MAX_SECTIONS)]
+
+
+def _lines_with_headings(text: str) -> Iterator[tuple[str, int, str]]:
+    """Yield each line with its heading's depth and GitHub-style anchor; 0 and "" for other lines."""
+    in_code = False
+    for line in text.splitlines(keepends=True):
+        if line.lstrip().startswith("```"):
+            in_code = not in_code
+        if not in_code and (heading := re.match(r"(#+) (.+)", line)):
+            anchor = re.sub(r"[^\w\- ]", "", heading[2].lower()).replace(" ", "-")
+            yield line, len(heading[1]), anchor
+        else:
+            yield line, 0, ""
 
 
 def extract_section(text: str, anchor: str) -> str:
@@ -53,15 +90,12 @@ def extract_section(text: str, anchor: str) -> str:
         ConfigError: no heading has that anchor.
     """
     found: list[str] = []
-    depth, in_code = 0, False
-    for line in text.splitlines(keepends=True):
-        if line.lstrip().startswith("```"):
-            in_code = not in_code
-        if not in_code and (heading := re.match(r"(#+) (.+)", line)):
-            if depth and len(heading[1]) <= depth:
-                break
-            if re.sub(r"[^\w\- ]", "", heading[2].lower()).replace(" ", "-") == anchor:
-                depth = len(heading[1])
+    depth = 0
+    for line, line_depth, line_anchor in _lines_with_headings(text):
+        if 0 < line_depth <= depth:
+            break
+        if line_anchor == anchor:
+            depth = line_depth
         if depth:
             found.append(line)
     if not found:

@@ -64,6 +64,6 @@ def format_closing_message(
                     "pki/ca.crt, and run 'wherry join' with the new join.token."
                 )
     tasks.append(
-        f"Make a backup, since earlier ones have the old one: wherry backup FILE {data_dir}"
+        f"Make a backup, since earlier ones hold the old credential: wherry backup FILE {data_dir}"
     )
     return "\n".join((result, "Still to do:", *(f"* {task}" for task in tasks)))

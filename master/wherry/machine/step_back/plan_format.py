@@ -33,7 +33,10 @@ _SUBJECTS: Final = {
 }
 _RESOURCES: Final = {"minions/": "nodes/", "services/specs/": "services/"}
 _EXPLANATIONS: Final = {
-    (PlanEffect.UNKNOWN, PlanTopic.PRESENT): "it cannot be read, so this list may be incomplete",
+    (
+        PlanEffect.UNKNOWN,
+        PlanTopic.PRESENT,
+    ): "it is absent or unreadable, so no losses can be listed from it",
     (
         PlanEffect.UNKNOWN,
         PlanTopic.ETCD_QUOTA,

@@ -70,7 +70,7 @@ def recover_command(
     Use it only if a majority of the members is lost permanently, and stop the survivors first. It
     shows what each survivor holds and what would be lost, asks for confirmation, and replaces the
     chosen member's data directory; the old one is kept beside it. Run it again if it was
-    interrupted. The other members come back with `wherry store rejoin`.
+    interrupted. It prints how the other members come back.
     """
     if not directories:
         raise click.UsageError("--data-dir is needed: the directory of a stopped member")
