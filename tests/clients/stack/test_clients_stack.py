@@ -16,7 +16,6 @@ from wherry.api.errors import ConfigError
 from wherry.cli.stack import command
 
 BEFORE_STORAGE_CHECK = released.THIRD
-SOURCES_OF_STACK = ("master/wherry/stack", "master/wherry/cli/stack.py")
 FIRST = """
 services:
   my_db:
@@ -272,11 +271,13 @@ def test_claims_of_the_last_release_keep_their_names(deploy, hollow, namespace, 
     text = service("restart: 'no', volumes: [./data:/a, plain:/b, renamed:/c, /d, '/media:/e:ro']")
     text += f"volumes: {{plain: , renamed: {{name: {namespace}_db_data}}}}"
     write(tmp_path, {"p/compose.yaml": text})
-    write(tmp_path / "old", released.texts(BEFORE_STORAGE_CHECK, *SOURCES_OF_STACK))
-    paths = [tmp_path / "old/master", tmp_path / "old/master/wherry/cli"]
+    archive = released.archive(BEFORE_STORAGE_CHECK, tmp_path / "old.tar")
+    roots = ("proto", "master", "node", "overlay")
+    subprocess.run(["tar", "-xf", archive, "-C", tmp_path, *roots], check=True)
+    paths = [tmp_path / root for root in roots]
     subprocess.run(
         [
-            *(sys.executable, "-c", "import stack; stack.command()", "deploy", "--detach"),
+            *(sys.executable, "-m", "wherry.cli", "stack", "deploy", "--detach"),
             *("-c", tmp_path / "p/compose.yaml", "--kubeconfig", hollow.kubeconfig, namespace),
         ],
         env={"PATH": path_with_compose(), "PYTHONPATH": os.pathsep.join(map(str, paths))},

@@ -55,7 +55,7 @@ def serve(tmp_path):
 
 
 def channel(server, token="secret", user="", options=()):  # noqa: S107
-    files = server.pki.issue_tls_files(user) if user else None
+    files = server.pki.files(user) if user else None
     pair = (files.key.read_bytes(), files.cert.read_bytes()) if files else ()
     credentials = grpc.ssl_channel_credentials(server.admin.ca.read_bytes(), *pair)
     if token:

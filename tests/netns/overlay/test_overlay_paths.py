@@ -141,7 +141,7 @@ def test_the_probe_names_each_fault_and_repairs_checksums(tmp_path: Path) -> Non
                 await other.sh("nft", "delete table inet fault")
                 return found.message if found else ""
 
-            assert "allow UDP port 8472 pass" in await found_with("udp dport 8472 drop")
+            assert "allow UDP port 8472 between" in await found_with("udp dport 8472 drop")
             assert "it is down" in await found_with("ip protocol icmp drop")
             assert await found_with("udp dport 9 drop") == ""
             # A veth finishes no checksum, and its peer checks none. This rule does.
