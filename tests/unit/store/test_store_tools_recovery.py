@@ -232,7 +232,7 @@ STEPS = {
     "build_directory",
     "swap_directories",
     "put_in_place",
-    "write",
+    "add",
     "finish",
     "reset",
     "save_vote",
