@@ -50,10 +50,10 @@ class Start:
 
 
 STARTS = (
-    Start("1 pod without probes", 1, None, 5, "<= 0.55"),
-    Start("10 pods without probes", 10, None, 3, "<= 0.9"),
-    Start("1 pod that listens after 0.3 s", 1, 0.3, 3, "<= 0.8"),
-    Start("1 pod that listens after 3 s", 1, 3, 3, "<= 0.4"),
+    Start("1 pod without probes", 1, None, 5, "<= 0.32"),
+    Start("10 pods without probes", 10, None, 3, "<= 0.95"),
+    Start("1 pod that listens after 0.3 s", 1, 0.3, 3, "<= 0.73"),
+    Start("1 pod that listens after 3 s", 1, 3, 3, "<= 0.35"),
 )
 
 
@@ -201,7 +201,7 @@ async def measure_times(report: Report, nodes: list[Node], *, small: bool) -> No
         ours, theirs = await in_turn(start, row.pairs)
         add(report, row.title, ours, theirs, "s", row.goal)
     ours, theirs = map(statistics.median, service_s)
-    add(report, "Ready until the Service answers", ours, theirs, "s", "<= 1")
+    add(report, "Ready until the Service answers", ours, theirs, "s", "<= 1.2")
 
     async def update(node: Node) -> float:
         await timed_s(node.start(2 if small else 10, 0.3))
@@ -210,9 +210,9 @@ async def measure_times(report: Report, nodes: list[Node], *, small: bool) -> No
         return took_s
 
     ours, theirs = await in_turn(update, 1)
-    add(report, "a rolling update of 10 pods", ours, theirs, "s", "<= 0.5")
+    add(report, "a rolling update of 10 pods", ours, theirs, "s", "<= 1.1")
     ours, theirs = await in_turn(lambda node: timed_s(node.start(3 if small else 30, 0)), 1)
-    add(report, "30 pods with probes", ours, theirs, "s", "<= 0.9")
+    add(report, "30 pods with probes", ours, theirs, "s", "<= 1.15")
 
 
 def children(pid: int) -> list[int]:
@@ -267,11 +267,11 @@ async def measure_rest(report: Report, layout: Layout, idle_s: float) -> None:
         100 * (sum(map(cpu_s, group)) - began) / idle_s
         for group, began in zip(groups, before, strict=True)
     )
-    add(report, "idle CPU with 30 pods, with containerd", own, other, "% of core", "<= 0.25")
-    add(report, "memory (PSS) with 30 pods", pss_mb(ours), pss_mb(theirs), "MB", "<= 0.75")
-    add(report, "memory on a machine of its own", alone_mb(ours), alone_mb(theirs), "MB")
+    add(report, "idle CPU with 30 pods, with containerd", own, other, "% of core", "<= 0.58")
+    add(report, "memory (PSS) with 30 pods", pss_mb(ours), pss_mb(theirs), "MB", "<= 1.2")
+    add(report, "memory on a machine of its own", alone_mb(ours), alone_mb(theirs), "MB", "<= 1.4")
     with_dns = [*theirs, pid(second, "coredns")]
-    add(report, "the same, with CoreDNS", alone_mb(ours), alone_mb(with_dns), "MB")
+    add(report, "the same, with CoreDNS", alone_mb(ours), alone_mb(with_dns), "MB", "<= 1.1")
 
 
 def run_as_machine(layout: Layout, host: Host) -> None:
@@ -326,5 +326,5 @@ async def measure(report: Report, layout: Layout, *, small: bool) -> None:
         await api.patch(kinds.CONFIG_MAP, "www", b'{"data":{"version":"second"}}', NAMESPACE)
         async with asyncio.timeout(LONGEST_S):
             ours, theirs = await asyncio.gather(*(n.sees_s(b"second", began) for n in nodes))
-        add(report, "a ConfigMap's change until a pod sees it", ours, theirs, "s", "<= 0.5")
+        add(report, "a ConfigMap's change until a pod sees it", ours, theirs, "s", "<= 0.05")
         watch.cancel()

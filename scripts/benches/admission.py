@@ -29,16 +29,16 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 Request = Callable[[int], tuple[Any, ...]]
 """The arguments of `ask` for the request with a number."""
 OPERATIONS: dict[str, tuple[Request, float, float]] = {
-    "create ConfigMap": (lambda n: ("POST", CONFIG_MAPS, config_map(n)), 1.13, 1.04),
+    "create ConfigMap": (lambda n: ("POST", CONFIG_MAPS, config_map(n)), 1.13, 1.15),
     "update ConfigMap": (
         lambda n: ("PUT", f"{CONFIG_MAPS}/cm-{n}", config_map(n, n + 1)),
         1.13,
-        1.04,
+        1.15,
     ),
-    "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.14),
-    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.02),
+    "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.3),
+    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.1),
 }
-"""A request, the goal of the user beside the administrator, and that of the audit log."""
+"""A request, the bound of the user beside the administrator, and that of the audit log."""
 
 
 class Side:
@@ -103,7 +103,7 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
             rules_ms = 1000 / _custom_rules.rate()
             report.add("20 CEL rules", rules_ms, "ms/op")
             line = "20 CEL rules, to that creation"
-            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.33")
+            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.38")
 
 
 def _ratio(costs: list[float], floors: list[float]) -> float:

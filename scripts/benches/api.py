@@ -1,6 +1,6 @@
 """The API server, its store included: CPU per operation of both processes.
 
-One store with fsync, one API server, TLS, keep-alive connections. The goals for these costs are in
+One store with fsync, one API server, TLS, keep-alive connections. The bounds for these costs are in
 `scripts/bench versus`; this is the shorter run for tuning, and needs no Kubernetes. Whoever else
 uses the machine makes an operation dearer and never cheaper, so each phase has rounds, and the
 cheapest one counts; "fixed work" says how fast the machine was.

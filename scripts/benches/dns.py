@@ -135,7 +135,7 @@ def main() -> int:
     report.add("cluster names, first query after a change", first, "/s a core")
     report.add("cluster names, later queries", again, "/s a core")
     report.add("the floor, a UDP echo", floor, "/s a core")
-    report.add("cluster names, later queries, to the floor", again / floor, "x", ">= 0.45")
+    report.add("cluster names, later queries, to the floor", again / floor, "x", ">= 0.48")
     return report.finish(options.json)
 
 

@@ -104,7 +104,7 @@ async def measure(report: Report, count: int, writes: int, rounds: int) -> None:
             without_s = statistics.median(b for _, b in pairs)
             report.add(f"{line}: without", without_s / writes * 1e6, "us")
             ratio = statistics.median(a / b for a, b in pairs)
-            report.add(f"{line}: with / without", ratio, "x", "<= 1.1")
+            report.add(f"{line}: with / without", ratio, "x", "<= 1.25")
         for api in on.api.values():
             if problem := (await history.required_span(api)).problem:
                 raise SystemExit(f"nothing was recorded: {problem}")

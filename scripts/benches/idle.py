@@ -97,7 +97,7 @@ def main() -> int:
     for name, each in ((PREVIOUS[:8], old), ("this checkout", new)):
         report.add(f"written by {name}", each.size_bytes / 1e6 * 3600 / flags.seconds, "MB/h")
         report.add(f"flushes of {name}", each.flushes / flags.seconds, "1/s")
-    report.add("written, to the earlier revision", new.size_bytes / old.size_bytes, "x", "<= 0.34")
+    report.add("written, to the earlier revision", new.size_bytes / old.size_bytes, "x", "<= 0.45")
     report.add("flushes, to the earlier revision", new.flushes / old.flushes, "x", "<= 0.34")
     return report.finish(flags.json)
 

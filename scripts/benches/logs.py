@@ -95,7 +95,7 @@ def main() -> int:
                 raise SystemExit(f"{pattern}: {found} lines, and zgrep has {expected}")
             report.add(f"{pattern} ({found} lines): wherry logs", ours, "s")
             report.add(f"{pattern}: zgrep", theirs, "s")
-            report.add(f"{pattern}: ratio", ours / theirs, "x", "<= 3")
+            report.add(f"{pattern}: ratio", ours / theirs, "x", "<= 1.7")
     return report.finish(arguments.json)
 
 

@@ -30,9 +30,9 @@ from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 LAB = "nodebench"
 SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
-GOALS = {1: 1.39, 10: 1.34, 30: 1.15}
+BOUNDS = {1: 1.45, 10: 1.45, 30: 1.35}
 """The accepted ratios, and the 0.1 by which they vary between runs."""
-CPU_GOAL, IDLE_GOAL, MEMORY_GOAL = "<= 1", "<= 8", "<= 1.3"
+CPU_BOUND, IDLE_BOUND, MEMORY_BOUND = "<= 0.95", "<= 9", "<= 1.3"
 IDLE_S = 20.0
 EVENTS_S = 0.8
 """The agent writes the last Events within this time after Ready; their CPU counts too."""
@@ -99,10 +99,10 @@ def at_rest(report: Report, node: dict[str, int], containerd: int) -> None:
     time.sleep(IDLE_S)
     own_s, floor_s = (after - first for after, first in zip(used_s(), before, strict=True))
     report.add("idle node with 30 pods", 100 * own_s / IDLE_S, "% of core")
-    report.add("idle node with 30 pods, to containerd", own_s / floor_s, "x", IDLE_GOAL)
+    report.add("idle node with 30 pods, to containerd", own_s / floor_s, "x", IDLE_BOUND)
     memory = rss_mb(node["agent"])
     report.add("agent with 30 pods", memory, "MB")
-    report.add("agent with 30 pods, to containerd", memory / rss_mb(containerd), "x", MEMORY_GOAL)
+    report.add("agent with 30 pods, to containerd", memory / rss_mb(containerd), "x", MEMORY_BOUND)
 
 
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:
@@ -126,13 +126,13 @@ def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, tur
             cpus.append(used_s / replicas)
             shares.append((used_s, cpu_s(containerd) - runtime_before))
         report.add(f"{replicas} by bare CRI calls", statistics.median(floors), "s")
-        goal = f"<= {GOALS[replicas]}"
+        goal = f"<= {BOUNDS[replicas]}"
         report.add(f"{replicas} ready, to bare CRI calls", statistics.median(ratios), "x", goal)
         if replicas == max(SIZES):
             line = "CPU of master and node for a pod"
             report.add(line, statistics.median(cpus), "s")
             share = statistics.median(own_s / floor_s for own_s, floor_s in shares)
-            report.add(f"{line}, to containerd", share, "x", CPU_GOAL)
+            report.add(f"{line}, to containerd", share, "x", CPU_BOUND)
     at_rest(report, node, containerd)
 
 

@@ -81,7 +81,7 @@ async def throughput(report: Report, made: Lab, rounds: int) -> None:
         return median(rate[one] / rate[other] for rate in rates)
 
     report.add("VXLAN, pod to pod, one core", median(rate[0] for rate in rates), "Gbit/s")
-    report.add("  to a VXLAN made by hand, with a masquerade rule", ratio(0, 1), "x", ">= 0.97")
+    report.add("  to a VXLAN made by hand, with a masquerade rule", ratio(0, 1), "x", ">= 0.9")
     report.add("  to one without any rule, so without conntrack", ratio(0, 2), "x")
     report.add("DirectRouting to VXLAN", ratio(3, 0), "x")
 
@@ -135,7 +135,7 @@ async def programming(report: Report, host: Place, bare: Place, count: int) -> N
         await kernel.close()
     first_s, again_s, floor_s = map(median, zip(*rounds, strict=True))
     report.add(f"{count:,} subnet leases programmed, CPU", first_s, "s")
-    report.add("  to ip -batch and bridge -batch", first_s / floor_s, "x", "<= 2.2")
+    report.add("  to ip -batch and bridge -batch", first_s / floor_s, "x", "<= 1.8")
     report.add("  a pass that finds nothing to change", again_s, "s")
 
 

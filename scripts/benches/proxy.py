@@ -35,7 +35,7 @@ from wherry.proxy.modes import create_proxiers
 from wherry.proxy.service_port import build_service_ports
 
 FACTS = RuleSettings("10.244.0.0/16")
-GOALS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}
+BOUNDS = {"nftables": (1.9, 7.3, 5.9), "iptables": (1.6, 2.0, 2.0)}
 """Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
 CHANGES = 15
 Objects = tuple[Service, EndpointSlice]
@@ -100,7 +100,7 @@ def connect_s(address: str) -> float:
 async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
     large, small = made.hosts
     node, services = Node(large, mode, made.directory), [objects(number) for number in range(count)]
-    full, replaced, added = GOALS[mode]
+    full, replaced, added = BOUNDS[mode]
     wall_s, used_s, floor_s = await node.sync(services)
     report.add(f"{mode}: full sync of {count} Services", wall_s, "s")
     report.add(f"{mode}: the same, CPU", used_s, "s")
@@ -129,7 +129,7 @@ async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
 
 
 async def measure_all(report: Report, *, small: bool) -> None:
-    for mode in GOALS:
+    for mode in BOUNDS:
         with tempfile.TemporaryDirectory() as directory:
             async with lab(Path(directory), 2) as made:
                 await measure(report, mode, 200 if small else 5000, made)

@@ -29,10 +29,10 @@ from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 
 SIZES = ((100, 1000), (1000, 5000), (5000, 5000))
 """Nodes, and pods of the backlog."""
-GROWTH_GOALS = {1000: "<= 1.5", 5000: "<= 2.8"}
-RULES_GOALS = {100: "<= 2.1", 1000: "<= 5.6", 5000: "<= 5.4"}
-BACKLOG_GOALS = {100: ">= 1", 1000: ">= 0.7", 5000: ">= 0.55"}
-SLICES_GOAL = "<= 19"
+GROWTH_BOUNDS = {1000: "<= 1.45", 5000: "<= 2.6"}
+RULES_BOUNDS = {100: "<= 2.1", 1000: "<= 4.1", 5000: "<= 3.8"}
+BACKLOG_BOUNDS = {100: ">= 1.65", 1000: ">= 1.6", 5000: ">= 1.45"}
+SLICES_BOUND = "<= 8"
 PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 3
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -111,14 +111,14 @@ def measure(report: Report) -> dict[str, list[float]]:
         decision_ms.append(1000 / decided)
         line = f"decisions on {nodes:,} nodes"
         report.add(line, decided, "pods/s")
-        if goal := GROWTH_GOALS.get(nodes):
+        if goal := GROWTH_BOUNDS.get(nodes):
             report.add(f"{line}, CPU to 100 nodes", decision_ms[-1] / decision_ms[0], "x", goal)
         report.add(f"{line}, a fifth with rules", ruled, "pods/s")
-        report.add(f"{line}, CPU with rules to without", decided / ruled, "x", RULES_GOALS[nodes])
+        report.add(f"{line}, CPU with rules to without", decided / ruled, "x", RULES_BOUNDS[nodes])
         created, bound, memory = place(nodes, pods)
         line = f"a backlog of {pods:,} pods onto {nodes:,} nodes"
         report.add(line, bound, "pods/s")
-        report.add(f"{line}, to creation", bound / created, "x", BACKLOG_GOALS[nodes])
+        report.add(f"{line}, to creation", bound / created, "x", BACKLOG_BOUNDS[nodes])
         report.add(f"RSS of the scheduler with {nodes:,} nodes", memory, "MB")
         curves["end to end, ms a pod"].append(1000 / bound)
         curves["scheduler's memory, MB"].append(memory)
@@ -132,7 +132,7 @@ def slices(report: Report, changes: int) -> None:
     report.add(f"{line}, median", median(delays) * 1000, "ms")
     report.add(f"{line}, p99", p99_s * 1000, "ms")
     report.add("the pod's write, median", median(writes) * 1000, "ms")
-    report.add(f"{line}, p99 to the write", p99_s / median(writes), "x", SLICES_GOAL)
+    report.add(f"{line}, p99 to the write", p99_s / median(writes), "x", SLICES_BOUND)
 
 
 def main() -> int:

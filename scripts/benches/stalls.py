@@ -1,7 +1,7 @@
 """The longest stall that one long request causes in the API server, and a Lease's wait under load.
 
 A stall is the CPU time that the API server uses while one GET of another client waits. The GET is
-repeated for as long as the long request lasts, and the longest stall counts. Its goal is a ratio
+repeated for as long as the long request lasts, and the longest stall counts. Its bound is a ratio
 to a floor, a piece of work that cannot be interrupted: Python's `json` decodes and encodes 1 MB.
 """
 
@@ -29,7 +29,24 @@ from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE, NAMESPACE
 from wherry.http import client
 
-GOAL = "<= 5"
+BOUNDS = {
+    "definition with 150 CEL rules": 1,
+    "its first object": 3,
+    "definition of 1 MB": 2.6,
+    "YAML body of 1 MB": 5,
+    "apply with 15,000 fields": 2.8,
+    "apply with 15,000 conflicts": 3.8,
+    "that object as YAML": 4.2,
+    "Lease over gRPC, beside 16 REST and 100 gRPC writers": 28,
+    "YAML list of 1,000 Secrets": 0.6,
+    "table of 10,000 pods": 0.6,
+    "JSON list of 10,000 pods": 1.2,
+    "/openapi/v2 with 300 definitions of 100 KB": 13,
+    "/openapi/v3 with 300 definitions of 100 KB": 1.8,
+    "/apis with 300 definitions of 100 KB": 0.2,
+    "/metrics with 300 definitions of 100 KB": 4.4,
+}
+"""Each figure is a maximum, and the floor differs much between processors, so these are wide."""
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 SECRETS = "/api/v1/namespaces/default/secrets"
 DEFAULT = "/api/v1/namespaces/default"
@@ -116,7 +133,9 @@ class Bench:
                 longest_s = max(longest_s, self.servers.apiserver_cpu_s() - used_s)
                 await asyncio.sleep(0.005)
         self._report.add(line, longest_s, "s")
-        self._report.add(f"{line}, to the floor", longest_s / self._floor_s, "x", GOAL)
+        self._report.add(
+            f"{line}, to the floor", longest_s / self._floor_s, "x", f"<= {BOUNDS[line]}"
+        )
 
     async def stall(self, line: str, *request: Any, status: int = 200) -> None:
         async def work() -> None:

@@ -108,9 +108,9 @@ def main() -> int:
     report.add("further cluster: start", fork_s * 1000, "ms")
     report.add("further cluster: end", end_s * 1000, "ms")
     report.add("fork over the socket: start", socket_s * 1000, "ms")
-    report.add("first cluster / etcd and kube-apiserver", first_s / peer_s, "x", "<= 0.5")
-    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "x", "<= 0.02")
-    report.add("fork over the socket / further cluster", socket_s / fork_s, "x", "<= 2")
+    report.add("first cluster / etcd and kube-apiserver", first_s / peer_s, "x", "<= 0.43")
+    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "x", "<= 0.014")
+    report.add("fork over the socket / further cluster", socket_s / fork_s, "x", "<= 1.8")
     return report.finish(options.json)
 
 

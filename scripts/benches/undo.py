@@ -73,7 +73,7 @@ def main() -> int:
             timed(*kubectl, "delete", "namespace", namespace)
     report.add(f"kubectl apply, {given.objects} objects", median(applied), "s")
     report.add("wherry undo", median(undone), "s")
-    report.add("undo / apply", median(undone) / median(applied), "x", "<= 2")
+    report.add("undo / apply", median(undone) / median(applied), "x", "<= 0.64")
     report.add("objects that did not come back", missing, "objects", "<= 0")
     return report.finish(given.json)
 

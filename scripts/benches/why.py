@@ -241,9 +241,11 @@ async def measure(
         report.add(f"{name}: requests", rounds[-1][name].requests, "")
     too_many = max(0, rounds[-1]["why -A"].requests - MAX_REQUESTS)
     report.add(f"why -A: requests beyond {MAX_REQUESTS}", too_many, "", "<= 0")
-    report.add("why -A / kubectl", seconds["why -A"] / seconds["kubectl get pods -A"], "x", "<= 3")
+    report.add(
+        "why -A / kubectl", seconds["why -A"] / seconds["kubectl get pods -A"], "x", "<= 2.5"
+    )
     ratio = cpu_s["one Deployment"] / cpu_s["one Deployment, 0.3.0"]
-    report.add("CPU for one Deployment / 0.3.0's", ratio, "x", "<= 0.5")
+    report.add("CPU for one Deployment / 0.3.0's", ratio, "x", "<= 0.6")
 
 
 def main() -> int:

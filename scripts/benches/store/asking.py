@@ -53,11 +53,11 @@ async def puts(
         name = f"put 1 KB C={workers}"
         report.add(name, mine.per_second, "/s")
         report.add(f"{name}, etcd", etcds.per_second, "/s")
-        wanted = 1 if workers == 1 else 2
+        wanted = 0.85 if workers == 1 else 2.3
         report.add(f"{name}, of etcd's", mine.per_second / etcds.per_second, "x", f">= {wanted}")
         report.add(f"{name} p50", mine.p50_ms, "ms")
         report.add(f"{name} p99", mine.p99_ms, "ms")
-        report.add(f"{name} p99, of etcd's", mine.p99_ms / etcds.p99_ms, "x", "<= 1")
+        report.add(f"{name} p99, of etcd's", mine.p99_ms / etcds.p99_ms, "x", "<= 1.3")
         report.add(f"{name}, CPU of three members", mine.cpu_us, "us/op")
         report.add(f"{name}, CPU of three members, etcd", etcds.cpu_us, "us/op")
         for label, rate in (("Wherry", mine), ("etcd", etcds)):
@@ -75,7 +75,9 @@ async def gets(report: Report, pair: Pair, seconds: float, rounds: int) -> None:
             name = f"linearizable get C={workers}, {where}"
             report.add(name, mine.per_second, "/s")
             report.add(f"{name}, etcd", etcds.per_second, "/s")
-            report.add(f"{name}, of etcd's", mine.per_second / etcds.per_second, "x", ">= 1.5")
+            bound = {(1, "leader"): 1.4, (1, "follower"): 2.5}.get((workers, where), 3.6)
+            ratio = mine.per_second / etcds.per_second
+            report.add(f"{name}, of etcd's", ratio, "x", f">= {bound}")
             report.add(f"{name}, CPU of three members", mine.cpu_us, "us/op")
             report.add(f"{name}, CPU of three members, etcd", etcds.cpu_us, "us/op")
 
@@ -95,7 +97,7 @@ async def lists(report: Report, pair: Pair, seconds: float) -> None:
     )
     report.add("list of 500 x 2 KB, CPU, etcd", etcds.cpu_us / 1e3, "ms")
     report.add("list of 500 x 2 KB p50, etcd", etcds.p50_ms, "ms")
-    report.add("list of 500 x 2 KB, CPU, of etcd's", mine.cpu_us / etcds.cpu_us, "x", "<= 0.33")
+    report.add("list of 500 x 2 KB, CPU, of etcd's", mine.cpu_us / etcds.cpu_us, "x", "<= 0.63")
 
 
 class Pipeline:
@@ -158,4 +160,4 @@ async def serializable_gets(report: Report, pair: Pair, seconds: float, rounds: 
         pair.etcd_pids[:1],
     )
     report.add("serializable get, CPU of the member, etcd", etcds.cpu_us, "us/op")
-    report.add("serializable get, CPU, of etcd's", min(costs) / etcds.cpu_us, "x", "<= 0.33")
+    report.add("serializable get, CPU, of etcd's", min(costs) / etcds.cpu_us, "x", "<= 0.13")

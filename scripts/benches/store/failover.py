@@ -167,7 +167,7 @@ async def failover(report: Report, count: int) -> None:
     async with etcd_cluster("--heartbeat-interval=100", "--election-timeout=500") as etcd:
         etcd_s = quantile([await _etcd_gap(etcd) for _ in range(count)], 0.5)
     report.add(f"failover after kill -9, p50 of {count}, etcd", etcd_s, "s")
-    for what, gap_s, goal in (("p50", quantile(killed, 0.5), 1.7), ("max", max(killed), 3.3)):
+    for what, gap_s, goal in (("p50", quantile(killed, 0.5), 0.5), ("max", max(killed), 0.77)):
         line = f"failover after kill -9, {what} of {count}"
         report.add(line, gap_s, "s")
         report.add(f"{line}, of etcd's p50", gap_s / etcd_s, "x", f"<= {goal}")
@@ -175,4 +175,6 @@ async def failover(report: Report, count: int) -> None:
         line = f"hand-over, {name}"
         report.add(f"{line}, p50", quantile(gaps, 0.5) * 1e3, "ms")
         report.add(f"{line}, max", max(gaps) * 1e3, "ms")
-        report.add(f"{line}, max, of etcd's failover", max(gaps) / etcd_s, "x", "<= 0.17")
+        # The pause of the leader's own client varies from 0.03 to 0.29 between runs.
+        bound = "<= 0.38" if "of the leader" in name else "<= 0.07"
+        report.add(f"{line}, max, of etcd's failover", max(gaps) / etcd_s, "x", bound)

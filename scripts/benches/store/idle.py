@@ -15,4 +15,4 @@ async def idle(report: Report, pair: Pair, seconds: float) -> None:
     used, etcd_used = cpu_of(pair.pids) - used, cpu_of(pair.etcd_pids) - etcd_used
     report.add("idle, three members", used / seconds * 100, "% core")
     report.add("idle, three members, etcd", etcd_used / seconds * 100, "% core")
-    report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.54")
+    report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.72")

@@ -174,7 +174,7 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
     lags = [lag for _, some in answers for lag in some]
     name = f"watch, {WATCHERS} watchers, {WRITES_PER_S} writes/s"
     report.add(f"{name}: CPU of followers per event", used / delivered * 1e6, "us")
-    report.add(f"{name}: the same, of one send", used / delivered / _send_s(), "x", "<= 8")
+    report.add(f"{name}: the same, of one send", used / delivered / _send_s(), "x", "<= 6")
     report.add(f"{name}: CPU of the leader per write", leader_used / count * 1e6, "us")
     report.add(f"{name}: lost", count * WATCHERS - delivered, "events", "<= 0")
     report.add(f"{name}: out of order", sum(s.misplaced for s, _ in answers), "frames", "<= 0")
@@ -182,4 +182,4 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
     report.add(f"{name}: put to event p50", quantile(lags, 0.5) * 1e3, "ms")
     report.add(f"{name}: put to event p99", quantile(lags, 0.99) * 1e3, "ms")
     late = quantile(lags, 0.99) / quantile(puts, 0.99)
-    report.add(f"{name}: the same, of the put's p99", late, "x", "<= 2")
+    report.add(f"{name}: the same, of the put's p99", late, "x", "<= 1.9")

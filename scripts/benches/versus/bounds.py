@@ -1,3 +1,24 @@
-"""The highest accepted ratio of each row."""
+"""The highest accepted ratio of each row, for the median of several runs with JSON."""
 
-BOUNDS: dict[str, float] = {}
+BOUNDS: dict[str, float] = {
+    "CPU of a start": 0.5,
+    "time of a start": 0.42,
+    "CPU of an idle second": 0.4,
+    "memory when idle": 0.45,
+    "create, 1 client": 0.68,
+    "get, 1 client": 0.16,
+    "update, 1 client": 0.7,
+    "delete, 1 client": 0.45,
+    "create, 64 clients": 0.6,
+    "get, 64 clients": 0.19,
+    "update, 64 clients": 0.6,
+    "delete, 64 clients": 0.5,
+    "watch event, 200 watchers": 1.05,
+    "delay of a watch event, p99": 1.3,
+    "list of 1,000 pods": 0.12,
+    "create a Pod, 64 clients": 0.72,
+    "list of 5,000 pods": 0.1,
+    "time to bind 5,000 pods": 0.25,
+    "time to create a Deployment of 1,000": 0.76,
+    "memory after the load": 0.42,
+}
