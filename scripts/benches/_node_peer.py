@@ -51,7 +51,7 @@ class Start:
 
 STARTS = (
     Start("1 pod without probes", 1, None, 5, "<= 0.32"),
-    Start("10 pods without probes", 10, None, 3, "<= 0.95"),
+    Start("10 pods without probes", 10, None, 3, "<= 0.9"),
     Start("1 pod that listens after 0.3 s", 1, 0.3, 3, "<= 0.73"),
     Start("1 pod that listens after 3 s", 1, 3, 3, "<= 0.35"),
 )

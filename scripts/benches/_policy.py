@@ -57,7 +57,7 @@ async def measure(report: Report, *, small: bool) -> None:
                 raise SystemExit("the policies are not in force")
             with_s, without_s = await _medians(pairs, rounds)
     report.add("a connection without policies", without_s * 1e6, "us")
-    report.add(f"a connection with {count:,} policy rules", with_s / without_s, "x", "<= 1.1")
+    report.add(f"a connection with {count:,} policy rules", with_s / without_s, "x", "<= 1.05")
 
 
 def _snapshot(count: int, client: str, server: str) -> PolicySnapshot:

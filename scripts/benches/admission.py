@@ -36,7 +36,7 @@ OPERATIONS: dict[str, tuple[Request, float, float]] = {
         1.15,
     ),
     "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.3),
-    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.1),
+    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.02),
 }
 """A request, the bound of the user beside the administrator, and that of the audit log."""
 
@@ -103,7 +103,7 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
             rules_ms = 1000 / _custom_rules.rate()
             report.add("20 CEL rules", rules_ms, "ms/op")
             line = "20 CEL rules, to that creation"
-            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.38")
+            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.33")
 
 
 def _ratio(costs: list[float], floors: list[float]) -> float:

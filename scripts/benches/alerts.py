@@ -93,7 +93,7 @@ def measure_home(report: Report, kubeconfig: Path) -> None:
             ours.append(time.perf_counter() - between)
     report.add("kubectl get pods -A", median(theirs), "s")
     report.add("Home", median(ours), "s")
-    report.add("Home / kubectl", median(ours) / median(theirs), "x", "<= 1.05")
+    report.add("Home / kubectl", median(ours) / median(theirs), "x", "<= 1")
 
 
 def measure_alerts(report: Report, client: Client, pids: dict[str, int], seconds: float) -> None:
@@ -117,7 +117,7 @@ def measure_alerts(report: Report, client: Client, pids: dict[str, int], seconds
     report.add("idle master with alerts", 100 * with_alerts, "% of a core")
     report.add("one explanation of the cluster", look_s, "s of CPU")
     report.add("memory of the add-on", rss_mb(alerts), "MB")
-    report.add("what alerts add", with_alerts / without - 1, "x", "<= 0.13")
+    report.add("what alerts add", with_alerts / without - 1, "x", "<= 0.1")
 
 
 def main() -> int:

@@ -130,7 +130,7 @@ async def measure_requests(report: Report, directory: Path, requests: int, round
         report.add(
             f"CPU of a request, {title}", statistics.median(c[side] for c in costs) * 1e6, "us"
         )
-    report.add("sidecars / by hand", statistics.median(a / b for a, b in costs), "x", "<= 1.2")
+    report.add("sidecars / by hand", statistics.median(a / b for a, b in costs), "x", "<= 1.15")
     report.add("a sidecar's resident memory", memory, "MB")
 
 
@@ -208,7 +208,7 @@ def measure_changes(report: Report, few: int, many: int) -> None:
     for title, rows in costs.items():
         with_few, with_many, sent = map(statistics.median, zip(*rows, strict=True))
         report.add(f"{title}: CPU with {many} Services ({sent:.0f} bytes)", with_many * 1e3, "ms")
-        report.add(f"{title}: {many} / {few} Services", with_many / with_few, "x", "<= 2.3")
+        report.add(f"{title}: {many} / {few} Services", with_many / with_few, "x", "<= 2")
     for_all = large.change(objects.obj("PeerAuthentication", "default", "mtls: {mode: PERMISSIVE}"))
     report.add(f"a policy for all {2 * many} pods: CPU", for_all[0], "s")
 

@@ -35,7 +35,7 @@ from wherry.proxy.modes import create_proxiers
 from wherry.proxy.service_port import build_service_ports
 
 FACTS = RuleSettings("10.244.0.0/16")
-BOUNDS = {"nftables": (1.9, 7.3, 5.9), "iptables": (1.6, 2.0, 2.0)}
+BOUNDS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}
 """Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
 CHANGES = 15
 Objects = tuple[Service, EndpointSlice]

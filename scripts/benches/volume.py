@@ -96,7 +96,7 @@ def main() -> int:
         for verb, (seconds, _) in runs.items():
             report.add(f"wherry volume {verb}", seconds, "s")
         report.add("tar over TLS", tar_s, "s")
-        report.add("move: ratio", runs["move"][0] / tar_s, "x", "<= 1.8")
+        report.add("move: ratio", runs["move"][0] / tar_s, "x", "<= 1.5")
         for process, mb in peaks[1].items():
             report.add(f"peak memory, {process}", mb, "MB")
             report.add("  ratio to a tenth of the size", mb / peaks[0][process], "x", "<= 1.25")

@@ -53,7 +53,7 @@ async def puts(
         name = f"put 1 KB C={workers}"
         report.add(name, mine.per_second, "/s")
         report.add(f"{name}, etcd", etcds.per_second, "/s")
-        wanted = 0.85 if workers == 1 else 2.3
+        wanted = 1 if workers == 1 else 2.3
         report.add(f"{name}, of etcd's", mine.per_second / etcds.per_second, "x", f">= {wanted}")
         report.add(f"{name} p50", mine.p50_ms, "ms")
         report.add(f"{name} p99", mine.p99_ms, "ms")
@@ -75,7 +75,7 @@ async def gets(report: Report, pair: Pair, seconds: float, rounds: int) -> None:
             name = f"linearizable get C={workers}, {where}"
             report.add(name, mine.per_second, "/s")
             report.add(f"{name}, etcd", etcds.per_second, "/s")
-            bound = {(1, "leader"): 1.4, (1, "follower"): 2.5}.get((workers, where), 3.6)
+            bound = {(1, "leader"): 1.5, (1, "follower"): 2.5}.get((workers, where), 3.6)
             ratio = mine.per_second / etcds.per_second
             report.add(f"{name}, of etcd's", ratio, "x", f">= {bound}")
             report.add(f"{name}, CPU of three members", mine.cpu_us, "us/op")

@@ -122,6 +122,9 @@ def main() -> int:
         print(f"run {number} of {runs}", flush=True)
         run(table, size, administrator=options.administrator, kubernetes_first=number % 2 == 0)
     table.report_medians(BOUNDS)
+    if size is WHOLE:
+        for name in sorted(BOUNDS.keys() - table.rows.keys()):
+            table.add_failure(name, "no run has this row")
     if options.plot:
         from versus.plot import draw  # half a second, only if asked
 
