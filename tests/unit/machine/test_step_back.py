@@ -132,6 +132,15 @@ def test_plan_lists_changes_to_the_machines_files(present, result, line):
     assert lines_of(plan) == [line]
 
 
+def test_plan_tells_the_retired_ca_from_the_current_one():
+    present = ClusterState(store=store_of({}), credentials={"2": "ca"}, retired={"1": "ca"})
+    plan = plan_step_back(present, replace(present, credentials={"1": "ca"}, retired={}))
+    assert format_plan(plan)[1:] == [
+        "  access returns: credential ca; the one from before a rotation works again",
+        "  lost: credential ca; the current one stops working",
+    ]
+
+
 def test_long_plan_lists_are_truncated_except_for_restored_access():
     pods, roles = ({f"{kind}/a/{n}": stored() for n in range(30)} for kind in ("pods", "roles"))
     text = "\n".join(format_plan(plan_restore(roles, pods), whole=False))

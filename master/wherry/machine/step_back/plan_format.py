@@ -46,6 +46,8 @@ _EXPLANATIONS: Final = {
         PlanEffect.ACCESS_RETURNS,
         PlanTopic.ENCRYPTION_KEY,
     ): "new objects are encrypted with it again",
+    (PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL): "the one from before a rotation works again",
+    (PlanEffect.LOST, PlanTopic.CREDENTIAL): "the current one stops working",
     (PlanEffect.UNDELETED, PlanTopic.VOLUME): "the PVC is restored, but not its deleted files",
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
