@@ -9,7 +9,7 @@ from prometheus_client import Gauge
 from wherry.store.replica import Replica
 
 _GAUGES: Final[tuple[tuple[str, str, Callable[[Replica], float]], ...]] = (
-    ("etcd_server_has_leader", "1 if a leader is known.", lambda r: r.node.leader is not None),
+    ("etcd_server_has_leader", "1 if a leader is known.", lambda r: bool(r.node.active_leader)),
     ("etcd_server_is_leader", "1 if this member is the leader.", lambda r: r.node.is_leader),
     ("etcd_server_proposals_committed_total", "Committed entries.", lambda r: r.node.commit_index),
     ("etcd_server_proposals_applied_total", "Applied entries.", lambda r: r.node.applied_index),

@@ -190,7 +190,7 @@ class Replica:
             return None
         if self.node.leader is None and self.node.has_fresh_disk:
             return "no leader yet: a new cluster needs all its members, once"
-        return "no leader" if self.node.leader is None else "catching up with the leader"
+        return "no leader" if self.node.active_leader is None else "catching up with the leader"
 
     def catching_up_problem(self) -> str | None:
         """Return a message naming the members that are catching up and have no full vote yet.
@@ -318,7 +318,7 @@ class Replica:
             number,
             self.config.name,
             self.config.cluster,
-            node.leader or "",
+            node.active_leader or "",
             sorted(one.key for one in self.members()),
             node.term,
             node.commit_index,

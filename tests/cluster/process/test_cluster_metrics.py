@@ -78,5 +78,5 @@ def test_documented_prometheus_scrape_configuration_works() -> None:
 
         for master in ("master-2", "master-3"):
             lab("kill", master, "store")
-        until(lambda: values("etcd_server_has_leader") == [0], "the lost majority")
+        until(lambda: values("etcd_server_has_leader") == [0], "the lost quorum")
         until(lambda: values('wherry_process_ready{process="store"}') == [0] * 3, "the dead stores")

@@ -200,7 +200,7 @@ def _voter_rows(
 
 
 def _has_leader(voting: Sequence[MasterStatus]) -> bool:
-    # A follower keeps the name of a leader that it has lost, so only the leader's own word counts.
+    # A follower of 0.3.0 or earlier still names a lost leader, so only the leader's word counts.
     return any(one.leader in (one.name, None) for one in voting)
 
 

@@ -209,11 +209,19 @@ class RaftCore(SyncObjMember, Generic[R]):
     # ---- for the replica
 
     @property
+    def active_leader(self) -> str | None:
+        """Return the leader's name, unless it has fallen silent or closed its connection.
+
+        `leader` changes only with the term, and pre-vote keeps the term while there is no quorum.
+        """
+        in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
+        return self.leader if self.is_leader or in_touch else None
+
+    @property
     def is_settled(self) -> bool:
         """Whether this member has a leader and has applied a commit index of the current term."""
-        in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
         return (
-            (self.is_leader or (self.leader is not None and in_touch))
+            self.active_leader is not None
             and self.applied >= self.commit_index
             and self._wal.term_at(self.commit_index) == self.term
         )

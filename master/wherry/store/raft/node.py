@@ -114,6 +114,11 @@ class RaftNode(Generic[R]):
         return self._core.leader if self._core else None
 
     @property
+    def active_leader(self) -> str | None:
+        """Return `leader` while this member hears from it; statuses and metrics report this."""
+        return self._core.active_leader if self._core else None
+
+    @property
     def is_leader(self) -> bool:
         """Whether this member believes that it leads."""
         return self._core is not None and self._core.is_leader

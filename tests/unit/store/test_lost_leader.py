@@ -1,0 +1,39 @@
+"""What a member reports after it has lost its leader."""
+
+from random import Random
+
+import pytest
+
+from support.store.world import StoreWorld
+from support.virtual_loop import run
+from support.waiting import eventually
+from wherry.store import metrics
+
+HAS_LEADER = next(read for name, _, read in metrics._GAUGES if name == "etcd_server_has_leader")
+
+
+@pytest.mark.parametrize("power", [False, True], ids=["killed", "powered off"])
+@pytest.mark.parametrize("was_leader", [False, True], ids=["follower", "leader"])
+def test_member_without_a_quorum_reports_no_leader(was_leader, power):
+    async def main():
+        world = StoreWorld(("m1", "m2", "m3"), Random(1))
+        world.start_all()
+        await eventually(lambda: all(one.ready for one in world.replicas.values()))
+        survivor = next(one for one in world.replicas.values() if one.node.is_leader == was_leader)
+
+        def report():
+            return HAS_LEADER(survivor), survivor.status().leader, survivor.why_not_ready()
+
+        assert report() == (1, world.leader(), None)
+        lost = [name for name in world.names if name != survivor.config.name]
+        for name in lost:
+            await world.kill(name, power=power)
+        await eventually(lambda: not survivor.ready, within_s=5)
+        assert report() == (0, "", "no leader")
+
+        world.start(lost[0])
+        await eventually(lambda: survivor.ready)
+        assert report() == (1, world.leader(), None)
+        await world.stop()
+
+    run(main())
