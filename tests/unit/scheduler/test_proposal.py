@@ -132,6 +132,21 @@ def answer(cache: SchedulerCache, info: PodInfo) -> tuple[dict[str, str], list[s
             id="a misspelt label",
         ),
         pytest.param(
+            [
+                node("a", labels={"rack": "rack-1"}, unschedulable=True),
+                node("b", labels={"rack": "rack-2"}),
+            ],
+            {},
+            pod("p", nodeSelector={"rack": "rack-1"}),
+            "node is cordoned",
+            [
+                "uncordon node a -> a",
+                "provide a node like b with the label rack=rack-1 -> b",
+                "add a node like a -> ",
+            ],
+            id="a label that a node has is not misspelt",
+        ),
+        pytest.param(
             [node("a", labels={"disk": "hdd"})],
             {},
             pod("p", nodeSelector={"disk": "nvme"}),

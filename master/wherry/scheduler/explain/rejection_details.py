@@ -180,11 +180,13 @@ def _node_affinity_obstacles(
 def _propose_label_change(
     wanted: LabelSelectorRequirement, node: str, cluster: ClusterView
 ) -> ProposedChange:
-    """Propose a similar existing label value for `nodeSelector`, or else to label `node`."""
+    """Propose a similar existing label value for `nodeSelector`, or else to label `node`.
+
+    A value that some node has is not misspelt, however close `node-2` is to `node-5`.
+    """
     (value,) = wanted.values
-    close = get_close_matches(
-        value, set(cluster.topology_domains(wanted.key).values()) - {value}, 1
-    )
+    existing = set(cluster.topology_domains(wanted.key).values())
+    close = [] if value in existing else get_close_matches(value, existing, 1)
     return (
         pod_node_changes.propose_selector_correction(wanted, close[0])
         if close
