@@ -1,5 +1,6 @@
 """What a member reports after it has lost its leader."""
 
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import pytest
@@ -9,7 +10,11 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store import metrics
 
-HAS_LEADER = next(read for name, _, read in metrics._GAUGES if name == "etcd_server_has_leader")
+
+def scrape(replica):
+    """Read all gauges outside the event loop's thread, as the health port does."""
+    with ThreadPoolExecutor(1) as pool:
+        return {name: pool.submit(read, replica).result() for name, _, read in metrics._GAUGES}
 
 
 @pytest.mark.parametrize("power", [False, True], ids=["killed", "powered off"])
@@ -22,7 +27,8 @@ def test_member_without_a_quorum_reports_no_leader(was_leader, power):
         survivor = next(one for one in world.replicas.values() if one.node.is_leader == was_leader)
 
         def report():
-            return HAS_LEADER(survivor), survivor.status().leader, survivor.why_not_ready()
+            has_leader = scrape(survivor)["etcd_server_has_leader"]
+            return has_leader, survivor.status().leader, survivor.why_not_ready()
 
         assert report() == (1, world.leader(), None)
         lost = [name for name in world.names if name != survivor.config.name]

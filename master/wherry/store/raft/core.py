@@ -57,6 +57,7 @@ message that did not compare logs commits nothing.
   that id, and a voter when it has everything.
 """
 
+import asyncio
 import logging
 import math
 from collections import deque
@@ -194,6 +195,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._acks: dict[tuple[Member, bool], msg.Ack] = {}
         # Elections.
         self._heard_at = float("-inf")  # time of the last message of a leader
+        self._loop = asyncio.get_running_loop()  # /metrics reads `active_leader` in another thread
         self._pre_term = 0
         self._pre_votes: dict[Member, msg.PreVoteGranted] = {}
         self._unanimous = False  # this campaign needs the votes of all members
@@ -214,7 +216,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         `leader` changes only with the term, and pre-vote keeps the term while there is no quorum.
         """
-        in_touch = loop_time() - self._heard_at < 2 * self._config.election_max_s
+        in_touch = self._loop.time() - self._heard_at < 2 * self._config.election_max_s
         return self.leader if self.is_leader or in_touch else None
 
     @property
