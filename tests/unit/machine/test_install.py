@@ -391,7 +391,8 @@ def test_installed_copy_is_self_contained_and_includes_extras(tmp_path) -> None:
     if found.required or found.extras:
         pytest.skip("root's Python is another version: pip would need the network")
     virtualenv.create_environment(replace(found, directory=tmp_path / "copy"), print)
-    script = f"from {descriptions.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
+    read = descriptions._read_upstream_definitions.__name__
+    script = f"import {descriptions.__name__} as m; print(m.__file__, len(m.{read}('v1.36.0')))"
     file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
     assert Path(file).is_relative_to(tmp_path)
     assert int(definitions) > 0
