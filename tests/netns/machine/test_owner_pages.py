@@ -23,9 +23,7 @@ pytestmark = [*MARKS, pytest.mark.needs("skopeo")]
 
 M1, M2, M3 = (Guest(f"m{number}", 10 + number) for number in (1, 2, 3))
 SOCKET = "--socket=/var/lib/wherry/store.sock"
-SERVICE = {
-    "wherry up*": "the service runs it; tests/netns/machine/test_commands_of_the_masters_page_work_as_documented*.py type it"
-}
+SERVICE = {"wherry up*": "the service runs it; tests/netns/machine/test_masters*.py type it"}
 OF_MASTERS = (
     *("backup.md#every-day", "backup.md#back-up-a-master", "backup.md#restore-a-backup"),
     *("emergencies.md#save-a-snapshot-now", "emergencies.md#restore-one-master"),
@@ -465,12 +463,16 @@ def test_commands_of_the_upgrades_page_work_as_documented(machines: Machines) ->
         page.type(master, f"kubectl {begin}")
     master.kubectl("create", "clusterrolebinding", "wherry:upgrade", "--clusterrole=cluster-admin")
     page.type(master, "kubectl delete clusterrolebinding")
+    assert "Before you upgrade" in page.type(master, "wherry docs changelog")
     transcripts = (step.command for step in steps(page.text))
+    of_packages = ("apt upgrade", "wherry status", "sudo wherry install")
     names = ("install", "uninstall", "backup", "rotate ca", "why", "image")
     page.check(
         {
             **SERVICE,
             **dict.fromkeys(transcripts, "test_upgrade_installed.py runs all transcripts"),
+            **dict.fromkeys(of_packages, "test_host_changes.py replaces the packages' programs"),
+            "pipx run": "only names the first transcript's command",
             **{f"wherry {name}": "only names the command" for name in names},
             "kubectl logs": "only names the command",
             "scripts/*": "for a developer's machine",
