@@ -254,7 +254,7 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
             **SERVICE,
             **PIPX,
             "wherry volume *": "test_step_back_installed.py types it",
-            "wherry join *": "not for installed machines; test_commands_of_the_masters_page_work_as_documented*.py type it",
+            "wherry join *": "not for installed machines; test_masters*.py type it",
         }
     )
 
