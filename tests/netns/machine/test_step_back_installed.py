@@ -187,4 +187,4 @@ def test_removing_a_master_keeps_its_volumes(machines: Machines):
 
     last = m1.run("wherry", "uninstall", "--purge", "--dry-run")
     for lost in ("credential ca", "volume default/notes", "deployments/default/notes"):
-        assert f"lost: {lost}\n" in last
+        assert re.search(rf"lost: {lost}[;\n]", last), last
