@@ -63,7 +63,7 @@ def test_volume_page_commands_print_the_documented_output(lab, volume, tmp_path)
     (tmp_path / "config").write_text(json.dumps(config))
     shell.env |= {"KUBECONFIG": str(tmp_path / "config"), "PATH": path_with_compose()}
     page = (ROOT / "docs/volumes.md").read_text().partition("\n## ")[0]
-    for step in steps(re.sub(r"(?m)^claim .* stays: .*$", "...", page)):
+    for step in steps(re.sub(r"(?m)^PVC .* is kept: .*$", "...", page)):
         shell.type(step)
 
 
