@@ -34,7 +34,8 @@ async def serve(directory: Path, enforce: Enforce) -> None:
         tasks.create_task(_answer_request(enforce, reader, writer), name="policy-request")
 
     async with tasks:
-        with closing(await _listen_when_writable(directory, on_connection)):
+        with closing(await _listen_when_writable(directory, on_connection)) as server:
+            await server.start_serving()  # here, so that a cancellation closes the socket
             await asyncio.Event().wait()
 
 
@@ -48,7 +49,9 @@ async def _listen_when_writable(directory: Path, connected: _Connected) -> async
         try:
             await asyncio.to_thread(directory.mkdir, 0o700, parents=True, exist_ok=True)
             path.unlink(missing_ok=True)  # on a read-only disk, bind would say "address in use"
-            server = await asyncio.start_unix_server(connected, str(path), limit=_REQUEST_BYTES)
+            server = await asyncio.start_unix_server(
+                connected, str(path), limit=_REQUEST_BYTES, start_serving=False
+            )
             path.chmod(0o600)
         except OSError as error:
             text = f"--state-dir: cannot listen in {directory}: {error}"
