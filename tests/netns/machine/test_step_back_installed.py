@@ -186,5 +186,6 @@ def test_removing_a_master_keeps_its_volumes(machines: Machines):
     assert in_pod(m1, "cat /notes/file") == "mine\n"
 
     last = m1.run("wherry", "uninstall", "--purge", "--dry-run")
-    for lost in ("credential ca", "volume default/notes", "deployments/default/notes"):
-        assert re.search(rf"lost: {lost}[;\n]", last), last
+    ca = "credential ca; the current one stops working"
+    for lost in (ca, "volume default/notes", "deployments/default/notes"):
+        assert f"lost: {lost}\n" in last
