@@ -14,7 +14,7 @@ RULES = (
     "self.name.matches('^[a-z{}]+$')",
 )
 NUMBER, TEXT = {"type": "integer"}, {"type": "string", "maxLength": 99}
-ROUNDS, OBJECTS = 9, 200
+ROUNDS, OBJECTS = 3, 100
 
 
 def _object(**properties: Any) -> dict[str, Any]:

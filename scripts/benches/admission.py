@@ -88,22 +88,25 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
     sides = [Side(*pair) for pair in zip(servers, ("admin", USER, USER), strict=True)]
     for name, (request, goal, audit_goal) in OPERATIONS.items():
         costs: dict[Side, list[float]] = {side: [] for side in sides}
+        rules_ms = []
         for turn in range(turns):
             for side in sides[turn % 3 :] + sides[: turn % 3]:
                 costs[side].append(
                     await side.cost_ms(request, range(turn * BATCH, (turn + 1) * BATCH))
                 )
+                if name == "create ConfigMap" and side is sides[0]:
+                    # In the same turn: a shared processor's speed changes from second to second.
+                    rules_ms.append(1000 / _custom_rules.rate())
         unchecked, checked, audited = costs.values()
         report.add(f"{name}: administrator", statistics.median(unchecked), "ms/op")
         line = f"{name}: user, to administrator"
         report.add(line, _ratio(checked, unchecked), "x", f"<= {goal}")
         line = f"{name}: with audit at Metadata, to without"
         report.add(line, _ratio(audited, checked), "x", f"<= {audit_goal}")
-        if name == "create ConfigMap":
-            rules_ms = 1000 / _custom_rules.rate()
-            report.add("20 CEL rules", rules_ms, "ms/op")
+        if rules_ms:
+            report.add("20 CEL rules", statistics.median(rules_ms), "ms/op")
             line = "20 CEL rules, to that creation"
-            report.add(line, rules_ms / statistics.median(unchecked), "x", "<= 0.33")
+            report.add(line, _ratio(rules_ms, unchecked), "x", "<= 0.33")
 
 
 def _ratio(costs: list[float], floors: list[float]) -> float:
