@@ -11,7 +11,7 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from statistics import median, quantiles
 from typing import Any
@@ -33,7 +33,7 @@ GROWTH_BOUNDS = {1000: "<= 1.45", 5000: "<= 2.6"}
 RULES_BOUNDS = {100: "<= 2.1", 1000: "<= 4.1", 5000: "<= 3.8"}
 BACKLOG_BOUNDS = {100: ">= 1.65", 1000: ">= 1.6", 5000: ">= 1.45"}
 SLICES_BOUND = "<= 8"
-PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 3
+PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 9
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -69,9 +69,15 @@ def backlog(*, ruled: bool) -> Iterator[PodInfo]:
             )
 
 
-def decide(nodes: int, *, ruled: bool) -> float:
-    """Return pods a second of CPU time, in the best of several rounds."""
-    return max(_round(nodes, ruled=ruled) for _ in range(ROUNDS))
+def decision_rates() -> dict[tuple[int, bool], float]:
+    """Return the median of pods a second of CPU time, by nodes and by whether pods have rules.
+
+    The cases take turns, because a shared processor's speed changes from second to second.
+    """
+    rates = defaultdict(list)
+    for _, (nodes, _pods), ruled in product(range(ROUNDS), SIZES, (False, True)):
+        rates[nodes, ruled].append(_round(nodes, ruled=ruled))
+    return {case: median(found) for case, found in rates.items()}
 
 
 def _round(nodes: int, *, ruled: bool) -> float:
@@ -105,8 +111,9 @@ def plot(curves: dict[str, list[float]], file: Path) -> None:
 def measure(report: Report) -> dict[str, list[float]]:
     """Report decisions and backlogs; return the curves of the plot."""
     curves: defaultdict[str, list[float]] = defaultdict(list)
+    rates = decision_rates()
     for nodes, pods in SIZES:
-        decided, ruled = (decide(nodes, ruled=each) for each in (False, True))
+        decided, ruled = rates[nodes, False], rates[nodes, True]
         decision_ms = curves["decision, ms a pod"]
         decision_ms.append(1000 / decided)
         line = f"decisions on {nodes:,} nodes"
