@@ -240,7 +240,7 @@ def test_websocket_v5_reports_agent_loss_before_the_command_ends(tmp_path) -> No
     in_world(tmp_path, story)
 
 
-class DeafAgent(ScriptedServer):
+class NonReadingAgent(ScriptedServer):
     """Answers, and then reads nothing until `released`."""
 
     released: asyncio.Event
@@ -253,10 +253,10 @@ class DeafAgent(ScriptedServer):
         writer.transport.abort()
 
 
-def with_a_deaf_agent(directory: Path, answer: bytes, story) -> None:
+def with_a_non_reading_agent(directory: Path, answer: bytes, story) -> None:
     async def main() -> None:
         world = World(directory)
-        world.agent = DeafAgent(answer)
+        world.agent = NonReadingAgent(answer)
         world.agent.released = asyncio.Event()
         tls = server_context(world.pki.files("system:node:n1", server=True))
         async with world.agent.listening(tls), running(world.http):
@@ -289,7 +289,7 @@ def test_websocket_v5_does_not_forward_client_pings(tmp_path, monkeypatch):
         assert [frame.word for frame in frames] == [spdy.SYN_STREAM] * 3 + [3]
         writer.transport.abort()
 
-    with_a_deaf_agent(tmp_path, ACCEPTED, story)
+    with_a_non_reading_agent(tmp_path, ACCEPTED, story)
 
 
 def test_v5_ends_when_containerd_is_stuck_on_unread_input(tmp_path, monkeypatch) -> None:
@@ -301,7 +301,7 @@ def test_v5_ends_when_containerd_is_stuck_on_unread_input(tmp_path, monkeypatch)
         await reader.readuntil(b"without reading all its input")
         writer.transport.abort()
 
-    with_a_deaf_agent(tmp_path, ACCEPTED + spdy.Frame(5, b"", spdy.FIN).encode(), story)
+    with_a_non_reading_agent(tmp_path, ACCEPTED + spdy.Frame(5, b"", spdy.FIN).encode(), story)
 
 
 def test_a_tunnel_ends_when_its_client_goes_while_the_agent_does_not_read(tmp_path) -> None:
@@ -316,7 +316,7 @@ def test_a_tunnel_ends_when_its_client_goes_while_the_agent_does_not_read(tmp_pa
         writer.transport.abort()
         await eventually(connection._task.done, "the tunnel's end")
 
-    with_a_deaf_agent(tmp_path, SWITCH, story)
+    with_a_non_reading_agent(tmp_path, SWITCH, story)
 
 
 def test_no_tunnel_without_a_101(tmp_path: Path) -> None:
