@@ -363,7 +363,7 @@ class ServerConnection(asyncio.Protocol):
         self._output.resume()
         self._report_buffer_usage()
 
-    def connection_lost(self, _exc: Exception | None) -> None:
+    def connection_lost(self, exc: Exception | None) -> None:
         """Release the connection's resources, and cancel a running handler or stream."""
         self._output.mark_lost()
         if self._goodbye is not None:
@@ -378,6 +378,11 @@ class ServerConnection(asyncio.Protocol):
         self._wakeup.wake()
         if self._phase is ConnectionPhase.STREAMING or self._handling.active:
             self._task.cancel()
+        elif self._phase is ConnectionPhase.TUNNEL:
+            # The tunnel may forward the client's last bytes, but its peer might never read them.
+            grace_s = self._limits.write_stall_s if exc is None else self._limits.goodbye_s
+            timer = asyncio.get_running_loop().call_later(grace_s, self._task.cancel)
+            self._task.add_done_callback(lambda _: timer.cancel())
 
     def _feed_parser(self, data: bytes) -> None:
         self._unfed = self._parser.feed(data, self._can_queue_more)

@@ -6,9 +6,11 @@ import logging
 
 import pytest
 
-from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
+from support.apiserver.http_wire import GET, FakeHost, Wire, always, echo, scenario, settle
+from support.waiting import eventually
 from wherry.http.connection import ServerConnection
 from wherry.http.message import (
+    Limits,
     Reply,
     Request,
     Response,
@@ -201,6 +203,33 @@ def test_an_upgrade_gets_the_raw_connection() -> None:
         return Upgrade(run)
 
     scenario(handler, story)
+
+
+@pytest.mark.parametrize(
+    ("error", "limits"),
+    [
+        (ConnectionResetError(), Limits(goodbye_s=0.01, write_stall_s=3600)),
+        (None, Limits(goodbye_s=3600, write_stall_s=0.01)),
+    ],
+    ids=["reset", "closed"],
+)
+def test_a_blocked_tunnel_is_cancelled_after_its_client_disconnects(error, limits) -> None:
+    async def story(wire: Wire, connection: ServerConnection, host: FakeHost) -> None:
+        head = b"GET /x HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n"
+        connection.data_received(head)
+        await settle()
+        connection.data_received(b"last bytes")
+        wire.closed = True
+        connection.connection_lost(error)
+        await eventually(connection._task.cancelled, "the tunnel's end")
+        assert forwarded == [b"last bytes"]
+
+    async def run(tunnel: Tunnel) -> None:
+        forwarded.append(await tunnel.read())
+        await asyncio.Event().wait()  # as a write to a peer that does not read
+
+    forwarded: list[bytes] = []
+    scenario(always(lambda: Upgrade(run)), story, limits)
 
 
 def test_a_refused_upgrade_ends_the_connection() -> None:
