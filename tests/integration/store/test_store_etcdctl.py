@@ -168,6 +168,27 @@ def test_every_member_serves_and_is_listed() -> None:
     asyncio.run(main())
 
 
+def test_endpoint_status_of_a_follower_without_quorum_has_no_leader() -> None:
+    with contextlib.closing(Processes(3)) as processes:
+        processes.start_all()
+
+        def status(name: str) -> dict:
+            etcdctl = Etcdctl(processes)
+            etcdctl.arguments[2] = processes.etcd(name)
+            ok, out = etcdctl("endpoint status -w json")
+            assert ok, out
+            return json.loads(out)[0]["Status"]
+
+        def is_follower(name: str) -> bool:
+            found = status(name)
+            return found.get("leader") not in (None, found["header"]["member_id"])
+
+        follower = until(lambda: next(filter(is_follower, processes.names), None), "a follower")
+        for name in set(processes.names) - {follower}:
+            processes.kill(name)
+        until(lambda: "leader" not in status(follower), "a status without a leader")
+
+
 def test_quota_alarm_blocks_writes_until_space_is_freed() -> None:
     """As etcd's manual has it: write until it is full, make room; the alarm ends by itself."""
     made = Processes(1, flags=("--quota-backend-bytes", "200000"))
