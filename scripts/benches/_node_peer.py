@@ -50,7 +50,7 @@ class Start:
 
 
 STARTS = (
-    Start("1 pod without probes", 1, None, 5, "<= 0.32"),
+    Start("1 pod without probes", 1, None, 5, "<= 0.27"),
     Start("10 pods without probes", 10, None, 3, "<= 0.9"),
     Start("1 pod that listens after 0.3 s", 1, 0.3, 3, "<= 0.73"),
     Start("1 pod that listens after 3 s", 1, 3, 3, "<= 0.35"),
@@ -326,5 +326,5 @@ async def measure(report: Report, layout: Layout, *, small: bool) -> None:
         await api.patch(kinds.CONFIG_MAP, "www", b'{"data":{"version":"second"}}', NAMESPACE)
         async with asyncio.timeout(LONGEST_S):
             ours, theirs = await asyncio.gather(*(n.sees_s(b"second", began) for n in nodes))
-        add(report, "a ConfigMap's change until a pod sees it", ours, theirs, "s", "<= 0.05")
+        add(report, "a ConfigMap's change until a pod sees it", ours, theirs, "s", "<= 0.04")
         watch.cancel()

@@ -109,7 +109,7 @@ def main() -> int:
     report.add("further cluster: end", end_s * 1000, "ms")
     report.add("fork over the socket: start", socket_s * 1000, "ms")
     report.add("first cluster / etcd and kube-apiserver", first_s / peer_s, "x", "<= 0.43")
-    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "x", "<= 0.014")
+    report.add("further cluster / etcd and kube-apiserver", fork_s / peer_s, "x", "<= 0.012")
     report.add("fork over the socket / further cluster", socket_s / fork_s, "x", "<= 1.8")
     return report.finish(options.json)
 

@@ -97,7 +97,7 @@ async def lists(report: Report, pair: Pair, seconds: float) -> None:
     )
     report.add("list of 500 x 2 KB, CPU, etcd", etcds.cpu_us / 1e3, "ms")
     report.add("list of 500 x 2 KB p50, etcd", etcds.p50_ms, "ms")
-    report.add("list of 500 x 2 KB, CPU, of etcd's", mine.cpu_us / etcds.cpu_us, "x", "<= 0.63")
+    report.add("list of 500 x 2 KB, CPU, of etcd's", mine.cpu_us / etcds.cpu_us, "x", "<= 0.58")
 
 
 class Pipeline:
