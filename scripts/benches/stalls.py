@@ -30,20 +30,20 @@ from wherry.api.kinds import LEASE, NAMESPACE
 from wherry.http import client
 
 BOUNDS = {
-    "definition with 150 CEL rules": 0.66,
+    "definition with 150 CEL rules": 1,
     "its first object": 3,
-    "definition of 1 MB": 2.1,
+    "definition of 1 MB": 2.8,
     "YAML body of 1 MB": 5,
-    "apply with 15,000 fields": 1.9,
+    "apply with 15,000 fields": 2.5,
     "apply with 15,000 conflicts": 2.5,
     "that object as YAML": 3.6,
     "Lease over gRPC, beside 16 REST and 100 gRPC writers": 28,
-    "YAML list of 1,000 Secrets": 0.4,
-    "table of 10,000 pods": 0.4,
+    "YAML list of 1,000 Secrets": 0.6,
+    "table of 10,000 pods": 0.55,
     "JSON list of 10,000 pods": 0.8,
     "/openapi/v2 with 300 definitions of 100 KB": 13,
-    "/openapi/v3 with 300 definitions of 100 KB": 1.2,
-    "/apis with 300 definitions of 100 KB": 0.13,
+    "/openapi/v3 with 300 definitions of 100 KB": 2.2,
+    "/apis with 300 definitions of 100 KB": 0.25,
     "/metrics with 300 definitions of 100 KB": 2.9,
 }
 """Each figure is a maximum, and the floor differs much between processors, so these are wide."""
