@@ -32,7 +32,7 @@ from wherry.http import client
 BOUNDS = {
     "definition with 150 CEL rules": 1,
     "its first object": 3,
-    "definition of 1 MB": 2.8,
+    "definition of 1 MB": 2.6,
     "YAML body of 1 MB": 5,
     "apply with 15,000 fields": 2.5,
     "apply with 15,000 conflicts": 2.5,
@@ -42,8 +42,8 @@ BOUNDS = {
     "table of 10,000 pods": 0.55,
     "JSON list of 10,000 pods": 0.8,
     "/openapi/v2 with 300 definitions of 100 KB": 13,
-    "/openapi/v3 with 300 definitions of 100 KB": 2.2,
-    "/apis with 300 definitions of 100 KB": 0.25,
+    "/openapi/v3 with 300 definitions of 100 KB": 1.8,
+    "/apis with 300 definitions of 100 KB": 0.2,
     "/metrics with 300 definitions of 100 KB": 2.9,
 }
 """Each figure is a maximum, and the floor differs much between processors, so these are wide."""

@@ -30,7 +30,6 @@ SLOW_MASTER: Final = (
     "--kube-controller-manager-arg=node-monitor-grace-period=5m",
 )
 """On an emulated processor a leader that fills its caches misses its Lease, and starts over for ever."""
-_KUBECTL_S: Final = 300
 _REGISTRY_S: Final = 60
 _TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine
 
@@ -51,13 +50,6 @@ class Kubectl(kubectl.Kubectl):
         return in_netns(
             self.netns, [str(self.program), f"--kubeconfig={self.kubeconfig}", *arguments]
         )
-
-    def __call__(
-        self, *arguments: str, stdin: str | None = None, timeout_s: float = _KUBECTL_S
-    ) -> str:
-        """Run it without its limit of 32 s for discovery, which an emulated master can miss."""
-        flag = f"--request-timeout={timeout_s:.0f}s"
-        return kubectl.Kubectl.__call__(self, flag, *arguments, stdin=stdin, timeout_s=timeout_s)
 
 
 def start_registry(layout: Layout, warn: Callable[[str], None]) -> None:

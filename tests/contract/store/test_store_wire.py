@@ -505,10 +505,8 @@ def kept_waiting(server: Server, request: Message) -> Message:
     for attempt in attempts(pause_s=1.5):
         with pytest.raises(grpc.RpcError) as caught:
             server.lock.Lock(request, timeout=3)
-        # With DEADLINE_EXCEEDED the text is gRPC's, and differs if etcd 3.5 resets the stream.
-        if caught.value.code() != grpc.StatusCode.DEADLINE_EXCEEDED:
-            assert caught.value.code() == grpc.StatusCode.UNKNOWN
-            assert "deadline exceeded" in str(caught.value.details()).lower()
+        assert caught.value.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN)
+        assert "deadline exceeded" in str(caught.value.details()).lower()
         grown = _grown(server, before)
         assert grown in (0, 2), "the waiting client still has its key"
         attempt.expect(grown == 2, "the waiting client had no key")
