@@ -5,6 +5,7 @@ texts must be equal, revisions included.
 """
 
 import contextlib
+import dataclasses
 import queue
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -14,6 +15,7 @@ import pytest
 from google.protobuf.message import Message
 
 from support.pauses import attempts
+from support.store.real.delayed_channel import delayed_channel
 from support.store.real.etcd_pair import Server, asked, differences, ours, pair, told
 from wherry.client.clock import SystemClock
 from wherry.wire.etcd import election_pb2, lock_pb2, rpc_pb2
@@ -513,6 +515,14 @@ def kept_waiting(server: Server, request: Message) -> Message:
     return lock_pb2.LockResponse()
 
 
+def time_out_on_lock(server: Server, request: Message) -> Message:
+    """Let the client's deadline win against etcd, which since 3.5 resets the stream at its own."""
+    if server.name == "ours":
+        return kept_waiting(server, request)
+    with delayed_channel(server.endpoint, 0.25) as channel:
+        return kept_waiting(dataclasses.replace(server, channel=channel), request)
+
+
 def _grown(server: Server, before: int) -> int:
     """Return how many revisions there are since; waits for two of them."""
     deadline = CLOCK.monotonic() + 30
@@ -533,7 +543,7 @@ def test_lock_and_election_responses_match_real_etcd(servers: tuple[Server, Serv
         ("lock", lambda s: s.lock.Lock(lock.LockRequest(name=b"/l", lease=5))),
         ("lock again", lambda s: s.lock.Lock(lock.LockRequest(name=b"/l", lease=5))),
         ask(get("/l", "/m")),
-        ("wait", lambda s: kept_waiting(s, lock.LockRequest(name=b"/l", lease=6))),
+        ("wait", lambda s: time_out_on_lock(s, lock.LockRequest(name=b"/l", lease=6))),
         ("unlock", lambda s: s.lock.Unlock(lock.UnlockRequest(key=b"/l/5"))),
         ("no lease", lambda s: s.lock.Lock(lock.LockRequest(name=b"/l", lease=4711))),
         ("nobody leads", lambda s: s.election.Leader(election_pb2.LeaderRequest(name=b"/none"))),
