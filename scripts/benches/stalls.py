@@ -3,6 +3,7 @@
 A stall is the CPU time that the API server uses while one GET of another client waits. The GET is
 repeated for as long as the long request lasts, and the longest stall counts. Its bound is a ratio
 to a floor, a piece of work that cannot be interrupted: Python's `json` decodes and encodes 1 MB.
+A maximum varies much, so each figure is the median of several runs with new servers.
 """
 
 import argparse
@@ -17,7 +18,7 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 import uvloop
@@ -83,19 +84,24 @@ def described(count: int) -> dict[str, Any]:
 def floor_s() -> float:
     """Return the CPU seconds in which the standard library decodes and encodes a definition of 1 MB."""
     text, took = json.dumps(definition("large", described(10_000))), []
-    for _ in range(25):
+    for _ in range(5):
         began = time.process_time()
         json.dumps(json.loads(text))
         took.append(time.process_time() - began)
     return median(took)
 
 
+class Stall(NamedTuple):
+    """The floor is timed before and after each stall, since a shared processor's speed changes."""
+
+    longest_s: float
+    floor_s: float
+
+
 class Bench:
-    def __init__(self, servers: Servers, report: Report) -> None:
+    def __init__(self, servers: Servers) -> None:
         self.servers = servers
-        self._floor_s = floor_s()
-        report.add("the floor: 1 MB of JSON decoded and encoded", self._floor_s, "s")
-        self._report = report
+        self.stalls: dict[str, Stall] = {}
 
     async def send(self, method: str, path: str, body: Any = b"", media: str = "") -> int:
         """Return the status; `media` is the type of the body, or else of the answer."""
@@ -123,7 +129,7 @@ class Bench:
         await asyncio.gather(*(one() for _ in range(clients)))
 
     async def measure(self, line: str, work: Work, probe: Work) -> None:
-        longest_s = 0.0
+        longest_s, floor_before_s = 0.0, floor_s()
         await probe()
         async with asyncio.TaskGroup() as tasks:
             working = tasks.create_task(work())  # type: ignore[arg-type,var-annotated]  # a coroutine
@@ -132,10 +138,7 @@ class Bench:
                 await probe()
                 longest_s = max(longest_s, self.servers.apiserver_cpu_s() - used_s)
                 await asyncio.sleep(0.005)
-        self._report.add(line, longest_s, "s")
-        self._report.add(
-            f"{line}, to the floor", longest_s / self._floor_s, "x", f"<= {BOUNDS[line]}"
-        )
+        self.stalls[line] = Stall(longest_s, (floor_before_s + floor_s()) / 2)
 
     async def stall(self, line: str, *request: Any, status: int = 200) -> None:
         async def work() -> None:
@@ -227,21 +230,34 @@ async def leases(bench: Bench) -> None:
 PARTS = {part.__name__: part for part in (rules, bodies, leases, lists, documents)}
 
 
+def measure_stalls(parts: Iterable[str], source: Path | None) -> dict[str, Stall]:
+    servers = Servers(os.sched_getaffinity(0), source=source)
+    try:
+        servers.start()
+        bench = Bench(servers)
+        for name in parts:
+            uvloop.run(PARTS[name](bench))
+    finally:
+        servers.stop()
+    return bench.stalls
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", type=Path)
     parser.add_argument("--source", type=Path, help="another tree, whose servers are measured")
     parser.add_argument("--only", action="append", choices=PARTS)
+    parser.add_argument("--runs", type=int, default=5, help="of half a minute each")
     options = parser.parse_args()
     report = Report("stalls")
-    servers = Servers(os.sched_getaffinity(0), source=options.source)
-    try:
-        servers.start()
-        bench = Bench(servers, report)
-        for name in options.only or PARTS:
-            uvloop.run(PARTS[name](bench))
-    finally:
-        servers.stop()
+    runs = [measure_stalls(options.only or PARTS, options.source) for _ in range(options.runs)]
+    floors_s = [stall.floor_s for run in runs for stall in run.values()]
+    report.add("the floor: 1 MB of JSON decoded and encoded", median(floors_s), "s")
+    for line in runs[0]:
+        ratios = [run[line].longest_s / run[line].floor_s for run in runs]
+        report.add(line, median(run[line].longest_s for run in runs), "s")
+        report.add(f"{line}, to the floor", median(ratios), "x", f"<= {BOUNDS[line]}")
+        report.add(f"{line}, in the worst run", max(ratios), "x")
     return report.finish(options.json)
 
 
