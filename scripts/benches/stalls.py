@@ -247,8 +247,10 @@ def main() -> int:
     parser.add_argument("--json", type=Path)
     parser.add_argument("--source", type=Path, help="another tree, whose servers are measured")
     parser.add_argument("--only", action="append", choices=PARTS)
-    parser.add_argument("--runs", type=int, default=5, help="of half a minute each")
+    parser.add_argument("--runs", type=int, default=5, help="how many runs give each median")
     options = parser.parse_args()
+    if options.runs < 1:
+        parser.error("--runs must be at least 1")
     report = Report("stalls")
     runs = [measure_stalls(options.only or PARTS, options.source) for _ in range(options.runs)]
     floors_s = [stall.floor_s for run in runs for stall in run.values()]
