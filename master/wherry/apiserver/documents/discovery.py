@@ -10,6 +10,7 @@ Every document follows from the catalogue, and is computed anew when that has ch
 
 import hashlib
 from base64 import b64encode
+from collections.abc import Callable
 from typing import Any
 
 import orjson
@@ -20,6 +21,8 @@ from wherry.kinds.custom.version import version_sort_key
 from wherry.kinds.resource import Resource, Subresource
 
 _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={};as=APIGroupDiscoveryList"
+_Groups = dict[str, dict[str, list[Resource]]]
+"""Resources by API group and version."""
 
 
 def preferred_discovery_version(accept: str) -> str | None:
@@ -45,11 +48,11 @@ class Discovery:
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
         self._known = 0
-        self._grouped: dict[str, dict[str, list[Resource]]] = {}
+        self._grouped: _Groups = {}
         self._documents: dict[tuple[str, ...], CachedDocument] = {}
 
     @property
-    def _resources_by_group(self) -> dict[str, dict[str, list[Resource]]]:
+    def _resources_by_group(self) -> _Groups:
         """Return the served resources by API group and version.
 
         If the catalogue has changed, they are regrouped and the cached documents are dropped.
@@ -61,9 +64,9 @@ class Discovery:
                 versions = self._grouped.setdefault(row.kind.group, {})
                 versions.setdefault(row.kind.version, []).append(row)
             for group, versions in self._grouped.items():
-                self._grouped[group] = {
-                    v: versions[v] for v in sorted(versions, key=version_sort_key)
-                }
+                if len(versions) > 1:
+                    ordered = sorted(versions, key=version_sort_key)
+                    self._grouped[group] = {version: versions[version] for version in ordered}
                 for rows in versions.values():
                     rows.sort(key=lambda row: row.kind.plural)  # the order of `kubectl get all`
         return self._grouped
@@ -75,18 +78,12 @@ class Discovery:
             "versions": list(self._resources_by_group.get("", ())),
             "serverAddressByClientCIDRs": [{"clientCIDR": "0.0.0.0/0", "serverAddress": address}],
         }
-        return self._cached_document(("core", address), body)
+        return self._cached_document(("core", address), lambda: body)
 
     def api_group_list(self) -> CachedDocument:
         """Return the APIGroupList of `/apis` (legacy discovery)."""
-        groups = [
-            _group_entry(name, list(versions))
-            for name, versions in self._resources_by_group.items()
-            if name
-        ]
-        return self._cached_document(
-            ("groups",), {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
-        )
+        groups = self._resources_by_group
+        return self._cached_document(("groups",), lambda: _group_list(groups))
 
     def api_group(self, name: str) -> CachedDocument | None:
         """Return the APIGroup document of `/apis/<name>`, None if there is no such group."""
@@ -94,7 +91,9 @@ class Discovery:
         if not name or versions is None:
             return None
         head = {"kind": "APIGroup", "apiVersion": "v1"}
-        return self._cached_document(("group", name), head | _group_entry(name, list(versions)))
+        return self._cached_document(
+            ("group", name), lambda: head | _group_entry(name, list(versions))
+        )
 
     def document_paths(self) -> list[str]:
         """Return the URL paths of all legacy discovery documents."""
@@ -110,44 +109,59 @@ class Discovery:
         rows = self._resources_by_group.get(group, {}).get(version)
         if rows is None:
             return None
-        entries: list[dict[str, Any]] = []
-        for row in rows:
-            entries.append(_resource_entry(row))
-            entries += [_subresource_entry(row, sub) for sub in row.subresources]
-        content = {
-            "kind": "APIResourceList",
-            **({"apiVersion": "v1"} if group else {}),
-            "groupVersion": rows[0].kind.api_version,
-            "resources": entries,
-        }
-        return self._cached_document(("resources", group, version), content)
+        return self._cached_document(("resources", group, version), lambda: _resource_list(rows))
 
     def aggregated_discovery(self, version: str, *, core: bool) -> CachedDocument:
         """Return the APIGroupDiscoveryList of `/api` if `core`, else that of `/apis`.
 
         `version` is the version of the discovery format, v2 or v2beta1.
         """
-        items = [
-            _aggregated_group(name, versions)
-            for name, versions in self._resources_by_group.items()
-            if core == (name == "")
-        ]
-        content = {
-            "kind": "APIGroupDiscoveryList",
-            "apiVersion": f"apidiscovery.k8s.io/{version}",
-            "metadata": {},
-            "items": items,
-        }
-        key = ("aggregated", version, "core" if core else "groups")
-        return self._cached_document(key, content, _AGGREGATED.format(version))
+        groups = self._resources_by_group
+        return self._cached_document(
+            ("aggregated", version, "core" if core else "groups"),
+            lambda: _aggregated_list(groups, version, core=core),
+            _AGGREGATED.format(version),
+        )
 
     def _cached_document(
-        self, key: tuple[str, ...], content: dict[str, Any], media: str = "application/json"
+        self, key: tuple[str, ...], build: Callable[[], object], media: str = "application/json"
     ) -> CachedDocument:
+        """The caller first reads `_resources_by_group`, which drops outdated documents."""
         known = self._documents.get(key)
         if known is None:
-            known = self._documents[key] = CachedDocument(orjson.dumps(content), media)
+            known = self._documents[key] = CachedDocument(orjson.dumps(build()), media)
         return known
+
+
+def _group_list(groups: _Groups) -> dict[str, Any]:
+    entries = [_group_entry(name, list(versions)) for name, versions in groups.items() if name]
+    return {"kind": "APIGroupList", "apiVersion": "v1", "groups": entries}
+
+
+def _resource_list(rows: list[Resource]) -> dict[str, Any]:
+    entries: list[dict[str, Any]] = []
+    for row in rows:
+        entries.append(_resource_entry(row))
+        entries += [_subresource_entry(row, sub) for sub in row.subresources]
+    return {
+        "kind": "APIResourceList",
+        **({"apiVersion": "v1"} if rows[0].kind.group else {}),
+        "groupVersion": rows[0].kind.api_version,
+        "resources": entries,
+    }
+
+
+def _aggregated_list(groups: _Groups, version: str, *, core: bool) -> dict[str, Any]:
+    return {
+        "kind": "APIGroupDiscoveryList",
+        "apiVersion": f"apidiscovery.k8s.io/{version}",
+        "metadata": {},
+        "items": [
+            _aggregated_group(name, versions)
+            for name, versions in groups.items()
+            if core == (name == "")
+        ],
+    }
 
 
 def _group_entry(name: str, versions: list[str]) -> dict[str, Any]:

@@ -193,6 +193,21 @@ def test_discovery_documents_are_cached_and_reflect_the_catalogue() -> None:
     assert discovery.api_versions("a:1").etag.strip('"') == discovery.api_versions("a:1").hash
 
 
+@pytest.mark.parametrize(
+    ("builder", "get"),
+    [
+        ("_group_entry", lambda discovery: discovery.api_group_list()),
+        ("_resource_entry", lambda discovery: discovery.api_resource_list("apps", "v1")),
+        ("_aggregated_group", lambda discovery: discovery.aggregated_discovery("v2", core=False)),
+    ],
+)
+def test_cached_discovery_document_is_not_built_again(monkeypatch, builder, get):
+    discovery = Discovery(CATALOGUE)
+    first = get(discovery)
+    monkeypatch.delattr(f"{Discovery.__module__}.{builder}")
+    assert get(discovery) is first
+
+
 def test_discovery_resources_are_sorted_by_name() -> None:
     """Deployments before their ReplicaSets, pods before services."""
     assert [name for name in entries("apps") if "/" not in name] == [
