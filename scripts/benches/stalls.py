@@ -32,12 +32,12 @@ from wherry.http import client
 
 BOUNDS = {
     "definition with 150 CEL rules": 1,
-    "its first object": 3,
-    "definition of 1 MB": 2.6,
-    "YAML body of 1 MB": 5,
+    "its first object": 2.3,
+    "definition of 1 MB": 2.3,
+    "YAML body of 1 MB": 4.3,
     "apply with 15,000 fields": 2.5,
     "apply with 15,000 conflicts": 2.5,
-    "that object as YAML": 3.6,
+    "that object as YAML": 3,
     "Lease over gRPC, beside 16 REST and 100 gRPC writers": 28,
     "YAML list of 1,000 Secrets": 0.6,
     "table of 10,000 pods": 0.55,
