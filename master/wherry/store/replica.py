@@ -57,6 +57,7 @@ from wherry.store.quota.space import (
     SpaceUsage,
     assess_shortage,
     classify_disk_space,
+    should_begin_segment,
     snapshot_room_bytes,
     worth_compacting,
 )
@@ -451,6 +452,8 @@ class Replica:
             self._forwarder.fail_stale_requests()
             self._members.continue_pending()
             sweeping = self.state.sweep_compacted()
+            if should_begin_segment(self._measure_space()):
+                self.node.begin_segment()
             self.check_space()
             self._compact_near_quota(now)
             if self.node.is_leader and self.node.is_ready:
@@ -473,10 +476,9 @@ class Replica:
 
     # ---- space
 
-    def check_space(self) -> None:
-        """Measure data size and disk space, and update `shortage`, which refuses writes."""
+    def _measure_space(self) -> SpaceUsage:
         state, node = self.state, self.node
-        space = SpaceUsage(
+        return SpaceUsage(
             state.size_bytes,
             state.swept,
             self.config.segment_bytes,
@@ -484,6 +486,10 @@ class Replica:
             spare=node.has_quorum_without_self,
             log_room_bytes=node.log_room_bytes,
         )
+
+    def check_space(self) -> None:
+        """Measure data size and disk space, and update `shortage`, which refuses writes."""
+        node, space = self.node, self._measure_space()
         node.report_disk_space(classify_disk_space(space))
         if needed := node.full_disk_voters_needed(DiskSpaceLevel.LOW):
             space = replace(

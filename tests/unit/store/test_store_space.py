@@ -268,6 +268,25 @@ def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: s
     run(main())
 
 
+@pytest.mark.parametrize("writes_before", range(90, 115, 3))
+def test_leases_are_renewed_when_the_disk_fills_near_the_end_of_a_segment(writes_before):
+    async def main():
+        world = StoreWorld(ONE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
+        world.start_all()
+        replica, client = world.replicas["m1"], world.client("m1")
+        replica.free_bytes = lambda: 1000 * MB
+        for _ in range(writes_before):
+            await client.txn([], [Put(b"/a", bytes(500))])
+            await asyncio.sleep(0.5)
+        replica.free_bytes = lambda: 0
+        await eventually(lambda: replica.shortage.refuses_writes)
+        for _ in range(4):
+            assert (await client.txn([ESSENTIAL], [Put(b"/lease", bytes(500))])).succeeded
+        await world.stop()
+
+    run(main())
+
+
 def test_essential_writes_stop_before_a_needed_followers_log_fills_up() -> None:
     async def main() -> None:
         world = StoreWorld(THREE, Random(1), segment_bytes=64_000, snapshot_count=10_000)

@@ -166,6 +166,18 @@ def classify_disk_space(space: SpaceUsage) -> DiskSpaceLevel:
     return DiskSpaceLevel.NONE if ending else DiskSpaceLevel.LOW
 
 
+def should_begin_segment(space: SpaceUsage) -> bool:
+    """Tell whether the log should leave the last eighth of its segment unused, while there is room.
+
+    A disk can fill up at any moment. Essential writes then have at least a sixteenth of a segment.
+    """
+    return (
+        space.free_bytes is not None
+        and space.free_bytes >= reserve_bytes(space) + space.segment_bytes
+        and space.log_room_bytes < space.segment_bytes // 8
+    )
+
+
 def assess_shortage(quota: Quota, space: SpaceUsage, before: SpaceShortage) -> SpaceShortage:
     """Return whether a member lacks quota or disk space; `before` gives the hysteresis."""
     size, own = space.size_bytes, classify_disk_space(space)
