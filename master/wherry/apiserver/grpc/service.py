@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -60,6 +60,7 @@ _STREAM_BYTES = 4 * BATCH_BYTES
 """The estimated memory of a watch whose client does not read: one batch as objects, bytes and
 frames."""
 _WATCH_ENDED = "the watch has ended: watch again from the last revision"
+_STORE_LOST = "the watch has ended: this API server reaches no store with a quorum"
 T = TypeVar("T")
 
 
@@ -97,6 +98,7 @@ class ClusterService(ClusterServicer):
             aggregator=aggregator,
         )
         self._streams: set[asyncio.Task[Any]] = set()
+        self._component_watches: set[asyncio.Timeout] = set()
         self._draining = False
         self.turnover = HeapTrimmer()
 
@@ -105,6 +107,14 @@ class ClusterService(ClusterServicer):
         self._draining = True
         for task in self._streams:
             task.cancel()
+
+    def end_component_watches(self) -> None:
+        """End the watches of Wherry's own processes with 503, so that they try another server.
+
+        Unlike those on the public port, these watches have no time limit.
+        """
+        while self._component_watches:
+            self._component_watches.pop().reschedule(0)
 
     async def Discover(self, message: pb.DiscoverRequest, context: Call) -> pb.DiscoverReply:
         """Return the masters' addresses and the served resources."""
@@ -202,7 +212,8 @@ class ClusterService(ClusterServicer):
             events = self._verbs.watch(request, options)
             with suppress(grpc.aio.InternalError):  # the client went away during a write
                 await context.send_initial_metadata(())
-                await self._stream_replies(context, self._watch_batches(events, message))
+                async with self._until_store_is_lost() if bounds is None else nullcontext():
+                    await self._stream_replies(context, self._watch_batches(events, message))
 
         await self._handle_call(context, "watch", message, perform, streams=True)
         if bounds is not None:  # a loop that simply ends looks like success
@@ -293,6 +304,19 @@ class ClusterService(ClusterServicer):
         """Return the backend for a get or list: `ResourceMetricsApi` for metrics.k8s.io, else storage."""
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
+
+    @asynccontextmanager
+    async def _until_store_is_lost(self) -> AsyncIterator[None]:
+        """Let `end_component_watches` interrupt the block with `ServiceUnavailableError`."""
+        limit = asyncio.timeout(None)
+        try:
+            async with limit:
+                self._component_watches.add(limit)
+                yield
+        except TimeoutError as error:
+            raise ServiceUnavailableError(_STORE_LOST) from error
+        finally:
+            self._component_watches.discard(limit)
 
     async def _watch_batches(
         self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest

@@ -56,6 +56,8 @@ log = logging.getLogger(__name__)
 _PROBE_S: Final = 2.0
 _FORGET_S: Final = 2.0
 _PROBE_TIMEOUT_S: Final = 3.0
+_STALE_WATCH_S: Final = 10.0
+"""How long the store may fail before the watches of components end; far longer than an election."""
 _MEASURED_S: Final = 4.0
 """How long a node may take to tell its usage: `GrpcApi` waits 5 s for an answer."""
 _KEPT_S: Final = 5.0
@@ -350,8 +352,14 @@ class ApiServer:
             )
 
     async def _probe_store(self, rpc: "GrpcServer | None") -> None:
-        """Probe the store regularly, and report readiness through gRPC health."""
+        """Probe the store regularly, and report readiness through gRPC health.
+
+        While the store fails, the watches of components are ended from time to time. They would
+        look quiet for ever, although the other masters may have a quorum.
+        """
         serving: bool | None = None
+        loop = asyncio.get_running_loop()
+        end_watches_at: float | None = None
         while True:
             try:
                 async with asyncio.timeout(_PROBE_TIMEOUT_S):
@@ -361,6 +369,13 @@ class ApiServer:
                 self._store_failure = "no answer"
             except WherryError as error:
                 self._store_failure = str(error)
+            if not self._store_failure:
+                end_watches_at = None
+            elif end_watches_at is None:
+                end_watches_at = loop.time() + _STALE_WATCH_S
+            elif rpc is not None and loop.time() >= end_watches_at:
+                rpc.service.end_component_watches()
+                end_watches_at = None
             ready = self.is_ready
             if ready:
                 self._was_ready.set()
