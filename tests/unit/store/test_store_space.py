@@ -269,12 +269,15 @@ def test_the_leader_refuses_writes_for_a_full_follower_that_it_needs(other_is: s
 
 
 @pytest.mark.parametrize("writes_before", range(90, 115, 3))
-def test_leases_are_renewed_when_the_disk_fills_near_the_end_of_a_segment(writes_before):
+@pytest.mark.parametrize("above_reserve", [2000, 1000 * MB])
+def test_leases_are_renewed_when_the_disk_fills_near_the_end_of_a_segment(
+    writes_before, above_reserve
+):
     async def main():
         world = StoreWorld(ONE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
         world.start_all()
         replica, client = world.replicas["m1"], world.client("m1")
-        replica.free_bytes = lambda: 1000 * MB
+        replica.free_bytes = lambda: 64_000 + replica.state.size_bytes * 3 // 2 + above_reserve
         for _ in range(writes_before):
             await client.txn([], [Put(b"/a", bytes(500))])
             await asyncio.sleep(0.5)

@@ -173,7 +173,7 @@ def should_begin_segment(space: SpaceUsage) -> bool:
     """
     return (
         space.free_bytes is not None
-        and space.free_bytes >= reserve_bytes(space) + space.segment_bytes
+        and space.free_bytes >= reserve_bytes(space)
         and space.log_room_bytes < space.segment_bytes // 8
     )
 
