@@ -1,4 +1,4 @@
-"""For all tests: how hypothesis looks for examples, and the garbage collector of the test process.
+"""For all tests: their environment, how hypothesis looks for examples, and the garbage collector.
 
 No example has a time limit, nor has making one, for machines are slow when they are busy. In CI
 the same examples come each time, so that what lands does not depend on chance; everywhere else
@@ -10,12 +10,15 @@ import os
 
 from hypothesis import HealthCheck, settings
 
+from support.caller_environment import isolate_process
 from support.event_loops import real_loop as real_loop
 from support.leaks import report_unclosed_connections as report_unclosed_connections
 from support.programs import pytest_configure as pytest_configure
 from support.programs import pytest_runtest_setup as pytest_runtest_setup
 from support.programs import pytest_terminal_summary as pytest_terminal_summary
 from support.search import sized
+
+isolate_process()
 
 settings.register_profile(
     "wherry",

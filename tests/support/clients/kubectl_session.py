@@ -6,7 +6,6 @@ import json
 import os
 import secrets
 import subprocess
-import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -18,6 +17,7 @@ import pytest
 from lablib.errors import LabError
 from lablib.kubectl import QUICK_GO, builds
 from lablib.layout import CACHE
+from support.caller_environment import path_for_kubectl
 from support.clients.kubectl_transcript import Output, Step, Version, parse
 from support.clusters.hollow import HollowCluster
 from support.programs import CONDA_FORGE, missing
@@ -123,7 +123,7 @@ class Session:
         return {
             **QUICK_GO,
             "HOME": str(self.home),
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",  # with kubectl-why
+            "PATH": path_for_kubectl(self.home),
             "KUBE_EDITOR": _EDITOR,
             "TERM": "dumb",
             "TZ": "UTC",

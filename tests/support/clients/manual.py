@@ -75,6 +75,7 @@ class Shell:
         (home / "bin/kubectl").symlink_to(kubectl)
         path = f"{home / 'bin'}:{os.environ['PATH']}"
         self.env = {**os.environ, "HOME": str(home), "PATH": path, "no_proxy": "*"}
+        self.env.pop("KUBECONFIG", None)  # the reader's is in `home`
         self._names = {"/home/me": str(home), **names}
 
     def localize(self, step: Step) -> Step:
