@@ -47,7 +47,7 @@ def there_and_back(machines: Machines, system: System, *, merges: bool = False) 
     assert files(system) == written
 
 
-@pytest.mark.parametrize("revision", [released.THIRD, released.FOURTH, released.FIFTH])
+@pytest.mark.parametrize("revision", released.ALL[released.ALL.index(released.THIRD) :])
 def test_settings_survive_upgrade_and_rollback_on_masters_and_nodes(
     machines: Machines, revision: str
 ) -> None:
@@ -66,7 +66,7 @@ def test_settings_survive_upgrade_and_rollback_on_masters_and_nodes(
 
 
 @pytest.mark.needs("skopeo")
-@pytest.mark.parametrize("revision", [released.FOURTH, released.FIFTH])
+@pytest.mark.parametrize("revision", released.ALL[released.ALL.index(released.FOURTH) :])
 def test_backup_location_of_an_old_release_still_works_and_restores(
     machines: Machines, revision: str, tmp_path: Path
 ) -> None:
