@@ -202,7 +202,7 @@ class Transport:
     def _take_idle(self) -> ClientConnection | None:
         while self._idle:
             idle = self._idle.pop()
-            if not (idle.writer.is_closing() or idle.reader.at_eof() or idle.reader.exception()):
+            if idle.is_reusable():
                 return idle
             _abort_connection(idle)
         return None

@@ -2,10 +2,15 @@
 
 An answer is either the head of an upgrade (101), after which the connection is raw, or an
 ordinary response.
+
+Bytes that no request asked for end the connection, as in Go. asyncio's reader keeps them across a
+TLS handshake and between requests. Plain text from anyone on the path would otherwise be read as
+the verified server's answer, and a surplus response as the answer to the next user's request.
 """
 
 import asyncio
 import re
+import select
 import ssl
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
@@ -29,6 +34,10 @@ _WORDS = {
 }
 
 
+class UnsolicitedBytesError(ConnectionError):
+    """The peer sent bytes that answer no request."""
+
+
 @dataclass(slots=True)
 class ClientConnection:
     """An open connection; its owner closes it."""
@@ -36,15 +45,41 @@ class ClientConnection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
 
+    def _has_unread_bytes(self) -> bool:
+        return bool(vars(self.reader)["_buffer"])  # StreamReader has no public way to peek
+
+    def refuse_unread_bytes(self, message: str) -> None:
+        """Raise `UnsolicitedBytesError` if bytes wait to be read."""
+        if self._has_unread_bytes():
+            raise UnsolicitedBytesError(message)
+
+    def is_reusable(self) -> bool:
+        """Tell whether an idle connection is open, and has been silent since its last answer."""
+        reader, writer = self.reader, self.writer
+        if writer.is_closing() or reader.at_eof() or reader.exception() or self._has_unread_bytes():
+            return False
+        if (raw := writer.get_extra_info("socket")) is None or raw.fileno() < 0:
+            return False
+        waiting = select.poll()  # for what has arrived since the event loop last looked
+        waiting.register(raw.fileno(), select.POLLIN)
+        return not waiting.poll(0)
+
     async def start_tls(
         self, context: ssl.SSLContext, server_name: str | None, timeout_s: float | None = None
     ) -> None:
         """Shake hands as a client, also inside another TLS connection. A failure aborts it."""
         transport = self.writer.transport
         try:
+            await (
+                self.writer.drain()
+            )  # so that `start_tls` does not wait, and read, after the check
+            self.refuse_unread_bytes("tls: first record does not look like a TLS handshake")
             await self.writer.start_tls(
                 context, server_hostname=server_name, ssl_handshake_timeout=timeout_s
             )
+            if not self.writer.get_extra_info("cipher"):
+                # uvloop reports success if an outer TLS connection ends during the handshake.
+                raise ConnectionResetError("EOF during the TLS handshake")  # noqa: TRY301
         except BaseException as error:
             with suppress(AttributeError):  # of Python 3.11, if it has closed the transport twice
                 transport.abort()
@@ -109,8 +144,9 @@ class ClientResponse:
                 try:
                     parser.feed_data(data)
                 except httptools.HttpParserError as error:
-                    if not collector.done:  # bytes behind the end belong to no answer
+                    if not collector.done:
                         raise BadGatewayError(f"the answer cannot be read: {error}") from error
+                    collector.keep_alive = False  # bytes behind the end belong to no answer
                 if collector.parts:
                     piece = b"".join(collector.parts)
                     collector.parts.clear()
@@ -137,6 +173,11 @@ class _BodyCollector:
     keep_alive: bool = False
     parser: Any = None
 
+    def on_message_begin(self) -> None:
+        """Stop the parser at a second response; httptools reports that as its own error."""
+        if self.done:
+            raise UnsolicitedBytesError
+
     def on_header(self, name: bytes, _value: bytes) -> None:
         """Set `framed` if the header is Content-Length or Transfer-Encoding."""
         if name.lower() in (b"content-length", b"transfer-encoding"):
@@ -157,17 +198,24 @@ async def send_request(
     target: str,
     headers: Sequence[tuple[str, str]],
     body: bytes = b"",
+    *,
+    allow_early_answer: bool = False,
 ) -> ClientResponse:
     """Send a request and return the head of the answer, skipping interim responses (100, 103).
 
     The body is handed over whole: an answer may come before all of it was taken. When this fails
     or is cancelled, the connection is gone.
 
+    `allow_early_answer` is for a server like `echo | nc -l`, which answers before it reads. It is
+    safe only on a new connection whose server is not verified anyway.
+
     Raises:
         UnavailableError: there came no answer, or none that makes sense.
     """
     lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
     try:
+        if not allow_early_answer:
+            connection.refuse_unread_bytes("unsolicited response received before the request")
         connection.writer.write(("\r\n".join(lines) + "\r\n\r\n").encode("latin-1") + body)
         while True:
             head = _normalize_head(await _receive_head(connection.reader))

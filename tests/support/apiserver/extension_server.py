@@ -29,11 +29,11 @@ Json = dict[str, Any]
 SERVICE: Json = {"namespace": "default", "name": "extension", "port": 443}
 
 
-def server_tls(directory: Path) -> tuple[ssl.SSLContext, str]:
+def server_tls(directory: Path, namespace: str = "default") -> tuple[ssl.SSLContext, str]:
     """Return a server's context for 127.0.0.1 and `SERVICE`, and the caBundle that verifies it."""
     now_s = SystemClock().now()
     ca = create_ca("extension-ca", now_s=now_s)
-    subject = Subject("extension", hosts=("127.0.0.1", "extension.default.svc"), server=True)
+    subject = Subject("extension", hosts=("127.0.0.1", f"extension.{namespace}.svc"), server=True)
     pair, path = issue(ca, subject, now_s=now_s), directory / "extension.pem"
     path.write_bytes(pair.certificate + pair.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -232,7 +232,7 @@ class OutboundClient:
     ) -> ClientConnection | None:
         while self._idle.get(key):
             connection = self._idle[key].pop()
-            if not (connection.reader.at_eof() or connection.writer.is_closing()):
+            if connection.is_reusable():
                 return connection
             connection.writer.transport.abort()
         return None

@@ -118,7 +118,9 @@ class ProxyHandler:
     ) -> ClientResponse:
         try:
             connection = await self._routes.open(way, _unverified_tls_context(), way.host)
-            return await send_request(connection, method, target, headers, body)
+            return await send_request(
+                connection, method, target, headers, body, allow_early_answer=not way.secure
+            )
         except UnavailableError as error:
             raise unreachable_error(str(error)) from error
 
