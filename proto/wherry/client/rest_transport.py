@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 from wherry.api.errors import BadGatewayError, ConfigError, UnavailableError
 from wherry.client.credentials import Credential, read_pem
 from wherry.client.kubeconfig import ClientConfig
-from wherry.http.client import HEAD_BYTES, ClientConnection, ClientResponse, send_request
+from wherry.http.client import ClientConnection, ClientResponse, connect, send_request
 from wherry.http.forward_proxy import open_tunnel, parse_proxy
 from wherry.pki.server_trust import LegacyCaller, insecure_context, load_key_pair, verifying_context
 
@@ -228,17 +228,14 @@ class Transport:
     async def _dial(self, tls: ssl.SSLContext | None) -> ClientConnection:
         name = (self._config.server_name or self._host) if tls else None
         if self._proxy is None:
-            streams = await asyncio.open_connection(
-                self._host, self._port, ssl=tls, server_hostname=name, limit=HEAD_BYTES
-            )
-            return ClientConnection(*streams)
+            return await connect(self._host, self._port, tls, name)
         connection = await open_tunnel(self._proxy, self._host, self._port)
         if tls:  # a failure closes the connection
             await connection.start_tls(tls, name)
         return connection
 
     def _unreachable_error(self, error: BaseException, text: str) -> UnavailableError:
-        # asyncio's own text is "[Errno 111] Connect call failed", once for each address of a name.
+        # asyncio's own text is "[Errno 111] Connect call failed".
         if number := re.search(r"\[Errno (\d+)\]", text):
             text = ("the proxy: " if self._proxy else "") + os.strerror(int(number[1]))
         elif isinstance(error, OSError):

@@ -20,6 +20,7 @@ from typing import Any
 import httptools
 
 from wherry.api.errors import BadGatewayError, UnavailableError
+from wherry.http import dial
 
 HEAD_BYTES = 64 * 1024
 """The longest head of an answer, which is also the limit of a connection's reader."""
@@ -92,6 +93,32 @@ class ClientConnection:
         """Close it unless it is closing: after a second `close`, Python 3.11 cannot abort TLS."""
         if not self.writer.is_closing():
             self.writer.close()
+
+
+async def connect(
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None = None,
+    server_name: str | None = None,
+    *,
+    limit: int = HEAD_BYTES,
+) -> ClientConnection:
+    """Connect to any address of `host`. With `tls`, the server must be `server_name`, or else `host`.
+
+    Raises:
+        OSError: the name is unknown, no address accepts, or the handshake fails.
+    """
+    name = (server_name or host) if tls else None
+    addresses = await dial.resolve(host, port)
+    if len(addresses) == 1:
+        streams = await asyncio.open_connection(
+            addresses[0], port, ssl=tls, server_hostname=name, limit=limit
+        )
+        return ClientConnection(*streams)
+    connection = ClientConnection(*await dial.open_first(addresses, port, limit))
+    if tls:
+        await connection.start_tls(tls, name)
+    return connection
 
 
 @dataclass(slots=True)

@@ -1,6 +1,5 @@
 """Opens a TCP connection through an HTTP, HTTPS or SOCKS5 proxy, as Go's `net/http` does."""
 
-import asyncio
 import base64
 from collections.abc import Mapping
 from contextlib import suppress
@@ -9,7 +8,7 @@ from typing import Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.http.client import HEAD_BYTES, ClientConnection, send_request
+from wherry.http.client import ClientConnection, connect, send_request
 from wherry.pki.server_trust import LegacyCaller, verifying_context
 
 _PORTS: Final = {"http": 80, "https": 443, "socks5": 1080, "socks5h": 1080}
@@ -63,10 +62,7 @@ async def open_tunnel(proxy: SplitResult, host: str, port: int) -> ClientConnect
     )
     login = (unquote(proxy.username or ""), unquote(proxy.password or ""))
     try:
-        streams = await asyncio.open_connection(
-            proxy.hostname, proxy.port or _PORTS[proxy.scheme], ssl=tls, limit=HEAD_BYTES
-        )
-        connection = ClientConnection(*streams)
+        connection = await connect(proxy.hostname or "", proxy.port or _PORTS[proxy.scheme], tls)
         try:
             extend = _socks5_connect if proxy.scheme.startswith("socks") else _http_connect
             await extend(connection, host, port, *login)

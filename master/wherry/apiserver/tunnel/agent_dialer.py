@@ -16,7 +16,7 @@ import orjson
 
 from wherry.api.dialing import dial_failure
 from wherry.api.errors import BadGatewayError, UnavailableError, error_from_status
-from wherry.http.client import HEAD_BYTES, ClientConnection, ClientResponse, send_request
+from wherry.http.client import ClientConnection, ClientResponse, connect, send_request
 from wherry.pki.certificates import identity
 from wherry.pki.node_subjects import HOLLOW_NODES
 
@@ -81,14 +81,11 @@ class TlsDialer:
 async def _connect(address: AgentAddress, context: ssl.SSLContext | None) -> ClientConnection:
     try:
         async with asyncio.timeout(_CONNECT_S):
-            reader, writer = await asyncio.open_connection(
-                address.host, address.port, ssl=context, limit=HEAD_BYTES
-            )
+            return await connect(address.host, address.port, context)
     except (OSError, TimeoutError, UnicodeError) as error:  # the last: a name with too long a label
         raise BadGatewayError(
             f"error dialing backend: dial tcp {address.host}:{address.port}: {dial_failure(error)}"
         ) from error
-    return ClientConnection(reader, writer)
 
 
 async def request_agent(

@@ -14,6 +14,7 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
+from wherry.http.client import connect
 from wherry.machine.certificates.validity_period import SET_CLOCK, validity_period, validity_problem
 from wherry.machine.default_directory import service_of
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
@@ -185,7 +186,7 @@ async def _fetch_server_certificate(door: str, context: ssl.SSLContext) -> bytes
     host, _, port = door.rpartition(":")
     try:
         async with asyncio.timeout(_CONNECT_S):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
+            writer = (await connect(host.strip("[]"), int(port), context)).writer
     except (OSError, ValueError):
         return b""
     tls = writer.get_extra_info("ssl_object")

@@ -20,6 +20,7 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.client.rest_transport import NoAnswerError, UntrustedError
+from wherry.http.client import connect
 from wherry.machine.certificates.signing_request import CreateGetApi
 
 TIMEOUT_S: Final = 10.0
@@ -80,7 +81,7 @@ async def resolve_reachable_ip(name: str, port: int) -> str:
         return ""
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            _, writer = await asyncio.open_connection(name, port)
+            writer = (await connect(name, port)).writer
     except OSError:
         return ""
     with closing(writer):

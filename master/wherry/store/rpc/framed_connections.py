@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol, cast
 
 from wherry.api.errors import ConfigError
+from wherry.http.dial import reachable_address
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.shared_revision import RevisionView, map_revision, revision_file
 
@@ -302,7 +303,7 @@ class SocketNetwork:
             host, port = split_host_port(endpoint)
             await loop.create_connection(
                 lambda: stream,
-                host,
+                await reachable_address(host, port),
                 port,
                 ssl=_require_tls_context(self.client_tls),
                 server_hostname=host,

@@ -15,6 +15,7 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.client.endpoints import FILE, expand
+from wherry.http.client import connect
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.rpc.framed_connections import Network, SocketNetwork, split_host_port
@@ -126,7 +127,7 @@ async def probe_with_retry(endpoint: str, network: Network) -> ProbedStore | Pro
 async def _probe_tcp_port(endpoint: str) -> ProbeFailure:
     try:
         async with asyncio.timeout(ANSWER_S):
-            _, writer = await asyncio.open_connection(*split_host_port(endpoint))
+            writer = (await connect(*split_host_port(endpoint))).writer
     except OSError:
         return ProbeFailure.SILENT
     writer.transport.abort()

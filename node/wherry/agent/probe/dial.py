@@ -17,8 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from wherry.http import client
+from wherry.http.dial import Streams
+
 _CLONE_NEWNET: Final = 0x4000_0000
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +39,8 @@ class Dialer:
     ) -> Streams:
         """Open a TCP connection, as `asyncio.open_connection` does."""
         if not self.uses_pod_netns(host):
-            return await asyncio.open_connection(host, port, ssl=context)
+            opened = await client.connect(host or "", port, context)
+            return opened.reader, opened.writer
         made = _socket_in(self.netns, socket.AF_INET6 if ":" in self.pod_ip else socket.AF_INET)
         try:
             made.setblocking(False)  # noqa: FBT003

@@ -56,7 +56,7 @@ from wherry.client.interactive.volume_stream import (
     run_with_side_task,
 )
 from wherry.http import Request, Tunnel, Upgrade
-from wherry.http.client import ClientConnection, send_request
+from wherry.http.client import ClientConnection, connect, send_request
 from wherry.pki.node_subjects import NODE_PREFIX
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.system.file_tree import TreeReader, TreeTotals
@@ -311,11 +311,10 @@ class VolumeFiles:
         context = client_context(TlsFiles(certificate, key, ca), check_hostname=False)
         try:
             async with asyncio.timeout(_CONNECT_S):
-                opened = await asyncio.open_connection(host, port, ssl=context, limit=1 << 20)
+                return await connect(host, port, context, limit=1 << 20)
         except (OSError, UnicodeError, OverflowError) as error:
             why = dial_failure(error)
             raise CopyError(f"cannot reach node {node} at {host}:{port}: {why}") from error
-        return ClientConnection(*opened)
 
 
 async def _request_volume(connection: ClientConnection, node: str, volume: str) -> None:
