@@ -144,6 +144,27 @@ CASES = [
         [("delete", "b")],
         nodes=(node("n1", *UNREACHABLE), NODES[1]),
     ),
+    *(
+        Case(
+            f"{what} on a NotReady node stops an update with {budget}",
+            (*pods, old("c", "n2")),
+            [],
+            spec,
+            nodes=(node("n1", *UNREACHABLE), NODES[1]),
+        )
+        for what, budget, spec, pods in (
+            ("a new pod", "maxUnavailable", {}, [new("a", "n1", ready=False)]),
+            ("a terminating pod", "maxUnavailable", {}, [old("a", "n1", **GOING)]),
+            ("a new pod", "maxSurge", SURGE, [new("a", "n1", ready=False)]),
+            ("a surge", "maxSurge", SURGE, [old("a", "n1"), new("b", "n1", ready=False)]),
+        )
+    ),
+    Case(
+        "an available new pod on a tainted node does not stop an update",
+        (new("a", "n1"), old("b", "n2")),
+        [("delete", "b")],
+        nodes=(node("n1", ("k", "NoSchedule")), NODES[1]),
+    ),
     Case(
         "OnDelete waits for a person",
         (old("a", "n1"), old("b", "n2"), old("c", "n3")),

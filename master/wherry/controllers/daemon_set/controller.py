@@ -287,9 +287,14 @@ def _surplus_on_node(cluster: _DaemonSetSnapshot, running: Sequence[Pod]) -> Seq
 def _plan_rolling_update(cluster: _DaemonSetSnapshot, plan: _DaemonSetPlan) -> None:
     """Add the next step of a DaemonSet's rolling update to `plan`.
 
-    Only nodes that should run a pod are counted and updated. An unreachable node is not among them:
-    it does not use up `maxUnavailable`, and its pod is replaced when the node is back.
+    Only nodes that should run a pod are updated, and a node that is not ready is not among them.
+    While it has its old pod, it does not use up the budget: one lost node cannot stop an update.
+    Once the update has reached it, it does, because the update may be what broke it.
     """
+    stalled = sum(
+        fit.may_stay and not fit.wanted and _is_update_stalled(cluster, node)
+        for node, fit in cluster.nodes
+    )
     pairs = [
         (node, cluster.non_terminating_pods(node)) for node, fit in cluster.nodes if fit.wanted
     ]
@@ -302,13 +307,21 @@ def _plan_rolling_update(cluster: _DaemonSetSnapshot, plan: _DaemonSetPlan) -> N
     working = [(node, pod) for node, pod in old if cluster.is_available(pod)]
     bounds = cluster.bounds
     if cluster.allows_surge:
-        surging = sum(len(pods) > 1 for _, pods in pairs)
+        surging = stalled + sum(len(pods) > 1 for _, pods in pairs)
         plan.create += [node for node, _ in broken]
         plan.create += [node for node, _ in working[: max(0, bounds.max_surge - surging)]]
         return
-    unavailable = sum(not any(map(cluster.is_available, pods)) for _, pods in pairs)
+    unavailable = stalled + sum(not any(map(cluster.is_available, pods)) for _, pods in pairs)
     plan.delete += [pod for _, pod in broken]
     plan.delete += [pod for _, pod in working[: max(0, bounds.max_unavailable - unavailable)]]
+
+
+def _is_update_stalled(cluster: _DaemonSetSnapshot, node: str) -> bool:
+    """Tell whether the update has begun on `node`, and has not given it an available pod."""
+    alive = cluster.non_terminating_pods(node)
+    if new := [pod for pod in alive if cluster.has_current_template(pod)]:
+        return not any(map(cluster.is_available, new))
+    return not alive and bool(cluster.pods.get(node))
 
 
 def _plan_to_actions(ds: DaemonSet, plan: _DaemonSetPlan, revision_hash: str) -> list[Action]:
