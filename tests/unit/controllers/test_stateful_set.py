@@ -307,6 +307,15 @@ def test_claims_get_the_owner_that_the_retention_policy_asks_for(
             assert brief(actions) == [("patch", "data-web-1"), *gone(1)]  # in this order
 
 
+def test_blocked_scale_down_does_not_give_pvcs_to_the_surplus_pods() -> None:
+    policy = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
+    sts, unready = stateful_set(1, **WITH_DATA, **policy), new(0, ready=False)
+    for surplus in (new(1), new(1, **GOING)):
+        assert brief(decide(sts, unready, surplus, claims=claim(0) | claim(1)).actions) == []
+    begun = claim(0) | claim(1, POD_1)
+    assert brief(decide(sts, unready, new(1, **GOING), claims=begun).actions) == []
+
+
 def test_pvcs_controlled_by_another_owner_are_left_alone() -> None:
     sts = stateful_set(
         1, persistentVolumeClaimRetentionPolicy={"whenDeleted": "Delete"}, **WITH_DATA

@@ -194,8 +194,9 @@ def reconcile(
     actions: list[Action] = [_status_patch(sts, status)] if status != sts.status else []
     if not current or sts.metadata.deleting:
         return Result(actions, again_s)
-    _sync_pvc_owners(this)
-    if _ensure_desired_pods(this) and _scale_down(this):
+    may_scale_down = _ensure_desired_pods(this)
+    _sync_pvc_owners(this, may_scale_down=may_scale_down)
+    if may_scale_down and _scale_down(this):
         _plan_rolling_update(this)
     actions += this.actions
     actions += _prune_old_revisions(this, history, status)
@@ -228,18 +229,19 @@ def _initial_sync_state(
     return this, min((s for _, s in counted.values() if s is not None), default=None)
 
 
-def _sync_pvc_owners(this: _StatefulSetSync) -> None:
+def _sync_pvc_owners(this: _StatefulSetSync, *, may_scale_down: bool) -> None:
     """Plan patches that give the pods' PVCs the owners that the retention policy asks for.
 
-    They are applied before any pod is deleted.
+    They are applied before any pod is deleted. A surplus pod gets its PVC, which then goes with it,
+    only when the scale-down may begin: until then that PVC may have the only good copy.
     """
     for ordinal, pod in sorted(this.pods.items()):
         for _, name in claim_names(this.sts, ordinal):
             claim = this.claims.get(name)
             if claim is not None and not claim.deleting:
-                patch = pvc_owner_patch(
-                    this.sts, pod, claim, wanted=ordinal in this.desired_ordinals
-                )
+                has_begun = may_scale_down or is_owned_by_pod(claim, pod.metadata.name)
+                wanted = ordinal in this.desired_ordinals or not has_begun
+                patch = pvc_owner_patch(this.sts, pod, claim, wanted=wanted)
                 this.patches += [patch] if patch is not None else []
 
 
