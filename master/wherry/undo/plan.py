@@ -46,6 +46,7 @@ from wherry.undo.user_written_fields import (
     is_terminating,
     mutable_fields,
 )
+from wherry.undo.volume_deletion import describe_deleted_volumes
 
 _HELM_RELEASE: Final = "helm.sh/release.v1"
 _ORDER: Final[Sequence[Sequence[Kind]]] = (
@@ -302,6 +303,8 @@ def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
     former = situation.deleted_with.get(ref)
     if (risk := _find_risk(situation, step, former or step.actual)) is None:
         return step
+    if risk.consent == Consent.DELETE_VOLUMES:
+        return replace(step, risk=risk)  # a fallback could delete them too
     whole = former and _with_secret_values(situation, ref, former)
     if whole and ref.kind in BINDINGS and _removed_subjects(situation, whole, step.actual):
         whole = None
@@ -310,6 +313,8 @@ def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
 
 def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> Risk | None:
     ref, desired = step.ref, step.desired
+    if reason := describe_deleted_volumes(situation, step):
+        return Risk(Consent.DELETE_VOLUMES, reason)
     if ref.kind == k.SECRET and _restores_older_secret(situation, step):
         return Risk(Consent.OLD_SECRETS, "its values were replaced since, perhaps after a leak")
     if ref.kind == k.PERSISTENT_VOLUME and step.actual is None:

@@ -26,6 +26,7 @@ RISKS: Final = {
     Consent.ACCESS: "Access is restored, or a protection is removed",
     Consent.OLD_SECRETS: "Older values of Secrets are restored",
     Consent.EMPTY_VOLUMES: "Pods start on empty volumes",
+    Consent.DELETE_VOLUMES: "A controller then deletes volumes",
 }
 _HIDDEN: Final = "(hidden)"
 MAX_WHOLE: Final = 3
@@ -87,7 +88,9 @@ def format_plan(plan: UndoPlan) -> Iterator[str]:
     yield from format_reasons("Cannot be restored:", plan.missing, target)
     yield from format_reasons("Left alone:", plan.skipped, target)
     if plan.newer:
-        yield from ("", "Created since, and kept:")
+        is_at_risk = Consent.DELETE_VOLUMES in plan.required_consents
+        unless = ", unless a step above deletes them" if is_at_risk else ""
+        yield from ("", f"Created since, and kept{unless}:")
         yield from (f"  {display_name(ref, target)}" for ref in plan.newer)
     if situation.burst:
         yield from ("", deletion_burst_hint(target, situation.burst))

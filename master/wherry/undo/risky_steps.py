@@ -33,6 +33,7 @@ class Consent(StrEnum):
     ACCESS = "access"
     OLD_SECRETS = "old-secrets"
     EMPTY_VOLUMES = "empty-volumes"
+    DELETE_VOLUMES = "delete-volumes"
 
 
 @dataclass(frozen=True, slots=True)

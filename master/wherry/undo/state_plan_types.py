@@ -34,6 +34,8 @@ class UndoState:
         secrets: Secrets with their values, by uid and resourceVersion.
         no_secrets: Why the values of other Secrets were not found, with the remedy.
         volumes: Each deleted claim's PersistentVolume; {} if it is gone, None if it is forbidden.
+        storage: The present PVCs and StatefulSets of the namespaces that the undo concerns.
+        unread_storage: The namespaces whose PVCs the user may not list.
         restoring: The claims whose restore from a backup has begun, and not succeeded.
         has_backups: The add-on `backup` is on.
         owners: By the uid in an ownerReference, the owner; only if it exists or is desired.
@@ -58,6 +60,8 @@ class UndoState:
         "master, with --data-dir if its 'wherry up' has that flag"
     )
     volumes: dict[Ref, Json | None] = field(default_factory=dict)
+    storage: Objects = field(default_factory=dict, repr=False)
+    unread_storage: set[str] = field(default_factory=set)
     restoring: set[Ref] = field(default_factory=set)
     has_backups: bool = False
     owners: dict[str, Ref] = field(default_factory=dict)

@@ -28,7 +28,7 @@ from wherry.control.explanation import Ref
 from wherry.explain.history_format import format_moment
 from wherry.explain.observe.change_history import is_deletion
 from wherry.explain.observe.deleted_objects import last_deletion
-from wherry.undo import pvc_data_source, target_change
+from wherry.undo import pvc_data_source, target_change, volume_deletion
 from wherry.undo.report import deletion_burst_hint, undo_command_line
 from wherry.undo.risky_steps import BINDINGS, restricts_namespace, subject_user_name
 from wherry.undo.state_plan_types import Objects, UndoState
@@ -152,7 +152,19 @@ class _UndoStateReader:
         if target.kind == k.NETWORK_POLICY:
             situation.actual |= await self._list(target.kind, target.namespace)
         await run_concurrently(list(situation.desired), self._read_details)
+        objects = (situation.desired | situation.actual).items()
+        namespaces = {volume_deletion.storage_namespace(*each) for each in objects} - {""}
+        await run_concurrently(sorted(namespaces), self._read_storage)
         return situation
+
+    async def _read_storage(self, namespace: str) -> None:
+        situation = self._situation
+        try:
+            situation.storage.update(await self._list(k.PERSISTENT_VOLUME_CLAIM, namespace))
+        except ForbiddenError:
+            situation.unread_storage.add(namespace)
+        with suppress(ForbiddenError):
+            situation.storage.update(await self._list(k.STATEFUL_SET, namespace))
 
     async def _get_when_settled(self) -> Json | None:
         """Return the target; wait until a namespace or definition that is being deleted is gone."""
@@ -424,7 +436,10 @@ class _UndoStateReader:
         owner = Ref(kind, reference["name"], ref.namespace if kind.namespaced else "")
         returns = owner in situation.desired and not is_generated(owner, situation.desired[owner])
         with suppress(ForbiddenError):
-            if returns or await get_object(self._api, owner):
+            found = situation.actual.get(owner) if returns else await get_object(self._api, owner)
+            if found and is_terminating(found):
+                return  # the garbage collector would delete the object with it
+            if returns or found:
                 situation.owners[reference["uid"]] = owner
 
     async def _check_user_removed(self, name: str) -> None:

@@ -49,6 +49,7 @@ from wherry.undo.user_written_fields import (
     mutable_fields,
     patch_between,
 )
+from wherry.undo.volume_deletion import owned_claims
 
 _PATIENCE_S: Final = 45.0
 """Passing refusals are tried again until nothing has succeeded for this long."""
@@ -138,6 +139,8 @@ class PlanWriter:
         return None if has_no_effect and not step.data else step
 
     async def _dry_run_replacement(self, step: UndoStep, actual: Json) -> UndoStep:
+        if claim := next(iter(owned_claims(self._plan.situation, step.ref, actual)), None):
+            raise ConflictError(f"a field is immutable, and replacing it would delete its {claim}")
         with suppress(AlreadyExistsError):  # which the server checks last
             await self._post(
                 step.ref, _without_addresses(creation_manifest(step.ref.kind, step.desired))
@@ -222,6 +225,8 @@ class PlanWriter:
             now = await get_object(self._api, ref)
             if not now or now["metadata"]["uid"] != uid or now["metadata"].items() >= pin.items():
                 raise ConflictError(_MEANWHILE)
+            if ref.kind == k.PERSISTENT_VOLUME and now.get("status") != actual.get("status"):
+                raise ConflictError(_MEANWHILE)  # it may be Released now, and would be erased
             if mutable_fields(ref.kind, actual := now) not in (seen, desired):
                 raise ConflictError(_MEANWHILE)
         return actual

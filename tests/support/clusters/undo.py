@@ -20,7 +20,12 @@ from wherry.cli.main import wherry
 from wherry.testing.client import Client
 
 RBAC = "rbac.authorization.k8s.io"
-ALL_CONSENTS = ("--allow=access", "--allow=old-secrets", "--allow=empty-volumes")
+ALL_CONSENTS = (
+    "--allow=access",
+    "--allow=old-secrets",
+    "--allow=empty-volumes",
+    "--allow=delete-volumes",
+)
 KILLED_AFTER = """
 import os, signal, sys
 from wherry.cli.main import main
