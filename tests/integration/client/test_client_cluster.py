@@ -242,3 +242,17 @@ def test_disabled_public_grpc_makes_the_client_suggest_rest(tmp_path):
             cluster.list("nodes")
         with Client(off.kubeconfig, protocol="rest") as cluster:
             assert cluster.wait("nodes", "condition=Ready")
+
+
+@pytest.mark.parametrize("protocol", ["grpc", "rest"])
+def test_apply_refuses_an_outdated_object_and_accepts_a_copy(hollow, namespace, protocol):
+    config = replace(kubeconfig.load(hollow.kubeconfig), namespace=namespace)
+    with Client(config, protocol=protocol) as cluster:
+        [mine] = cluster.apply(config_map("a", n="1"))
+        theirs = cluster.patch("cm/a", {"data": {"n": "2"}})
+        with pytest.raises(errors.ConflictError):
+            cluster.apply(mine)
+        assert cluster.get("cm/a") == theirs
+        for name, source in (("a", theirs), ("a", mine), ("new", mine)):
+            foreign = source["metadata"] | {"name": name, "uid": "of-another-cluster"}
+            assert cluster.apply(source | {"metadata": foreign})[0]["data"] == source["data"]

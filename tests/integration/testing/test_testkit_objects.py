@@ -3,19 +3,20 @@
 import pytest
 
 from support.clusters.kit import cluster as cluster
-from support.clusters.kit import deployment, named
+from support.clusters.kit import named
 from support.waiting import until
-from wherry.api.errors import StatusError
+from wherry.api.errors import ConflictError, StatusError
 from wherry.testing import Cluster, WaitError
 
 
-def test_apply_accepts_objects_returned_by_get(cluster):
-    cluster.apply(deployment("web"))
-    (listed,), got = cluster.get("deployments"), cluster.get("deploy/web")
-    for replicas, obj in enumerate((got, listed), 2):  # `listed` is outdated by then
-        obj["spec"]["replicas"] = replicas
-        assert cluster.apply(obj)[0]["spec"]["replicas"] == replicas
-        assert "managedFields" in obj["metadata"]
+def test_apply_accepts_an_object_from_get_unless_it_is_outdated(cluster):
+    cluster.apply(named("Secret", "a", data={"n": ""}))
+    (listed,), got = cluster.get("secrets"), cluster.get("secret/a")
+    listed["data"] = {"n": "MQ=="}
+    assert cluster.apply(listed)[0]["data"] == listed["data"]
+    assert "managedFields" in listed["metadata"]
+    with pytest.raises(ConflictError):
+        cluster.apply(got)
 
 
 def test_patch_refuses_a_misspelt_field(cluster):

@@ -6,11 +6,19 @@ import os
 import re
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any, Final, Literal, Self
 
 from wherry.api import Object
 from wherry.api.discovery import Served, find_kind
-from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
+from wherry.api.errors import (
+    ConfigError,
+    ConflictError,
+    ForbiddenError,
+    InvalidError,
+    NotFoundError,
+    UnavailableError,
+)
 from wherry.api.kinds import POD, Kind
 from wherry.client.cluster import manifests
 from wherry.client.cluster.connection import Connection, RestConnection
@@ -99,6 +107,9 @@ class AsyncClient:
         Namespaces and definitions come first and webhook configurations last; a definition is
         served when the call returns. `namespace` is for objects that name none. An object with
         only a `generateName` is created.
+
+        Raises:
+            ConflictError: an object from `get` has changed in the cluster since. Get it again.
         """
         return [await self._write(obj, namespace, create=False) for obj in manifests.read(sources)]
 
@@ -272,18 +283,37 @@ class AsyncClient:
             obj["metadata"],
         )
         name, within = meta.get("name"), meta.get("namespace") or namespace or self.namespace
-        if "managedFields" in meta:  # `get` has returned it, perhaps from another cluster
-            meta = {key: value for key, value in meta.items() if key not in _SET_BY_SERVER}
-        body = json.dumps({**obj, "metadata": meta}).encode()
         if name and not create:
-            raw = await self._api.apply(kind, name, body, within, manager=self._field_manager)
+            raw = await self._apply(kind, obj, within)
         else:
-            raw = await self._api.create(kind, body, within)
+            raw = await self._api.create(kind, _encode_as_copy(obj), within)
         stored: Object = json.loads(raw)
         if kind.qualified == "customresourcedefinitions.apiextensions.k8s.io":
             stored = await self.wait(f"{kind.qualified}/{name}", "condition=Established")
             self.discovered[:] = [each for each in self.discovered if each.kind.qualified != name]
         return stored
+
+    async def _apply(self, kind: Kind, obj: Object, namespace: str) -> bytes:
+        """Apply `obj`. One from `get` must be current, unless it is a copy of another object."""
+        meta = obj["metadata"]
+        send = partial(self._api.apply, kind, meta["name"], manager=self._field_manager)
+        if "managedFields" in meta and meta.get("uid") and meta.get("resourceVersion"):
+            try:
+                return await send(_encode_without(obj, "managedFields"), namespace)
+            except (ConflictError, InvalidError):  # another uid gives either
+                if not await self._is_copy(kind, meta, namespace):
+                    raise
+        return await send(_encode_as_copy(obj), namespace)
+
+    async def _is_copy(self, kind: Kind, meta: Object, namespace: str) -> bool:
+        """Tell whether the name is known to be free, or to belong to an object with another uid."""
+        try:
+            live = json.loads(await self._api.get(kind, meta["name"], namespace))
+        except NotFoundError:
+            return True
+        except ForbiddenError:
+            return False
+        return bool(live["metadata"]["uid"] != meta["uid"])
 
     async def _find_kind_or_rediscover(self, find: Callable[[], Kind]) -> Kind:
         with suppress(ConfigError):
@@ -317,6 +347,16 @@ class AsyncClient:
         if kind.qualified != POD.qualified:
             raise ConfigError(f"cannot read the log of {pod!r}: expected NAME or pod/NAME")
         return name
+
+
+def _encode_without(obj: Object, *fields: str) -> bytes:
+    meta = {key: value for key, value in obj["metadata"].items() if key not in fields}
+    return json.dumps({**obj, "metadata": meta}).encode()
+
+
+def _encode_as_copy(obj: Object) -> bytes:
+    """Encode `obj`; if `get` has returned it, without what ties it to the stored object."""
+    return _encode_without(obj, *(_SET_BY_SERVER if "managedFields" in obj["metadata"] else ()))
 
 
 def _with_name_selector(fields: str, name: str) -> str:

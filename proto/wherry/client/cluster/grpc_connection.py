@@ -6,6 +6,7 @@ credentials only if it shows a certificate for `kubernetes.default.svc` from the
 """
 
 import asyncio
+import json
 import math
 from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
@@ -136,7 +137,7 @@ class GrpcConnection(GrpcApi):
             await self._discover()
         if method in ("Create", "Patch"):
             request.options.field_manager = self._field_manager
-        applies = method == "Patch" and request.patch_type == PatchType.APPLY  # twice is harmless
+        applies = method == "Patch" and _is_repeatable_apply(request)
         return await self._authorized_call(method, request, again=again or applies)
 
     async def _open_watch(self, request: pb.WatchRequest) -> Any:
@@ -154,6 +155,13 @@ class GrpcConnection(GrpcApi):
             raise ConfigError(
                 f"{self._config.server} presents a certificate that the kubeconfig does not trust"
             ) from error
+
+
+def _is_repeatable_apply(request: pb.PatchRequest) -> bool:
+    """Tell whether twice is harmless. With a resourceVersion, it would conflict with itself."""
+    if request.patch_type != PatchType.APPLY:
+        return False
+    return not json.loads(request.patch).get("metadata", {}).get("resourceVersion")
 
 
 class _Certificates:
