@@ -48,5 +48,18 @@ def test_rbac_authorizes_each_agent_route(hollow: HollowCluster, namespace: str)
     }
     assert {path: get(path, token) for path in wanted} == wanted
     assert [get("/metrics", bad) for bad in ("", "wrong", "a b", "\xff")] == [401] * 4
+
+    def through_api_server(route: str, **headers: str) -> int:
+        node = hollow.ask("/api/v1/nodes")[1]["items"][0]["metadata"]["name"]
+        port, tls = hollow.ports["secure"], hollow.tls(None)
+        with closing(http.client.HTTPSConnection("127.0.0.1", port, context=tls)) as server:
+            headers["Authorization"] = f"Bearer {token}"
+            server.request("GET", f"/api/v1/nodes/{node}/proxy/{route}", headers=headers)
+            with server.getresponse() as answer:
+                return answer.status
+
+    assert through_api_server("pods") == 200
+    for route in ("exec/a/p/c", "attach/a/p/c", "portForward/a/p", "dial/a/p"):
+        assert through_api_server(route, Connection="Upgrade", Upgrade="websocket") == 403
     for path in made:
         hollow.ask(f"{path}/{namespace}", method="DELETE")

@@ -20,6 +20,7 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnauthorizedError,
 )
+from wherry.api.kinds import NODE
 from wherry.apiserver.access.authentication.client_certificates import CertificateUser
 from wherry.apiserver.access.gate import (
     AuthGate,
@@ -197,7 +198,7 @@ class RestHandler:
             if not (http.method in READS and parts in PUBLIC) and not (target and target.open):
                 self._filters.authorize(record, record.asked)
             if request is not None:
-                if request.subresource in STREAMS:
+                if _opens_stream(request, http):
                     # A WebSocket begins with GET, and a role that only reads must not run commands.
                     self._filters.authorize(record, replace(asked, verb="create"))
                 binary = _needs_protobuf(request, http)
@@ -379,6 +380,13 @@ class RestHandler:
         reply = Response(201, orjson.dumps(answered), headers=[NO_CACHE])
         binary = accepts_only_protobuf(http.headers.get("accept", ""))
         return await protobuf.to_protobuf_reply(reply) if binary else reply
+
+
+def _opens_stream(request: ApiRequest, http: Request) -> bool:
+    """Tell whether a request is exec, attach or port-forward, also by the agent's own routes."""
+    if request.subresource == PROXY:
+        return http.upgrade and request.resource.kind == NODE
+    return request.subresource in STREAMS
 
 
 def _needs_protobuf(request: ApiRequest, http: Request) -> bool:
