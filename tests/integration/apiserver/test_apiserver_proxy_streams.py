@@ -175,6 +175,16 @@ def test_rejected_upgrade_leaves_no_tunnel_to_the_pod(tmp_path: Path) -> None:
     in_proxy_world(tmp_path, story)
 
 
+def test_redirect_in_answer_to_an_upgrade_is_not_passed_on(tmp_path: Path) -> None:
+    async def story(w: ProxyWorld) -> None:
+        w.backend.answer = HELLO.replace(b"200 OK", b"302 Found\r\nLocation: //elsewhere.test")
+        answer = await w.exchange(f"GET {POD}/ws HTTP/1.1\r\nHost: a\r\n{WEBSOCKET}\r\n")
+        assert b"invalid upgrade response: status code 302" in answer
+        assert b"elsewhere" not in answer
+
+    in_proxy_world(tmp_path, story)
+
+
 def test_unrequested_101_from_the_backend_gives_502(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
         w.backend.answer, w.backend.echo = SWITCH, True

@@ -18,6 +18,7 @@ from random import Random
 from wherry.api.dialing import NODE_HEADER
 from wherry.api.errors import (
     BadGatewayError,
+    InternalError,
     TooManyRequestsError,
     UnavailableError,
 )
@@ -157,6 +158,9 @@ class ProxyHandler:
         """
         if answer.status == 101:
             return self._upgrade_reply(answer, asked, asked_for=http.upgrade)
+        if http.upgrade and answer.status < 400:  # a client would follow a redirect with its token
+            answer.connection.writer.transport.abort()
+            raise InternalError(f"invalid upgrade response: status code {answer.status}")
         try:
             headers = [
                 (name, rewrite_url(value, prefix, hosts) if name.lower() == "location" else value)
