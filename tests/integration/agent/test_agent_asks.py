@@ -22,6 +22,9 @@ ANSWERS = {
     "/moved": "302 Found\r\nlocation: /broken\r\n\r\n",
     "/broken": "500 Oh\r\n\r\n",
     "/away": "302 Found\r\nLocation: http://localhost:{port}/broken\r\n\r\n",
+    "/no-host": "302 Found\r\nLocation: http://:{port}/broken\r\n\r\n",
+    "/only-user": "302 Found\r\nLocation: //127.0.0.1@:{port}/broken\r\n\r\n",
+    "/other-scheme": "302 Found\r\nLocation: https://:{port}/broken\r\n\r\n",
     "/loop": "307 Again\r\nLocation: loop\r\n\r\n",
 }
 
@@ -61,6 +64,9 @@ def ask(path: str, *headers: tuple[str, str]):
     [
         ("/moved", False, "statuscode: 500", False),
         ("/away", True, "Probe terminated redirects", False),
+        ("/no-host", True, "Probe terminated redirects", False),
+        ("/only-user", True, "Probe terminated redirects", False),
+        ("/other-scheme", True, "Probe terminated redirects", False),
         ("/loop", False, "stopped after 10 redirects", True),
     ],
 )

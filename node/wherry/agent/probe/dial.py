@@ -30,16 +30,14 @@ class Dialer:
     pod_ip: str = ""
     netns: str = ""
 
-    def uses_pod_netns(self, host: str | None) -> bool:
+    def uses_pod_netns(self, host: str) -> bool:
         """Tell whether connections to `host` are made from inside the pod's network namespace."""
         return bool(self.netns) and host == self.pod_ip
 
-    async def connect(
-        self, host: str | None, port: int, context: ssl.SSLContext | None = None
-    ) -> Streams:
+    async def connect(self, host: str, port: int, context: ssl.SSLContext | None = None) -> Streams:
         """Open a TCP connection, as `asyncio.open_connection` does."""
         if not self.uses_pod_netns(host):
-            opened = await client.connect(host or "", port, context)
+            opened = await client.connect(host, port, context)
             return opened.reader, opened.writer
         made = _socket_in(self.netns, socket.AF_INET6 if ":" in self.pod_ip else socket.AF_INET)
         try:

@@ -255,7 +255,8 @@ async def http_get(
                 status, location = await _send_get(urlsplit(url), headers, purpose, dialer)
                 if status not in _REDIRECTS or not location:
                     return status
-                if urlsplit(location).hostname not in (None, host.lower()):
+                # Only the resolved URL tells: `http://:80/` has no host, and is not relative.
+                if urlsplit(urljoin(url, location)).hostname != host.lower():
                     return status
                 if urlsplit(location).netloc:
                     headers = [header for header in headers if header[0] != "Host"]
@@ -279,7 +280,7 @@ async def _send_get(
     if url.scheme == "https":  # a probe checks that the server is up, not its identity
         context = insecure_context()
     port = url.port or (443 if context else 80)
-    reader, writer = await dialer.connect(url.hostname, port, context)
+    reader, writer = await dialer.connect(url.hostname or "", port, context)
     try:
         writer.write(request)
         status, location = await _read_response_head(reader)
