@@ -10,9 +10,11 @@ from wherry.host.ruleset import Chain, Rule, RuleSet, diff, jump_target, parse_s
 BUILTIN = {
     "filter": ("INPUT", "FORWARD", "OUTPUT"),
     "nat": ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING"),
+    "mangle": ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"),
 }
-TABLES = tuple(BUILTIN)
-BUILTIN_CHAINS = tuple(Chain(table, name) for table in BUILTIN for name in BUILTIN[table])
+TABLES = ("filter", "nat")
+"""The tables that are read by default; only the overlay has a chain in mangle."""
+BUILTIN_CHAINS = tuple(Chain(table, name) for table in TABLES for name in BUILTIN[table])
 
 
 class Iptables(Protocol):
@@ -49,13 +51,15 @@ async def ensure_chains(iptables: Iptables, desired: RuleSet, *, owned: tuple[st
     Whole tables are read only if a chain must be created or removed. `owned` lists the name
     prefixes of the caller's chains.
     """
+    tables = sorted({*TABLES, *(chain.table for chain in desired.chains)})
+    builtin = [Chain(table, name) for table in tables for name in BUILTIN[table]]
     actual = None
     with suppress(HostError):
-        found = await iptables.read([*BUILTIN_CHAINS, *desired.chains])
+        found = await iptables.read([*builtin, *desired.chains])
         used = (Chain(c.table, jump_target(rule)) for c, rules in found.items() for rule in rules)
         if all(chain in found for chain in used if chain.name.startswith(owned)):
             actual = found
-    for text in diff(desired, actual or await iptables.save(), owned=owned):
+    for text in diff(desired, actual or await iptables.save(tables), owned=owned):
         await iptables.restore(text)
 
 

@@ -4,7 +4,8 @@
       -> flannel.1  10.244.1.0/32 mtu 1450     the tunnel (vxlan backend)
          cni0       10.244.1.1/24 mtu 1450     the pods' bridge, made before the CNI plugin needs it
          tables     one route (and neighbour, FDB entry) for each peer
-         iptables   masquerade only what leaves the pod network; accept pods' packets and the tunnel's
+         iptables   masquerade only what leaves the pod network; accept pods' packets and the tunnel's,
+                    but no pod's packet to the VXLAN port
          10-wherry.conflist, subnet.env
 
 With dual stack, each family has its own tunnel, tables and rules, over the underlay of that family.
@@ -47,6 +48,7 @@ TUNNEL_CHAIN = "WHERRY-TUNNEL"
 """The overlay's chain for tunnel traffic. Its name does not begin with FLANNEL-, so that an
 older overlay leaves it alone."""
 _PROBE_CHAIN = f"{TUNNEL_CHAIN}-PROBE"
+_GUARD_CHAIN = f"{TUNNEL_CHAIN}-GUARD"
 OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
 
 
@@ -134,6 +136,8 @@ def plan_host_network(
             tables = desired_tables(peers)
         senders = [peer.public_ip for peer in peers if peer.port]
         rules = host_rules(pods.cidr, subnet, backend.udp_port(subnet.version), senders, options)
+        guard = vxlan_guard_rules(pods.cidr, tunnel)
+        rules = RuleSet({**rules.chains, **guard.chains}, rules.jumps + guard.jumps)
         overhead = _OVERHEAD[backend.type][subnet.version]
         families.append(
             FamilyPlan(pods.cidr, subnet, underlay, tunnel, overhead, peers, tables, rules)
@@ -252,6 +256,40 @@ def host_rules(
             Jump(Chain("filter", "FORWARD"), f"{forward} -j FLANNEL-FWD"),
             Jump(Chain("filter", "INPUT"), f"{udp} {PROBE_PORT} -j {_PROBE_CHAIN}", first=True),
             Jump(Chain("filter", "INPUT"), f"{udp} {port} -j {TUNNEL_CHAIN}", first=True),
+        ),
+    )
+
+
+def vxlan_guard_rules(network: IpNetwork, tunnel: Tunnel | None) -> RuleSet:
+    """Return iptables rules that keep pods from the VXLAN port of every node.
+
+    The kernel unwraps whatever arrives there, at any address of the host, and NetworkPolicies
+    believe the inner source address. A pod on node 1 has three ways to such a port:
+
+        10.244.1.1     its own node                      INPUT of node 1
+        10.244.2.1     node 2, through the pod network   INPUT of node 2
+        192.168.77.2   node 2, masqueraded as node 1     FORWARD of node 1
+
+    A node does not know all addresses of its peers, so the port is closed for every destination
+    outside the pod network. The chain is in mangle: it sees a Service's endpoint, and no ACCEPT
+    of the proxy or a firewall comes first. WireGuard authenticates its peers, and needs none.
+    """
+    chain = Chain("mangle", _GUARD_CHAIN)
+    if not isinstance(tunnel, Vxlan):
+        return RuleSet({chain: ()})
+    rules = (
+        f"-p udp -m udp ! --dport {tunnel.port} -j RETURN",
+        "-m conntrack --ctdir REPLY -j RETURN",  # a pod's client may have this source port
+        f"-s {network} -j DROP",
+        f"-i {BRIDGE} -j DROP",  # with NET_RAW, a pod chooses its source address
+        f"-i {tunnel.name} -j DROP",
+    )
+    jump = f"-p udp -j {_GUARD_CHAIN}"
+    return RuleSet(
+        {chain: rules},
+        (
+            Jump(Chain("mangle", "INPUT"), jump, first=True),
+            Jump(Chain("mangle", "FORWARD"), f"! -d {network} {jump}", first=True),
         ),
     )
 

@@ -12,7 +12,7 @@ from support.network.netns_lab import Lab, lab
 from support.network.overlay_hosts import programmed
 from support.waiting import eventually
 from wherry.host.addresses import ipv6_of_same_interface
-from wherry.host.iptables import IptablesCommand
+from wherry.host.iptables import BUILTIN, IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import diff
@@ -49,7 +49,7 @@ def test_dual_stack_pods_reach_each_other_as_the_backend_changes(tmp_path: Path)
                 assert await one.ask(two.address6, 80) == "two fd00:10:244:1::2"
                 for family in wanted.families:
                     assert await kernel.read(family.underlay, family.tunnel) == family.tables
-            saved = await IptablesCommand(host.thread, ipv6=True).save()
+            saved = await IptablesCommand(host.thread, ipv6=True).save(tuple(BUILTIN))
             assert diff(wanted.families[1].rules, saved, owned=OWNED_CHAINS) == []
             show = ("ip", "-d", "link", "show", "type", "vxlan")
             devices = await host.sh(*show)

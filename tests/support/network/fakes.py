@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from wherry.api.errors import UnavailableError
 from wherry.api.families import IPV4, family_of
 from wherry.dns.address import Server
-from wherry.host.iptables import BUILTIN_CHAINS, TABLES
+from wherry.host.iptables import BUILTIN, TABLES
 from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain, Rule, jump_target
 from wherry.proxy.stale_conntrack import Flow
@@ -82,7 +82,9 @@ class FakeIptables:
     """iptables in memory; `inputs` is what was restored, for tests to look at."""
 
     def __init__(self) -> None:
-        self.chains: dict[Chain, list[Rule]] = {chain: [] for chain in BUILTIN_CHAINS}
+        self.chains: dict[Chain, list[Rule]] = {
+            Chain(table, name): [] for table, names in BUILTIN.items() for name in names
+        }
         self.inputs: list[str] = []
         self.broken = False
 
