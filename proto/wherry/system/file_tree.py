@@ -89,12 +89,13 @@ def _entry_from_stat(
 class TreeReader:
     """Reads a directory tree as a stream of entries, skipping files that vanish meanwhile.
 
+    `top_metadata` is an END entry to send in place of the top directory's own.
     The methods raise `OSError`.
     """
 
-    def __init__(self, top: Path) -> None:
+    def __init__(self, top: Path, top_metadata: TreeEntry | None = None) -> None:
         self.tally = TreeTotals()
-        self._top = top
+        self._top, self._top_metadata = top, top_metadata
         self._path = b""
         self._linked: dict[tuple[int, int], tuple[bytes, bytes, int]] = {}
         """By device and inode: the first path, its fingerprint, and the links yet to come."""
@@ -139,6 +140,8 @@ class TreeReader:
                     finally:
                         os.close(own)
         end = _entry_from_stat(EntryType.END, b"", os.fstat(fd), fd)
+        if depth == 0 and self._top_metadata:
+            end = self._top_metadata
         self._add_to_checksum(prefix, _fingerprint(end))
         yield end
 
@@ -193,11 +196,14 @@ def _fingerprint(entry: TreeEntry) -> bytes:
 class TreeWriter:
     """Recreates a tree from a stream of entries in an empty directory, overwriting nothing.
 
+    With `keep_top`, the top directory keeps its owner and mode, and `top_metadata` has the stream's.
     The methods raise `OSError`.
     """
 
-    def __init__(self, top: Path) -> None:
+    def __init__(self, top: Path, *, keep_top: bool = False) -> None:
         self.tally = TreeTotals()
+        self.top_metadata: TreeEntry | None = None
+        self._keep_top = keep_top
         self._open = [os.open(top, os.O_RDONLY | os.O_DIRECTORY)]
         self._names: list[bytes] = []
         self._file: tuple[int, TreeEntry] | None = None
@@ -243,7 +249,10 @@ class TreeWriter:
             raise ValueError("the stream has a path outside the tree")
         parent = self._open[-1]
         if entry.type is EntryType.END:
-            self._apply_metadata(parent, entry)
+            if self._keep_top and len(self._open) == 1:
+                self.top_metadata = entry
+            else:
+                self._apply_metadata(parent, entry)
             os.close(self._open.pop())
             del self._names[-1:]
         elif entry.type is EntryType.DIRECTORY:

@@ -25,6 +25,7 @@ from wherry.api.log_search import ALL_PODS
 from wherry.api.objects import Meta
 from wherry.api.quantity import format_size
 from wherry.api.volumes.claim_hold import EXPIRES_S
+from wherry.cli.volume import export_folder
 from wherry.client.claim_hold import Hold, HoldBusyError, provision, read_claim
 from wherry.client.clock import SystemClock
 from wherry.client.interactive.volume_stream import (
@@ -207,7 +208,8 @@ async def import_folder(
     `existing` says how to treat files in the claim: "" refuses to overwrite, "overwrite" overwrites
     those of the same name, and "replace" sets all aside.
     """
-    reader, query = TreeReader(folder), {"claim": claim, "existing": existing}
+    reader = TreeReader(folder, export_folder.read_volume_root(folder))
+    query = {"claim": claim, "existing": existing}
 
     async def send_folder(channel: Channel) -> None:
         with file_thread() as thread:
@@ -235,13 +237,18 @@ async def export_to_folder(api: RestApi, namespace: str, claim: str, folder: Pat
     ) as channel:
         try:
             with file_thread() as thread:
-                folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # noqa: ASYNC240  # a command
-                writer = TreeWriter(folder)
+                export_folder.make_private(folder)
+                writer = TreeWriter(folder, keep_top=True)
                 try:
                     sent = await channel.receive_tree(writer.write, thread)
                 finally:
                     thread.submit(writer.close)
         except WherryError as error:
             raise CopyError(f"the export to {folder} is incomplete: {error}") from error
+    if (root := writer.top_metadata) and not export_folder.save_volume_root(folder, root):
+        print_status(
+            f"warning: {folder} is private. Before you import it, give it the volume's owner "
+            f"{root.uid}:{root.gid} and mode {root.mode:o}"
+        )
     warn_of_losses(sent.tally, writer.tally)
     return writer.tally
