@@ -39,6 +39,7 @@ HOSTS = {"x/a": 1, "z/b": 1, "x/b": 2, "z/a": 2}
 WEB = {"x/a": 80, "z/b": 81, "x/b": 81, "z/a": 80}
 PORTS = list(product(("TCP", "UDP"), (80, 81)))
 DNS = "10.96.0.10"
+FOUR_PORTS = "{port: 1}, {port: 3}, {port: 5}, {port: 7}"
 B = "podSelector: {matchLabels: {pod: b}}"
 Z = "namespaceSelector: {matchLabels: {ns: z}}"
 
@@ -79,6 +80,17 @@ CASES: list[tuple[list[str], Callable[[Probe], bool]]] = [
             p.client[0] == "z"
             or (p.server[0], p.protocol, p.port) == ("z", "TCP", WEB[p.server])
             or (p.protocol == "UDP" and (HOSTS[p.server] == 1 or ":" in p.address))
+        ),
+    ),
+    (
+        [  # overlapping ranges in a map and beside it; both directions must allow
+            "egress: [{ports: [{protocol: TCP}]}], ingress: ["
+            f"{{from: [{{{Z}}}], ports: [{{port: 70, endPort: 80}}, {FOUR_PORTS}]}},"
+            "{from: [{podSelector: {}}], ports: [{port: 75, endPort: 80}, {protocol: UDP}]}]"
+        ],
+        lambda p: (
+            (p.client[0] == "z" or p.protocol == "TCP")
+            and (p.server[0] == "z" or (p.protocol, p.port) == ("TCP", 80))
         ),
     ),
     (

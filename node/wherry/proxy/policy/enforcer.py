@@ -149,7 +149,8 @@ class Enforcer:
                 self._error, self._applied = str(error), None
 
     def _render(self, known: PolicySnapshot) -> PolicyTable:
-        return render(isolated_groups(known, self._config.node, self._config.cluster_dns))
+        groups = isolated_groups(known, self._config.node, self._config.cluster_dns)
+        return render(groups, previous=self._rendered[1])
 
     def _save(self, known: PolicySnapshot) -> None:
         try:

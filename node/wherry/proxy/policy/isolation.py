@@ -10,7 +10,7 @@ node, where sshd listens too, so selectors open only port 53 of them.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -54,13 +54,26 @@ class AllowedTraffic(NamedTuple):
     last: int = _LAST_PORT
 
 
+AllowList = tuple[AllowedTraffic, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class IsolatedGroup:
-    """Pods that the same NetworkPolicies isolate in one direction, and the traffic allowed."""
+    """Pods that the same NetworkPolicies isolate in one direction, and the traffic allowed.
+
+    Policies that select the same pods make one allow list, which the groups of those pods share.
+    A rule is thus in one list, however the selectors overlap. Only ingress to named ports depends
+    on the selected pod, and is a list of the group's own.
+    """
 
     direction: str
     pods: list[IpRange]
-    allowed: list[AllowedTraffic]
+    allow_lists: list[AllowList]
+
+    @property
+    def allowed(self) -> list[AllowedTraffic]:
+        """The traffic of all allow lists."""
+        return [traffic for each in self.allow_lists for traffic in each]
 
 
 def isolated_groups(
@@ -68,23 +81,36 @@ def isolated_groups(
 ) -> list[IsolatedGroup]:
     """Return the pods of `node` that NetworkPolicies isolate, grouped, with allowed traffic."""
     cluster = _PolicyResolver(snapshot, cluster_dns)
+    selections = cluster.policies_by_selected_pods(node)
+    return [*_groups(cluster, selections, INGRESS), *_groups(cluster, selections, EGRESS)]
+
+
+def _groups(
+    cluster: "_PolicyResolver", selections: Mapping[Addresses, list[NetworkPolicy]], direction: str
+) -> Iterable[IsolatedGroup]:
+    shared: list[AllowList] = []
+    named: list[list[tuple[Addresses, Port]]] = []
+    indexes_of: dict[IpRange, list[int]] = defaultdict(list)
+    for addresses, selecting in selections.items():
+        if policies := [each for each in selecting if direction in _policy_types(each)]:
+            for address in addresses:
+                indexes_of[address].append(len(shared))
+            shared.append(tuple(a for p in policies for a in cluster.allowed_traffic(p, direction)))
+            named.append(list(cluster.named_ingress(policies)) if direction == INGRESS else [])
     groups: dict[object, IsolatedGroup] = {}
-    for address, pod in sorted(each for each in cluster.pods.items() if each[1].node == node):
-        selecting = cluster.policies_selecting(pod)
-        for direction in (INGRESS, EGRESS):
-            policies = [policy for policy in selecting if direction in _policy_types(policy)]
-            if not policies:
-                continue
-            key = (direction, pod.named_ports, *(policy.metadata.key for policy in policies))
-            if key not in groups:
-                allowed = [
-                    a
-                    for policy in policies
-                    for a in cluster.allowed_traffic(policy, direction, pod)
-                ]
-                groups[key] = IsolatedGroup(direction, [], allowed)
-            groups[key].pods.append(address)
-    return list(groups.values())
+    for address, indexes in sorted(indexes_of.items()):
+        pod = cluster.pods[address]
+        if (key := (pod.named_ports, *indexes)) not in groups:
+            own = tuple(
+                AllowedTraffic(peers, port.protocol, *ends)
+                for index in indexes
+                for peers, port in named[index]
+                for ends in _port_ranges(port, pod)
+            )
+            lists = [*(shared[index] for index in indexes), own]
+            groups[key] = IsolatedGroup(direction, [], [each for each in lists if each])
+        groups[key].pods.append(address)
+    return groups.values()
 
 
 class _PolicyResolver:
@@ -101,36 +127,49 @@ class _PolicyResolver:
         self._members: dict[str, list[IpRange]] = defaultdict(list, {_DNS.namespace: []})
         for address, pod in self.pods.items():
             self._members[pod.namespace].append(address)
-        self._policies: dict[str, list[tuple[Selector, NetworkPolicy]]] = defaultdict(list)
-        for policy in snapshot.policies:
-            selector = _compile_selector(policy.spec.pod_selector)
-            self._policies[policy.metadata.namespace].append((selector, policy))
+        self._policies = snapshot.policies
         self._resolved: dict[bytes, Addresses] = {}
 
-    def policies_selecting(self, pod: PodIdentity) -> list[NetworkPolicy]:
-        """Return the NetworkPolicies whose `podSelector` matches `pod`."""
-        return [p for selector, p in self._policies[pod.namespace] if selector.matches(pod.labels)]
+    def policies_by_selected_pods(self, node: str) -> dict[Addresses, list[NetworkPolicy]]:
+        """Return the NetworkPolicies that select pods of `node`, by the addresses of those pods."""
+        local = {
+            namespace: [address for address in members if self.pods[address].node == node]
+            for namespace, members in self._members.items()
+        }
+        found = defaultdict(list)
+        for policy in self._policies:
+            if candidates := local.get(policy.metadata.namespace):
+                selector = _compile_selector(policy.spec.pod_selector)
+                if selected := [a for a in candidates if selector.matches(self.pods[a].labels)]:
+                    found[tuple(selected)].append(policy)
+        return found
 
-    def allowed_traffic(
-        self, policy: NetworkPolicy, direction: str, pod: PodIdentity
-    ) -> Iterator[AllowedTraffic]:
-        """Yield the traffic that `policy` allows for the selected `pod` in one `direction`."""
+    def allowed_traffic(self, policy: NetworkPolicy, direction: str) -> Iterator[AllowedTraffic]:
+        """Yield the traffic that `policy` allows in one `direction`, except `named_ingress`."""
+        namespace = policy.metadata.namespace
         for rule in policy.spec.ingress if direction == INGRESS else policy.spec.egress:
             peers = self._resolve_peers(
-                rule.sources if direction == INGRESS else rule.to, pod.namespace
+                rule.sources if direction == INGRESS else rule.to, namespace
             )
             if not rule.ports:
                 yield AllowedTraffic(peers)
             for port in rule.ports:
-                if direction == EGRESS and isinstance(port.port, str):
-                    yield from self._egress_to_named_port(peers, port.port, port.protocol)
-                else:
+                if not isinstance(port.port, str):
                     yield from (
-                        AllowedTraffic(peers, port.protocol, *ends)
-                        for ends in _port_ranges(port, pod)
+                        AllowedTraffic(peers, port.protocol, *r) for r in _port_ranges(port)
                     )
+                elif direction == EGRESS:
+                    yield from self._egress_to_named_port(peers, port.port, port.protocol)
             if direction == EGRESS:
-                yield from self._egress_to_dns(rule, pod.namespace)
+                yield from self._egress_to_dns(rule, namespace)
+
+    def named_ingress(self, policies: Iterable[NetworkPolicy]) -> Iterator[tuple[Addresses, Port]]:
+        """Yield each named port of the ingress rules, with the peers that may reach it."""
+        for policy in policies:
+            for rule in policy.spec.ingress:
+                for port in rule.ports:
+                    if isinstance(port.port, str):
+                        yield self._resolve_peers(rule.sources, policy.metadata.namespace), port
 
     def _resolve_peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
         if not peers:
@@ -200,7 +239,7 @@ def _compile_selector(selector: LabelSelector | None) -> Selector:
     return selector.compiled() if valid else _NOTHING
 
 
-def _port_ranges(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
+def _port_ranges(port: Port, server: PodIdentity | None = None) -> list[tuple[int, int]]:
     """Return the (first, last) port ranges of a NetworkPolicy `port`.
 
     A named port is resolved on `server`, the destination pod.
@@ -211,6 +250,7 @@ def _port_ranges(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
         return [(0, _LAST_PORT)]
     if isinstance(port.port, str):
         wanted = (port.port, port.protocol)
-        return [(n, n) for name, protocol, n in server.named_ports if (name, protocol) == wanted]
+        declared = server.named_ports if server else ()
+        return [(n, n) for name, protocol, n in declared if (name, protocol) == wanted]
     first, last = port.port, port.end_port or port.port
     return [(first, last)] if 0 < first <= last <= _LAST_PORT else []

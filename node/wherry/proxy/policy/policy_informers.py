@@ -44,7 +44,8 @@ class PolicySource:
         if self._namespaces is None:
             return None
         labels = {name: each.metadata.labels for name, each in self._namespaces.items()}
-        return PolicySnapshot(self._policies.values(), labels, list(self._pods.values()))
+        policies = [each.with_name_only() for each in self._policies.values()]
+        return PolicySnapshot(policies, labels, list(self._pods.values()))
 
     async def wait_until_current(self, namespace: str, *, remembered: bool) -> bool:
         """Wait until `snapshot` has the current policies of `namespace`; False on failure.

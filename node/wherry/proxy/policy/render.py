@@ -1,36 +1,39 @@
 """Renders isolated pods to the nftables table `inet wherry-policy`. Pure.
 
-    forward, input       accept packets of known connections; others go to `check`
-    check                ip saddr vmap { pod : jump egress-x }, ip daddr vmap { pod : jump ingress-x }
-    ingress-x, egress-x  tcp dport vmap { 80 : goto peers-y, ... }, else drop
-    peers-y              ip saddr @addresses-z return, else drop
+    forward-ingress, ...  accept packets of known connections; others go to `ingress` or `egress`
+    ingress, egress       ip daddr vmap { pod : jump ingress-x }; for egress, ip saddr
+    ingress-x, egress-x   jump allow-y for each allow list of these pods, else drop
+    allow-y               tcp dport vmap { 80 : jump peers-z, ... }
+    peers-z               ip saddr @addresses-w accept
 
-A connection thus costs a few lookups, however many rules there are. Both hooks come after a
+Each direction has base chains of its own, so that an accept ends only that direction's check.
+Nothing is multiplied out: the table grows with the sum of the policies' ports and peers.
+
+A connection costs a few lookups for each allow list, however long that is. Both hooks come after a
 Service's DNAT and before its masquerading, so they see pods' own addresses with either proxy
 backend; br_netfilter sends packets between pods of one bridge through `forward`, too. The node's
 own packets, such as probes, pass neither hook on their way to its pods.
 
-Chains and sets below `check` are named by a hash of their content. Equal ones are shared and none
-is ever edited: an update adds the new ones, rewrites `check`, and deletes the rest.
+Chains and sets below the entry chains are named by a hash of their content. Equal ones are shared and
+none is ever edited: an update adds the new ones, rewrites the entry chains, and deletes the rest.
 """
 
-import hashlib
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
 from typing import Final
 
-from wherry.proxy.policy.addresses import Addresses, union
-from wherry.proxy.policy.isolation import EGRESS, INGRESS, PROTOCOLS, AllowedTraffic, IsolatedGroup
+from wherry.proxy.policy.addresses import IpRange
+from wherry.proxy.policy.allow_chain import (
+    FAMILIES,
+    AllowChain,
+    NftObjects,
+    add_object,
+    render_allow_list,
+)
+from wherry.proxy.policy.isolation import EGRESS, INGRESS, AllowList, IsolatedGroup
 
 TABLE: Final = "inet wherry-policy"
-_FAMILIES: Final = {4: "ip", 6: "ip6"}
 _POD: Final = {EGRESS: "saddr", INGRESS: "daddr"}
-_PEER: Final = {EGRESS: "daddr", INGRESS: "saddr"}
-_INLINE_RANGES: Final = 4
-"""Up to this many ranges are matched one by one; the time to load sets grows with the square of
-their number."""
 _IPV6_RULES: Final = (
     "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld2-listener-report } accept",
     # Every pod has a link-local address, also in an IPv4 cluster, and the API does not know it.
@@ -43,96 +46,74 @@ _IPV6_RULES: Final = (
 class PolicyTable:
     """The content of the nftables table for NetworkPolicies.
 
-    `check` has the rules of the entry chain. `objects` has bodies by ("chain" or "set", name), each
-    after those that it uses.
+    Attributes:
+        check: The rules of each direction's entry chain.
+        objects: Bodies by ("chain" or "set", name), each after those that it uses.
+        allow_chains: By direction and allow list, its chain and the objects that this needs.
     """
 
-    check: list[str] = field(default_factory=list)
-    objects: dict[tuple[str, str], str] = field(default_factory=dict)
-
-    def add(self, kind: str, prefix: str, lines: Iterable[str]) -> str:
-        """Add an nftables chain or set, named `prefix` plus a hash of `lines`; return the name."""
-        body = "\n".join(lines)
-        name = f"{prefix}-{hashlib.sha256(body.encode()).hexdigest()[:24]}"
-        self.objects[kind, name] = body
-        return name
+    check: dict[str, list[str]] = field(default_factory=dict)
+    objects: NftObjects = field(default_factory=dict)
+    allow_chains: dict[tuple[str, AllowList], AllowChain] = field(
+        default_factory=dict, compare=False
+    )
 
 
-def render(groups: Sequence[IsolatedGroup]) -> PolicyTable:
-    """Return the nftables table that enforces NetworkPolicies; empty if no pod is isolated."""
+def render(groups: Sequence[IsolatedGroup], previous: PolicyTable | None = None) -> PolicyTable:
+    """Return the nftables table that enforces NetworkPolicies; empty if no pod is isolated.
+
+    An allow list that `previous` has is not rendered again.
+    """
     table = PolicyTable()
     if not groups:
         return table
-    table.check.extend(_IPV6_RULES)
-    chains = [(group, _add_group_chain(table, group)) for group in groups]
-    for version, family in _FAMILIES.items():
-        pods = [(p, g.direction, c) for g, c in chains for p in g.pods if p.version == version]
-        # A pod always reaches itself, also through a Service.
-        if hairpin := ", ".join(sorted({f"{pod} . {pod}" for pod, _, _ in pods})):
-            table.check.append(f"{family} saddr . {family} daddr {{ {hairpin} }} accept")
-        for direction, side in _POD.items():
-            if jumps := ", ".join(f"{p} : jump {c}" for p, d, c in pods if d == direction):
-                table.check.append(f"{family} {side} vmap {{ {jumps} }}")
+    known = previous.allow_chains if previous else {}
+    for direction in (EGRESS, INGRESS):
+        own = [group for group in groups if group.direction == direction]
+        # By identity, since groups share their lists, and a hash reads a whole list.
+        lists = {id(each): each for group in own for each in group.allow_lists}
+        jumps = {}
+        for identity, allowed in lists.items():
+            chain = known.get((direction, allowed)) or render_allow_list(direction, allowed)
+            table.allow_chains[direction, allowed] = chain
+            table.objects.update(chain.objects)
+            jumps[identity] = f"jump {chain.name}"
+        chain_of: dict[IpRange, str] = {}
+        for group in own:
+            rules = [*sorted({jumps[id(each)] for each in group.allow_lists}), "drop"]
+            name = add_object(table.objects, "chain", direction.lower(), rules)
+            chain_of |= dict.fromkeys(group.pods, name)
+        table.check[direction.lower()] = list(_entry_rules(direction, chain_of))
     return table
+
+
+def _entry_rules(direction: str, chain_of: Mapping[IpRange, str]) -> Iterator[str]:
+    yield from _IPV6_RULES
+    for version, family in FAMILIES.items():
+        if pods := sorted(pod for pod in chain_of if pod.version == version):
+            # A pod always reaches itself, also through a Service.
+            hairpin = ", ".join(f"{pod} . {pod}" for pod in pods)
+            yield f"{family} saddr . {family} daddr {{ {hairpin} }} accept"
+            jumps = ", ".join(f"{pod} : jump {chain_of[pod]}" for pod in pods)
+            yield f"{family} {_POD[direction]} vmap {{ {jumps} }}"
 
 
 def diff(desired: PolicyTable, actual: PolicyTable) -> str:
     """Return the `nft` script that turns `actual` into `desired`, which must not be empty."""
-    lines = [f"flush chain {TABLE} check"] if actual.check else []
+    lines = [f"flush chain {TABLE} {name}" for name in actual.check]
     lines.append(f"table {TABLE} {{")
     lines += [
         f"{kind} {name} {{\n{body}\n}}"
         for (kind, name), body in desired.objects.items()
         if (kind, name) not in actual.objects
     ]
-    lines += ["chain check {", *desired.check, "}"]
-    for hook in () if actual.check else ("forward", "input"):
-        lines += [f"chain {hook} {{", f"type filter hook {hook} priority filter - 5"]
-        lines += ["ct state established,related accept", "goto check", "}"]
+    for name, rules in desired.check.items():
+        lines += [f"chain {name} {{", *rules, "}"]
+        for hook in () if actual.check else ("forward", "input"):
+            lines += [f"chain {hook}-{name} {{", f"type filter hook {hook} priority filter - 5"]
+            lines += ["ct state established,related accept", f"goto {name}", "}"]
     lines.append("}")
     unused = [key for key in reversed(actual.objects) if key not in desired.objects]
     lines += [f"flush chain {TABLE} {name}" for kind, name in unused if kind == "chain"]
     lines += [f"delete {kind} {TABLE} {name}" for kind, name in unused]
     return "\n".join([*lines, ""])
-
-
-def _add_group_chain(table: PolicyTable, group: IsolatedGroup) -> str:
-    side = _PEER[group.direction]
-    on_all_ports = union(r for allow in group.allowed if not allow.protocol for r in allow.peers)
-    rules = list(_peer_return_rules(table, side, on_all_ports))
-    for protocol in PROTOCOLS:
-        elements = []
-        for first, last, peers in _split_by_port_range(
-            [a for a in group.allowed if a.protocol == protocol]
-        ):
-            chain = table.add("chain", "peers", [*_peer_return_rules(table, side, peers), "drop"])
-            elements.append(f"{first if first == last else f'{first}-{last}'} : goto {chain}")
-        if elements:
-            rules.append(f"{protocol.lower()} dport vmap {{ {', '.join(elements)} }}")
-    return table.add("chain", group.direction.lower(), [*rules, "drop"])
-
-
-def _split_by_port_range(allowed: Sequence[AllowedTraffic]) -> Iterator[tuple[int, int, Addresses]]:
-    """Yield (first port, last port, peers), splitting the `allowed` ranges so none overlap.
-
-    A on 80-90 and B on 85 become A on 80-84, A and B on 85, A on 86-90.
-    """
-    edges: dict[int, set[int]] = defaultdict(set)
-    for index, allow in enumerate(allowed):
-        edges[allow.first].add(index)
-        edges[allow.last + 1].add(index)
-    active: set[int] = set()
-    for first, after in pairwise(sorted(edges)):
-        active ^= edges[first]
-        if peers := union(r for index in active for r in allowed[index].peers):
-            yield first, after - 1, peers
-
-
-def _peer_return_rules(table: PolicyTable, side: str, peers: Addresses) -> Iterator[str]:
-    for version, family in _FAMILIES.items():
-        ranges = [str(each) for each in peers if each.version == version]
-        if len(ranges) > _INLINE_RANGES:
-            elements = f"elements = {{ {', '.join(ranges)} }}"
-            lines = (f"type ipv{version}_addr", "flags interval", elements)
-            ranges = [f"@{table.add('set', 'addresses', lines)}"]
-        yield from (f"{family} {side} {each} return" for each in ranges)

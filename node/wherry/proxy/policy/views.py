@@ -53,6 +53,11 @@ class NetworkPolicy(View, frozen=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: PolicySpec = PolicySpec()
 
+    def with_name_only(self) -> "NetworkPolicy":
+        """Return the policy without labels and annotations, which would fill the checkpoint."""
+        meta = self.metadata
+        return NetworkPolicy(ObjectMeta(namespace=meta.namespace, name=meta.name), self.spec)
+
 
 class _Container(View, frozen=True):
     ports: tuple[ContainerPort, ...] = ()
