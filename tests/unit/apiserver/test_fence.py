@@ -24,6 +24,11 @@ def pod(**spec):
     return kinds.POD, {"containers": [{"name": "c", "image": "i"}], **spec}
 
 
+def listening(number, count):
+    ports = [{"name": f"p{n}", "containerPort": 1 + number + n} for n in range(count)]
+    return {"name": f"c{number}", "image": "i", "ports": ports}
+
+
 def service(address, port=80, protocol="TCP"):
     return kinds.SERVICE, {
         "externalIPs": [address],
@@ -58,6 +63,8 @@ async def prepare(w: World):
     [
         (pod(hostNetwork=True), 'PodSecurity "baseline'),
         (pod(priorityClassName=CRITICAL), "Remove spec.priorityClassName"),
+        (pod(containers=[listening(0, 101)]), "100 named ports"),
+        (pod(containers=[listening(n, 1) for n in range(5)]), "4 of one name"),
         (pod(affinity=REPELS), "spec.affinity"),
         (service("192.0.2.9"), "spec.externalIPs is not allowed"),
         (

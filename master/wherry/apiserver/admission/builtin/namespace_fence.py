@@ -4,6 +4,7 @@ Only what a request adds is refused, so objects that are older than the fence ca
 and deleted. `wherry.api.objects.fence` names the fence's other parts.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -16,6 +17,7 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.api.quantity import format_bytes, parse_quantity
 from wherry.apiserver import status_errors
+from wherry.apiserver.admission.builtin import fence_totals
 from wherry.apiserver.admission.builtin.external_ips import added_external_ips
 from wherry.apiserver.admission.builtin.object_size_limits import count_service_rules
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
@@ -32,6 +34,8 @@ _DEFAULT_BYTES: Final = 32 << 20
 _LEAST_BYTES: Final = 4 << 10
 """A smaller object counts as this large, which also bounds the number of objects."""
 _MAX_PORTS: Final = 100
+_MAX_PORTS_OF_A_NAME: Final = 4
+"""A named port in a NetworkPolicy becomes a rule for each container that has this name."""
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 _ABROAD: Final = {"spec": {"scopes": ["CrossNamespacePodAffinity"]}}
 
@@ -57,6 +61,7 @@ class NamespaceFence(AdmissionPlugin):
         for why in (
             *_fence_violations(attempt, view),
             *_store_share_refusals(attempt, view, annotations),
+            *await fence_totals.refusals(attempt, view, annotations),
         ):
             raise attempt.forbidden_error(f"namespace {request.namespace} is fenced: {why}")
 
@@ -76,6 +81,11 @@ def _check_namespace(attempt: AdmissionAttempt) -> None:
     if text is not None and _parse_size(text) is None:
         path = f"metadata.annotations[{MAX_BYTES}]"
         wrong.append(fields.invalid(path, text, "must be a size such as 64Mi"))
+    for name in fence_totals.ANNOTATIONS:
+        text = meta.get("annotations", {}).get(name)
+        if text is not None and fence_totals.parse_count(text) is None:
+            path = f"metadata.annotations[{name}]"
+            wrong.append(fields.invalid(path, text, "must be a positive number such as 500"))
     if wrong:
         raise status_errors.invalid(_NAMESPACE, meta["name"], wrong)
 
@@ -101,8 +111,16 @@ def _fence_violations(attempt: AdmissionAttempt, view: AdmissionView) -> Iterato
             yield f"{name} is for the cluster's own pods. Remove spec.priorityClassName"
         if in_scope(kind, new, _ABROAD):
             yield "remove namespaces and namespaceSelector from spec.affinity"
+        names = _port_names(new["spec"])
+        if names.total() > _MAX_PORTS or max(names.values(), default=0) > _MAX_PORTS_OF_A_NAME:
+            yield f"a pod may have {_MAX_PORTS} named ports, and {_MAX_PORTS_OF_A_NAME} of one name"
     if kind == kinds.INGRESS or kind.qualified == HTTP_ROUTE.qualified:
         yield from _foreign_host_refusals(attempt, view)
+
+
+def _port_names(spec: Object) -> Counter[str]:
+    containers = (*spec.get("containers", ()), *spec.get("initContainers", ()))
+    return Counter(p["name"] for c in containers for p in c.get("ports", ()) if p.get("name"))
 
 
 def _foreign_host_refusals(attempt: AdmissionAttempt, view: AdmissionView) -> Iterator[str]:

@@ -1,0 +1,75 @@
+"""A fence bounds the sum of a namespace's NetworkPolicies and Services."""
+
+import asyncio
+import re
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import in_world
+from wherry.api import kinds
+from wherry.api.errors import ForbiddenError, InvalidError
+from wherry.api.objects import fence
+
+POLICY, FENCED = kinds.NETWORK_POLICY, {fence.LABEL: "true"}
+BLOCKS = [f"10.0.{n // 100}.{n % 100}/32" for n in range(400)]
+VALUES = {"key": "a", "operator": "In", "values": [str(n) for n in range(400)]}
+PORTS = {"ingress": [{"ports": [{"port": 1 + n} for n in range(400)]}]}
+
+
+async def change(w, kind, name, namespace="", **patch):
+    await w.api.patch(kind, name, orjson.dumps(patch), namespace)
+    await w.api.list(kind)  # the caches have it now
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "fitting"),
+    [
+        (POLICY, {}, 50),
+        (POLICY, PORTS, 2),
+        (POLICY, {"egress": [{}] * 400}, 2),
+        (POLICY, {"egress": [{"to": [{"ipBlock": {"cidr": each}} for each in BLOCKS]}]}, 2),
+        (POLICY, {"egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": BLOCKS}}]}]}, 2),
+        (POLICY, {"podSelector": {"matchExpressions": [VALUES]}}, 2),
+        (POLICY, {"ingress": [{"from": [{"namespaceSelector": {}}] * 40}]}, 2),
+        (POLICY, {"ingress": [{"ports": [{"port": "web"}] * 40}]}, 2),
+        (kinds.SERVICE, {"ports": [{"name": f"p{n}", "port": 1 + n} for n in range(90)]}, 2),
+    ],
+)
+def test_sum_is_bounded_until_the_annotation_raises_it(kind, spec, fitting):
+    async def story(w):
+        await change(w, kinds.NAMESPACE, "default", metadata={"labels": FENCED})
+        for number in range(fitting):
+            await w.create(kind, "default", name=f"a{number}", spec=spec)
+        with pytest.raises(ForbiddenError, match="is fenced: it would have") as refused:
+            await w.create(kind, "default", name="more", spec=spec)
+        name, value = re.search(r"annotation (\S+) to (\d+)", str(refused.value)).groups()
+        with pytest.raises(InvalidError, match="positive number"):
+            await change(w, kinds.NAMESPACE, "default", metadata={"annotations": {name: "many"}})
+        await change(w, kinds.NAMESPACE, "default", metadata={"annotations": {name: value}})
+        await w.create(kind, "default", name="more", spec=spec)
+
+    in_world(story)
+
+
+def test_concurrent_writes_do_not_share_one_remainder():
+    async def story(w):
+        await change(w, kinds.NAMESPACE, "default", metadata={"labels": FENCED})
+        writes = (w.create(POLICY, "default", name=f"a{n}", spec=PORTS) for n in range(6))
+        results = await asyncio.gather(*writes, return_exceptions=True)
+        assert sum(isinstance(each, ForbiddenError) for each in results) == 4
+
+    in_world(story)
+
+
+def test_stored_policies_beyond_the_bound_may_change_but_not_grow():
+    async def story(w):
+        for name in "abcd":
+            await w.create(POLICY, "default", name=name, spec=PORTS)
+        await change(w, kinds.NAMESPACE, "default", metadata={"labels": FENCED})
+        await change(w, POLICY, "a", "default", metadata={"labels": {"still": "editable"}})
+        await change(w, POLICY, "a", "default", spec={"ingress": [{}]})
+        with pytest.raises(ForbiddenError, match="the maximum is 1000"):
+            await change(w, POLICY, "a", "default", spec={"ingress": [{}, {}]})
+
+    in_world(story)
