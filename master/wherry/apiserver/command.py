@@ -18,7 +18,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
-from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
+from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
@@ -34,6 +34,7 @@ from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.retired_credentials import RetiredCredentialGuard
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
+from wherry.apiserver.serving.service_account_flags import ServiceAccountFlags
 from wherry.apiserver.serving.space_monitor import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
 from wherry.apiserver.tunnel.agent_dialer import Dialer
@@ -41,7 +42,7 @@ from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.kinds.overlay_network import initial_network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
-from wherry.process.flags import FILE, PORT, Flag, parse_duration_flag
+from wherry.process.flags import FILE, PORT, CommaList, Flag, parse_duration_flag
 from wherry.process.metrics_proxy import NeighbourFlags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.supervisor import ChildSpec, Supervisor
@@ -59,7 +60,7 @@ _KEPT_BYTES = 32 << 20  # freed memory: a list of 5,000 pods and what was copied
 _NO_TOKENS = (
     "no --service-account-signing-key-file: ServiceAccount tokens are neither issued nor accepted, "
     "and pods stay in ContainerCreating (FailedMount) on real nodes unless they say "
-    "automountServiceAccountToken: false; give the same EC P-256 key to every API server "
+    "automountServiceAccountToken: false; give the same key to every API server "
     "(pki/sa.key of 'wherry init')"
 )
 
@@ -148,7 +149,7 @@ class ApiServerFlags:
         str,
         "Origins allowed to make CORS requests, as '//example.com(:|$)'; each must match the "
         "whole host. Empty: none.",
-        Flag(metavar="REGEX[,REGEX...]", show_default=False),
+        CommaList(metavar="REGEX[,REGEX...]", show_default=False),
     ] = ""
     kubelet_client_certificate: Annotated[
         Path | None,
@@ -176,16 +177,7 @@ class ApiServerFlags:
     unsafe_skip_unreadable_objects: Annotated[
         bool, "After a key is lost: leave its objects out of lists and watches instead of stopping."
     ] = False
-    service_account_signing_key_file: Annotated[
-        Path | None,
-        FILE,
-        "EC P-256 key that signs ServiceAccount tokens. Without one there are none, and a pod "
-        "that mounts its account's token, as pods do unless told otherwise, never starts on a real "
-        "node (FailedMount).",
-    ] = None
-    service_account_issuer: Annotated[str, "The iss claim of ServiceAccount tokens."] = (
-        DEFAULT_ISSUER
-    )
+    service_accounts: ServiceAccountFlags
     max_connections: Annotated[
         int,
         click.IntRange(1),
@@ -405,7 +397,9 @@ async def open_api_server(
             try:
                 if flags.refuse_retired_credentials:
                     _ = server.grpc  # loads the library while the store elects its leader
-                    guard = await _check_keys_not_retired(flags, opened.store, runtime)
+                    guard = await _check_keys_not_retired(
+                        flags, config.tokens, opened.store, runtime
+                    )
                     beside.append(tasks.create_task(guard.run()))
                 yield server
             finally:
@@ -418,12 +412,12 @@ async def open_api_server(
 
 
 async def _check_keys_not_retired(
-    flags: ApiServerFlags, store: Store, runtime: ProcessRuntime
+    flags: ApiServerFlags, config: TokenConfig, store: Store, runtime: ProcessRuntime
 ) -> RetiredCredentialGuard:
-    keys, tokens = flags.service_account_signing_key_file, flags.access.token_auth_file
-    guard = RetiredCredentialGuard(
-        store, partial(retired_keys.file_fingerprints, flags.client_ca_file, keys, tokens)
-    )
+    keys = flags.service_accounts.service_account_signing_key_file
+    files = (flags.client_ca_file, keys, flags.access.token_auth_file)
+    further = {key.digest.hex(): "service-account" for key in config.further_keys}
+    guard = RetiredCredentialGuard(store, lambda: retired_keys.file_fingerprints(*files) | further)
     runtime.health.add_check("credentials", guard.why_not_serving)
     await guard.wait_until_confirmed()
     return guard
@@ -461,7 +455,6 @@ def registry_config(flags: ApiServerFlags) -> RegistryConfig:
         raise ConfigError(
             f"--service-node-port-range {flags.service_node_port_range!r}: expected FIRST-LAST"
         )
-    key_file = flags.service_account_signing_key_file
     return RegistryConfig(
         admission=flags.admission.load_config(),
         service_cidr=",".join(map(str, ranges)),
@@ -469,11 +462,7 @@ def registry_config(flags: ApiServerFlags) -> RegistryConfig:
         dns_ip=str(ranges[0][DNS_OFFSET]),
         root_ca=read_text(flags.client_ca_file),
         authors=flags.keeps_history,
-        tokens=TokenConfig(
-            signing_key=read_text(key_file).encode() if key_file else None,
-            issuer=flags.service_account_issuer,
-            audiences=(flags.service_account_issuer,),
-        ),
+        tokens=flags.service_accounts.load_config(),
     )
 
 

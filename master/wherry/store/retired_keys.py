@@ -46,9 +46,9 @@ def fingerprints(*, authorities: bytes, signing_keys: bytes, tokens: str) -> Fin
         }
     for entry in split_pem_bundle(signing_keys):
         with suppress(ValueError, TypeError, UnsupportedAlgorithm):
-            found[_key_fingerprint(load_pem_private_key(entry, None).public_key())] = (
-                "service-account"
-            )
+            # Servers repeat this in their event loop, and use only the public half.
+            key = load_pem_private_key(entry, None, unsafe_skip_rsa_key_validation=True)
+            found[_key_fingerprint(key.public_key())] = "service-account"
     return found
 
 

@@ -71,6 +71,28 @@ def _parse_callback(
         raise click.BadParameter(str(error)) from error
 
 
+class CommaList(Flag):
+    """An annotation for a `str` field with commas, whose flag adds up as Kubernetes' lists do.
+
+    `--flag a --flag b,c` gives "a,b,c". A default of None stays None.
+    """
+
+    def __init__(self, **details: Any) -> None:
+        super().__init__(multiple=True, **details)
+
+
+def _comma_list_arguments(default: object) -> dict[str, Any]:
+    def join(_context: object, _flag: object, texts: tuple[str, ...]) -> object:
+        return ",".join(filter(None, texts)) if texts else default
+
+    return {"default": (default,) if default else (), "callback": join}
+
+
+def split_commas(text: str) -> tuple[str, ...]:
+    """Return the items of a list with commas, without blanks around them and empty ones."""
+    return tuple(item for each in text.split(",") if (item := each.strip()))
+
+
 class Argument(Flag):
     """An annotation for a positional argument, with arguments for `click.argument`."""
 
@@ -168,7 +190,9 @@ def _build_option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
         else:
             spellings = note.spellings or spellings
             details |= note.details
-    if default is not MISSING:
+    if any(isinstance(note, CommaList) for note in notes):
+        details |= _comma_list_arguments(default)
+    elif default is not MISSING:
         details["default"] = default
     elif "default" not in details:
         details["required"] = True

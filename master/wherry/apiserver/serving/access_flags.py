@@ -23,7 +23,7 @@ from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.pki.issuer_check import ClientCaBundle
 from wherry.pki.server_trust import LegacyCaller, verifying_context
 from wherry.process.certificate_reload import FileReloader
-from wherry.process.flags import FILE, Flag
+from wherry.process.flags import FILE, CommaList, Flag
 from wherry.store.kv import Store
 from wherry.system.text_decoding import read_text
 
@@ -52,7 +52,7 @@ class AccessFlags:
         Flag(metavar="KEY=VALUE"),
     ] = ()
     oidc_signing_algs: Annotated[
-        str, "Accepted signing algorithms.", Flag(metavar="ALG[,ALG...]")
+        str, "Accepted signing algorithms.", CommaList(metavar="ALG[,ALG...]")
     ] = "RS256"
 
 
@@ -74,7 +74,7 @@ def build_access_gate(
     """
     tokens = registry.config.tokens
     oidc = oidc_config(flags)
-    if oidc is not None and oidc.issuer == tokens.issuer:
+    if oidc is not None and oidc.issuer in tokens.issuers:
         raise ConfigError("--oidc-issuer-url must differ from --service-account-issuer")
     trusting = FileReloader(
         [ca_file], lambda: who.set_trusted_cas(ClientCaBundle(ca_file.read_bytes()))

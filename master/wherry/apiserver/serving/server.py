@@ -187,7 +187,7 @@ class ApiServer:
             checks=self.readiness_checks,
             warning=warning,
             issuer=TokenIssuer(tokens) if tokens.signing_key is not None else None,
-            address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
+            address=_advertised_host_port(config),
             neighbours=config.neighbours,
         )
         agents = config.agent_tls
@@ -388,6 +388,11 @@ class ApiServer:
                     *([] if ready else [self.readiness_checks()]),
                 )
             await asyncio.sleep(_PROBE_S if ready else _PROBE_S / 20)
+
+
+def _advertised_host_port(config: ServerConfig) -> str:
+    host, port = config.advertise_address or config.bind_address, config.secure_port
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _build_flow_control(

@@ -111,10 +111,7 @@ def _registry_config(flags: wherry_apiserver.ApiServerFlags) -> RegistryConfig:
 
 
 def _with_usable_signing_key(tokens: TokenConfig) -> TokenConfig:
-    """Return `tokens`, with a new signing key if Wherry cannot use the given one.
-
-    Older envtest versions pass an RSA key, while Wherry signs ServiceAccount tokens with EC P-256.
-    """
+    """Return `tokens`, with a new signing key if none is given or Wherry cannot use it."""
     try:
         TokenIssuer(tokens)
     except ConfigError as error:

@@ -345,7 +345,7 @@ def test_published_jwks_verifies_service_account_tokens() -> None:
     key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
     )
-    issuer = TokenIssuer(TokenConfig(key, issuer="https://cluster.example"))
+    issuer = TokenIssuer(TokenConfig(key, issuers=("https://cluster.example",)))
 
     async def story(world: World) -> None:
         found = await world.get("/.well-known/openid-configuration")

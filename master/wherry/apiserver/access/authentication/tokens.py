@@ -1,11 +1,11 @@
-"""ServiceAccount tokens: JSON web tokens signed with ES256, bound to a pod, node or Secret.
+"""ServiceAccount tokens: JSON web tokens signed with RSA or ECDSA, bound to a pod, node or Secret.
 
 Claims as kube-apiserver's: iss, sub `system:serviceaccount:NAMESPACE:NAME`, aud, iat, nbf, exp,
 jti, and `kubernetes.io` with namespace, serviceaccount{name, uid} and, where bound, pod{name, uid}
-and its node{name, uid}. ES256 is half the size of RS256 and signs in a tenth of the time.
+and its node{name, uid}. The key decides the algorithm. `wherry init` makes one for ES256, which is
+half the size of RS256 and signs in a tenth of the time.
 """
 
-import hashlib
 import json
 import math
 from base64 import urlsafe_b64decode
@@ -17,21 +17,12 @@ from typing import Any
 import jwt
 import msgspec
 import orjson
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import (
-    Encoding,
-    PublicFormat,
-    load_pem_private_key,
-)
-from jwt.algorithms import ECAlgorithm
 
 from wherry.api import secret_token
 from wherry.api.errors import ConfigError
 from wherry.apiserver.bodies.unicode import repair_json_unicode
-from wherry.pki.bundle import split_pem_bundle
+from wherry.pki.service_account_keys import VerificationKey, parse_signing_keys
 
-ALGORITHM = "ES256"
 DEFAULT_ISSUER = "https://kubernetes.default.svc.cluster.local"
 EXTENDED_S = 365 * 24 * 3600
 """How long a pod's own token is accepted; `warnafter` says when its holder should have read a newer one."""
@@ -41,15 +32,20 @@ _LEEWAY_S = 10
 
 @dataclass(frozen=True, slots=True)
 class TokenConfig:
-    """The signing keys, issuer and audiences of ServiceAccount tokens.
+    """The keys, issuers and audiences of ServiceAccount tokens.
 
-    `signing_key` holds EC P-256 private keys in PEM. If it is None, no tokens are issued or
-    accepted.
+    Attributes:
+        signing_key: Private keys in PEM. If it is None, no tokens are issued or accepted.
+        issuers: New tokens get the first one, and all are accepted.
+        further_keys: They verify too.
+        jwks_uri: Where others find the public keys; "" is this API server.
     """
 
     signing_key: bytes | None = field(default=None, repr=False)
-    issuer: str = DEFAULT_ISSUER
+    issuers: tuple[str, ...] = (DEFAULT_ISSUER,)
     audiences: tuple[str, ...] = (DEFAULT_ISSUER,)
+    further_keys: tuple[VerificationKey, ...] = ()
+    jwks_uri: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,12 +87,13 @@ class TokenIssuer:
     def __init__(self, config: TokenConfig) -> None:
         if config.signing_key is None:
             raise ConfigError("no key to sign ServiceAccount tokens with")
-        pems = [pem for pem in split_pem_bundle(config.signing_key) if b"PRIVATE KEY-----" in pem]
-        keys = [_load_private_key(pem) for pem in pems or [config.signing_key]]
+        try:
+            keys = parse_signing_keys(config.signing_key)
+        except ValueError as error:
+            raise ConfigError(f"cannot use --service-account-signing-key-file: {error}") from error
         self._config = config
-        self._private = keys[0]
-        self._public = {_key_id(key.public_key()): key.public_key() for key in keys}
-        self._key_id = next(iter(self._public))
+        self._signer = keys[0]
+        self._public = list(dict.fromkeys((*(key.public for key in keys), *config.further_keys)))
 
     def issue(
         self,
@@ -139,33 +136,33 @@ class TokenIssuer:
             "aud": list(audiences or self._config.audiences),
             "exp": int(now) + lifetime_s,
             "iat": int(now),
-            "iss": self._config.issuer,
+            "iss": self.issuer_url,
             "jti": token_id,
             "kubernetes.io": about,
             "nbf": int(now),
             "sub": f"system:serviceaccount:{namespace}:{name}",
         }
-        return jwt.encode(claims, self._private, algorithm=ALGORITHM, headers={"kid": self._key_id})
+        public = self._signer.public
+        return jwt.encode(claims, self._signer.key, public.algorithm, {"kid": public.key_id})
 
     @property
     def issuer_url(self) -> str:
         """Return the issuer (`iss`), the URL under which OIDC discovery is expected."""
-        return self._config.issuer
+        return self._config.issuers[0]
 
     def openid_configuration(self, address: str) -> dict[str, Any]:
         """Return `/.well-known/openid-configuration`; `address` is the API server's `host:port`."""
         return {
-            "issuer": self._config.issuer,
-            "jwks_uri": f"https://{address}/openid/v1/jwks",
+            "issuer": self.issuer_url,
+            "jwks_uri": self._config.jwks_uri or f"https://{address}/openid/v1/jwks",
             "response_types_supported": ["id_token"],
             "subject_types_supported": ["public"],
-            "id_token_signing_alg_values_supported": [ALGORITHM],
+            "id_token_signing_alg_values_supported": sorted({k.algorithm for k in self._public}),
         }
 
     def json_web_key_set(self) -> dict[str, Any]:
         """Return the JSON Web Key Set with the public keys that verify ServiceAccount tokens."""
-        jwks = {kid: ECAlgorithm.to_jwk(key, as_dict=True) for kid, key in self._public.items()}
-        return {"keys": [{"use": "sig", "kid": k, "alg": ALGORITHM, **j} for k, j in jwks.items()]}
+        return {"keys": [_json_web_key(key) for key in self._public]}
 
     def verify(self, token: str, *, now: float, audiences: Sequence[str] = ()) -> TokenIdentity:
         """Verify a ServiceAccount token, and return the identity in its claims.
@@ -174,7 +171,8 @@ class TokenIssuer:
             InvalidTokenError: the signature, the issuer, the audience or the time is wrong.
         """
         try:
-            in_secret = unverified_issuer(token) == secret_token.ISSUER != self._config.issuer
+            issuer = unverified_issuer(token)
+            in_secret = issuer == secret_token.ISSUER and issuer not in self._config.issuers
             key = self._verification_key(token)
             who = (
                 self._verify_secret_token(token, key)
@@ -190,20 +188,21 @@ class TokenIssuer:
             raise InvalidTokenError(why)
         return who
 
-    def _verification_key(self, token: str) -> ec.EllipticCurvePublicKey:
+    def _verification_key(self, token: str) -> VerificationKey:
         """Return the public key that verifies the token's signature, or else the last key.
 
         The keys are tried in turn, because a token stored in a Secret has no `kid` header.
         """
-        *others, last = self._public.values()
+        algorithm = jwt.get_unverified_header(token).get("alg")
+        *others, last = [k for k in self._public if k.algorithm == algorithm] or self._public[:1]
         for key in others:
             with suppress(jwt.InvalidSignatureError):
-                jwt.api_jws.decode(token, key, [ALGORITHM])
+                jwt.api_jws.decode(token, key.key, [key.algorithm])
                 return key
         return last
 
-    def _verify_secret_token(self, token: str, key: ec.EllipticCurvePublicKey) -> TokenIdentity:
-        payload = jwt.api_jws.decode(token, key, [ALGORITHM])
+    def _verify_secret_token(self, token: str, key: VerificationKey) -> TokenIdentity:
+        payload = jwt.api_jws.decode(token, key.key, [key.algorithm])
         claims = msgspec.json.decode(payload, type=secret_token.SecretClaims)
         return TokenIdentity(
             claims.namespace,
@@ -215,14 +214,12 @@ class TokenIssuer:
             secret=claims.secret,
         )
 
-    def _verify_bound_token(
-        self, token: str, key: ec.EllipticCurvePublicKey, now: float
-    ) -> TokenIdentity:
+    def _verify_bound_token(self, token: str, key: VerificationKey, now: float) -> TokenIdentity:
         claims = jwt.decode(
             token,
-            key,
-            algorithms=[ALGORITHM],
-            issuer=self._config.issuer,
+            key.key,
+            algorithms=[key.algorithm],
+            issuer=self._config.issuers,
             # Times are checked below against the clock that we were given.
             options={
                 "verify_exp": False,
@@ -239,21 +236,10 @@ class TokenIssuer:
         return _identity_from_claims(claims)
 
 
-def _load_private_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
-    try:
-        key = load_pem_private_key(pem, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise ConfigError(
-            "the key for ServiceAccount tokens is not an unencrypted private key in PEM"
-        ) from error
-    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
-        raise ConfigError("the key for ServiceAccount tokens must be an EC P-256 key")
-    return key
-
-
-def _key_id(key: ec.EllipticCurvePublicKey) -> str:
-    der = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return hashlib.sha256(der).hexdigest()[:32]
+def _json_web_key(key: VerificationKey) -> dict[str, Any]:
+    fields = jwt.get_algorithm_by_name(key.algorithm).to_jwk(key.key, as_dict=True)
+    fields.pop("key_ops", None)  # not beside `use`: RFC 7517, section 4.3
+    return {"use": "sig", "kid": key.key_id, "alg": key.algorithm, **fields}
 
 
 def unverified_issuer(token: str) -> str:
