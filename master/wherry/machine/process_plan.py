@@ -20,6 +20,7 @@ from wherry.machine.disabled_parts import controller_flags
 from wherry.machine.pki_layout import ClusterHost, addon_identity
 from wherry.machine.ports import TCP, ListenPort
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
+from wherry.machine.settings.flag_merging import argument_values, last_argument_value
 
 PORTS: Final = {port.name: port.number for port in TCP}
 """The well-known ports, by name."""
@@ -277,8 +278,9 @@ def _plan_apiserver(machine: MachineConfig) -> PlannedProcess:
         *("--proxy-client-cert-file", pki / "front-proxy-client.crt"),
         *("--proxy-client-key-file", pki / "front-proxy-client.key"),
         *("--requestheader-client-ca-file", pki / "front-proxy-ca.crt"),
-        *("--requestheader-allowed-names", "front-proxy-client"),
     ]
+    if not argument_values(machine.extra_flags_for("apiserver"), "requestheader-allowed-names"):
+        front_proxy += ["--requestheader-allowed-names", "front-proxy-client"]
     return _plan_process(
         machine,
         "apiserver",
@@ -315,6 +317,10 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
         *("--cluster-signing-key-file", machine.pki_directory / "ca.key"),
         *("--cluster-signing-duration", machine.signing_duration),
     ]
+    # The API server must accept the tokens that the controller manager writes into Secrets.
+    token_key = last_argument_value(
+        machine.extra_flags_for("apiserver"), "service-account-signing-key-file"
+    ) or str(machine.pki_directory / "sa.key")
     election = ("--leader-elect-masters", machine.masters_file)
     return [
         _plan_process(
@@ -329,7 +335,7 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
                 *_client_flags(machine, "controller-manager"),
                 *election,
                 *("--kube-root-ca-file", machine.pki_directory / "ca.crt"),
-                *("--service-account-private-key-file", machine.pki_directory / "sa.key"),
+                *("--service-account-private-key-file", token_key),
                 *("--manifests", machine.manifests_directory),
                 *("--manifests-masters", machine.masters_file),
                 *(f"--service-lb-reserved-port={port}" for port in (*moved, *further)),

@@ -87,18 +87,23 @@ class StartMachine:
 class SetFlags:
     """Run with other values of some flags; a list of names has commas between them.
 
-    `enabled` are the add-ons that the machine has now.
+    A flag with a tuple of values is repeated. `enabled` are the add-ons that the machine has now.
     """
 
     service: MachineService
-    flags: dict[str, str]
+    flags: dict[str, str | tuple[str, ...]]
     enabled: tuple[str, ...] = ()
 
     def __str__(self) -> str:
+        pairs = [
+            (flag, value)
+            for flag, values in self.flags.items()
+            for value in ((values,) if isinstance(values, str) else values)
+        ]
         if self.service.is_installed:
-            words = [word for flag in self.flags.items() for word in self._installer_flags(*flag)]
+            words = [word for flag in pairs for word in self._installer_flags(*flag)]
             return f"run 'sudo wherry install {' '.join(words)}'{self.service.on_machine_phrase}"
-        words = [f"--{flag}={shlex.quote(value)}" for flag, value in self.flags.items()]
+        words = [f"--{flag}={shlex.quote(value)}" for flag, value in pairs]
         verb = "restart" if self.service.name else "start"
         return f"{verb} 'wherry up'{self.service.on_machine_phrase} with {' '.join(words)}"
 

@@ -200,7 +200,7 @@ def test_invalid_api_server_flags_are_rejected(
 def test_certificate_given_as_the_signing_key_is_rejected(directory: Path) -> None:
     wrong = str(directory / "pki" / "ca.crt")
     words = said(*apiserver(directory, service_account_signing_key_file=wrong))
-    assert "the key for ServiceAccount tokens is not an unencrypted private key in PEM" in words
+    assert "--service-account-signing-key-file: not an unencrypted private key in PEM" in words
 
 
 @pytest.mark.parametrize("flag", ["secure_port", "grpc_port", "health_port"])

@@ -46,7 +46,7 @@ def test_rotation_waits_while_the_api_server_accepts_the_old_credential(
         async with await asyncio.start_server(accept_everybody, HOST.address, 0, ssl=tls) as server:
             ports = {**PORTS, "secure": server.sockets[0].getsockname()[1]}
             machine = MachineConfig(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
-            store, new = MemoryStore(clock), create_credential(credential, clock.now())
+            store, new = MemoryStore(clock), create_credential(credential, tmp_path, clock.now())
             master = MasterRotation(machine, store, reload_instead_of_restart, clock)
             records, sealed, problems = RotationRecords(store, pairs), {}, []
             for step in STEPS[credential]:

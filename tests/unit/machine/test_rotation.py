@@ -151,7 +151,7 @@ def steps_taken(
     machine: MachineConfig, credential: RotatedCredential, *names: str
 ) -> list[list[bytes]]:
     """Take each step twice; return the named files before the first step and after each."""
-    new = create_credential(credential, NOW)
+    new = create_credential(credential, machine.directory, NOW)
     seen = [[(machine.directory / name).read_bytes() for name in names]]
     for step in list(STEPS[credential])[1:]:
         state = RotationState(id="1", credential=credential, step=step, authority=new.certificate)
@@ -283,7 +283,7 @@ def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machin
             MasterRotation(machine, store, restart, SystemClock(), resigned),
             RotationRecords(store, pairs),
         )
-        old, new = pairs.read("ca"), create_credential(RotatedCredential.CA, NOW)
+        old, new = pairs.read("ca"), create_credential(RotatedCredential.CA, machine.directory, NOW)
 
         async def tell(signed: bytes) -> MasterReport | None:
             await store.txn((), [Put(STATE, signed)])

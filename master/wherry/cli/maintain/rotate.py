@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import SystemRandom
 from typing import Annotated, Literal
@@ -23,6 +23,10 @@ _Timeout = Annotated[
     str,
     "Give up after waiting so long for one machine; the rotation can be continued. 0s: never.",
     Flag(metavar="DURATION"),
+]
+_Algorithm = Annotated[
+    Literal["RS256", "ES256", "ES384", "ES512"] | None,
+    "Of the new key.  [default: that of the present key]",
 ]
 _Force = Annotated[
     bool, "Abort even in a later step. The old and the new credential may then both work."
@@ -74,9 +78,9 @@ def token(data_dir: DataDir = None, timeout: _Timeout = "0s") -> None:
 
 
 @command.command("service-account")
-def service_account(flags: KeyRotationFlags) -> None:
+def service_account(flags: KeyRotationFlags, algorithm: _Algorithm = None) -> None:
     """Replace the key that signs ServiceAccount tokens."""
-    options = flags.to_rotation_options()
+    options = replace(flags.to_rotation_options(), algorithm=algorithm or "")
     _run_rotation(
         flags.data_dir, lambda rotation: rotation.run(RotatedCredential.SERVICE_ACCOUNT, options)
     )

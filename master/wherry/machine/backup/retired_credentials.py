@@ -26,12 +26,14 @@ OUTDATED: Final = tuple(DeleteRange(key, prefix_end(key)) for key in (JOIN_TOKEN
 
 def fingerprints_in(files: Mapping[str, bytes]) -> Fingerprints:
     """Return the fingerprints of the credentials among a backup's files."""
-    tokens = ""
+    tokens = keys = ""
     with suppress(ValueError):  # the API server refuses such a file
         tokens = decode(files.get(TOKENS, b""))
+    with suppress(ValueError):
+        keys = decode(files.get("pki/sa.key", b""))
     return retired_keys.fingerprints(
         authorities=files.get("pki/ca.crt", b""),
-        signing_keys=files.get("pki/sa.key", b""),
+        signing_keys=keys.encode(),
         tokens=tokens,
     )
 

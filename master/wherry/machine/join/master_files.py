@@ -27,6 +27,8 @@ NONCE_BYTES: Final = 12
 REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join.token")
 ENCRYPTION_FILE: Final = "encryption.yaml"
 OPTIONAL: Final = (ENCRYPTION_FILE,)
+FURTHER_KEYS_FILE: Final = "pki/sa-further.pub"
+"""The public keys of `--service-account-key-file`."""
 SHARED: Final = "shared.json"
 """The entry with the masters' shared flags and names (`wherry.machine.shared.inherited_settings`); it is
 not written as a file."""
@@ -71,7 +73,7 @@ def decrypt_files(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
         ) from error
     if missing := [name for name in (*REQUIRED, CLUSTER) if name not in files]:
         raise ConfigError(f"the cluster's keys are not complete: {', '.join(missing)} is missing")
-    known = {*REQUIRED, *OPTIONAL, CLUSTER, SHARED, STORE_ID}
+    known = {*REQUIRED, *OPTIONAL, FURTHER_KEYS_FILE, CLUSTER, SHARED, STORE_ID}
     return {name: data for name, data in files.items() if name in known or is_manifest(name)}
 
 

@@ -3,7 +3,7 @@
 import base64
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import jwt
 import orjson
@@ -17,7 +17,9 @@ from wherry.machine.join.master_files import FIELD
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.rotation.node import DONE, ORDER, PROBLEM
 from wherry.machine.rotation.steps import NodeProgress
-from wherry.pki.certificates import public_key_of
+from wherry.pki.service_account_keys import (
+    parse_signing_keys,
+)
 
 _PAGE: Final = 200
 _PROBLEM_MOST: Final = 500
@@ -126,9 +128,9 @@ async def secret_token_signatures(api: Api, signing_key: bytes) -> dict[str, boo
 
 
 def _is_signed_by(encoded: str, signing_key: bytes) -> bool:
-    public: Any = public_key_of(signing_key)
+    public = parse_signing_keys(signing_key)[0].public
     try:
-        jwt.api_jws.decode(base64.b64decode(encoded), public, ["ES256"])
+        jwt.api_jws.decode(base64.b64decode(encoded), public.key, [public.algorithm])
     except (jwt.InvalidTokenError, ValueError):
         return False
     return True

@@ -52,6 +52,7 @@ from wherry.machine.rotation.steps import (
 )
 from wherry.machine.rotation.stored_state import RotationRecords, RotationSnapshot
 from wherry.pki.request import certificate_matches_key
+from wherry.pki.service_account_key_files import read_signing_keys
 from wherry.pki.tls import TlsFiles
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
@@ -76,12 +77,14 @@ class RotationOptions:
         grace_s: How long pods get to read changed files.
         until: Stop after this step.
         timeout_s: Give up when one wait lasts this long; 0: never.
+        algorithm: Of the new ServiceAccount key; "" keeps the present one.
     """
 
     skipped: tuple[str, ...] = ()
     grace_s: float = 0.0
     until: RotationStep | None = None
     timeout_s: float = 0.0
+    algorithm: str = ""
 
 
 class RotationCoordinator:
@@ -110,7 +113,7 @@ class RotationCoordinator:
         Raises:
             ConfigError: another rotation is under way, or a wait has lasted too long.
         """
-        state = await self._begin(credential, options.skipped)
+        state = await self._begin(credential, options)
         since: dict[str, float] = {}
         loop = asyncio.get_running_loop()
         while True:
@@ -169,7 +172,12 @@ class RotationCoordinator:
                 ):
                     await asyncio.sleep(LOOK_S)
 
-    async def _begin(self, credential: RotatedCredential, skipped: Sequence[str]) -> RotationState:
+    async def _begin(
+        self, credential: RotatedCredential, options: RotationOptions
+    ) -> RotationState:
+        skipped, algorithm = options.skipped, options.algorithm
+        if credential is RotatedCredential.SERVICE_ACCOUNT and not algorithm:
+            algorithm = read_signing_keys(self._pairs.path("sa", "key"))[0].public.algorithm
         if unknown := skipped and set(skipped) - {n.name for n in await self._node_progress()}:
             raise ConfigError(
                 f"--skip-node {min(unknown)}: there is no such Node, or it runs on a master"
@@ -182,8 +190,10 @@ class RotationCoordinator:
                     "it on another master, or run 'wherry rotate abort --data-dir "
                     f"{self._directory}'"
                 )
-            state = found.state or RotationState(id=secrets.token_hex(8), credential=credential)
-            if state.credential is not credential:
+            state = found.state or RotationState(
+                id=secrets.token_hex(8), credential=credential, algorithm=algorithm
+            )
+            if state.credential is not credential or options.algorithm not in ("", state.algorithm):
                 raise ConfigError(state.unfinished_message(self._directory))
             state = replace(state, skipped=tuple(sorted({*state.skipped, *skipped})))
             if state == found.state or await self._records.write(state, found.revision):
@@ -235,7 +245,9 @@ class RotationCoordinator:
             return await self._finish(found, state)
         following = replace(state, step=state.next_step, turn="")
         if state.step is RotationStep.PREPARE:
-            new = create_credential(state.credential, self._clock.now())
+            new = create_credential(
+                state.credential, self._directory, self._clock.now(), state.algorithm
+            )
             sealed = {m.name: seal(new.key, found.reports[m.name].recipient) for m in masters}
             following = replace(following, authority=new.certificate, sealed=sealed)
         await self._records.write(following, found.revision)

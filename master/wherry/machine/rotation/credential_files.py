@@ -16,7 +16,11 @@ from wherry.machine.join.join_token import ca_fingerprint
 from wherry.machine.kubeconfig import CLUSTER, USER, Kubeconfig
 from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by, split_pem_bundle, subject_of
-from wherry.pki.certificates import create_ca, create_signing_key, issue
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.service_account_key_files import read_signing_keys
+from wherry.pki.service_account_keys import (
+    create_next_signing_key,
+)
 from wherry.pki.subject import KeyPair
 from wherry.process.files import atomic_write
 from wherry.system.text_decoding import read_text
@@ -25,16 +29,20 @@ RECORD: Final = "pki/rotation.json"
 """A master's private key for the rotation under way; it exists only meanwhile."""
 
 
-def create_credential(credential: RotatedCredential, now_s: float) -> KeyPair:
+def create_credential(
+    credential: RotatedCredential, directory: Path, now_s: float, algorithm: str = ""
+) -> KeyPair:
     """Generate the new CA, ServiceAccount signing key or join token for a rotation.
 
-    The key or token is in `key`, and `certificate` is set only for a CA.
+    The key or token is in `key`, and `certificate` is set only for a CA. Without an `algorithm`, a
+    signing key is of the same type as the one in the data `directory`.
     """
     match credential:
         case RotatedCredential.CA:
             return create_ca("wherry-ca", now_s=now_s)
         case RotatedCredential.SERVICE_ACCOUNT:
-            return KeyPair(b"", create_signing_key())
+            present = read_signing_keys(directory / "pki/sa.key")[0].public
+            return KeyPair(b"", create_next_signing_key(present, algorithm))
         case RotatedCredential.TOKEN:
             return KeyPair(b"", f"{secrets.token_hex(3)}.{secrets.token_hex(8)}".encode())
 
@@ -71,7 +79,8 @@ def apply_step_to_master(
             for name, text in new.items():
                 _write_if_changed(directory / name, text.encode(), PRIVATE)
         case RotatedCredential.SERVICE_ACCOUNT:
-            keys = bundle_after_step(pairs.read("sa", "key"), secret, state.step)
+            present = read_text(pairs.path("sa", "key")).encode()
+            keys = bundle_after_step(present, secret, state.step)
             _write_if_changed(pairs.path("sa", "key"), keys, PRIVATE)
         case RotatedCredential.CA:
             if state.step is RotationStep.SWITCH:

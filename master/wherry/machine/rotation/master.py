@@ -15,7 +15,13 @@ import msgspec
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError, WherryError
+from wherry.api.errors import (
+    ConfigError,
+    NotFoundError,
+    UnauthorizedError,
+    UnavailableError,
+    WherryError,
+)
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.machine import remedy_messages
@@ -44,8 +50,14 @@ from wherry.machine.rotation.steps import (
     RotationStep,
 )
 from wherry.machine.rotation.stored_state import RotationRecords
+from wherry.machine.service_account_arguments import (
+    ServiceAccountArguments,
+)
 from wherry.pki.certificates import issue
 from wherry.pki.request import certificate_matches_key
+from wherry.pki.service_account_keys import (
+    ALGORITHMS,
+)
 from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write
 from wherry.store.kv import DeleteRange, Range, Store, prefix_end
@@ -161,6 +173,7 @@ class MasterRotation:
                 done=state.completion_marker,
                 recipient=recipient,
                 retired=self._removed_fingerprints(state),
+                algorithms=ALGORITHMS,
             )
             await self._records.write_report(done)
 
@@ -254,7 +267,7 @@ class MasterRotation:
             ConfigError: the API server still accepts it.
         """
         if credential is RotatedCredential.SERVICE_ACCOUNT:
-            if len(orjson.loads(await self._get_from_own_server("/openid/v1/jwks"))["keys"]) == 1:
+            if not await self._trusts_old_signing_key(record):
                 return
         else:
             old = StaticCredentials(token=record.old_token)
@@ -267,6 +280,20 @@ class MasterRotation:
                 return
         restart = remedy_messages.RestartMachine(service_of(self._machine.directory))
         raise ConfigError(f"its API server still accepts the old credential; {restart}")
+
+    async def _trusts_old_signing_key(self, record: _LocalRotationState) -> bool:
+        machine = self._machine
+        given = ServiceAccountArguments(machine.extra_flags_for("apiserver"), machine.directory)
+        keys = [*given.read_own_keys(), *given.read_key_files()]
+        if any(
+            record.held.get(key.digest.hex()) == RotatedCredential.SERVICE_ACCOUNT for key in keys
+        ):
+            return True
+        try:
+            served = orjson.loads(await self._get_from_own_server("/openid/v1/jwks"))["keys"]
+        except NotFoundError:  # its issuer is no https URL; it has just restarted with these files
+            return False
+        return not {each.get("kid") for each in served} <= {key.key_id for key in keys}
 
     async def _get_from_own_server(
         self, path: str, credentials: StaticCredentials | None = None

@@ -11,6 +11,10 @@ from wherry.machine.default_directory import service_of
 from wherry.machine.process_plan import MachineConfig, plan_processes
 from wherry.machine.remedy_messages import DropFlag
 from wherry.machine.rotation.steps import RotatedCredential
+from wherry.machine.service_account_arguments import (
+    KEY_FILE,
+    ServiceAccountArguments,
+)
 
 Restart = Callable[[str], Awaitable[None]]
 """`Supervisor.restart`."""
@@ -39,14 +43,29 @@ def refuse_external_credential_files(machine: MachineConfig, credential: Rotated
         given = dict(pairwise(words))  # the last one wins, as in the process
         for flag in _FILE_FLAGS[credential]:
             path = given.get(f"--{flag}")
-            if path and str(Path(path).parent) not in (
-                str(machine.pki_directory),
-                str(machine.directory),
-            ):
+            if path and not _is_replaced(Path(path), machine, credential):
                 raise ConfigError(
                     f"its {planned.name} runs with --{flag} {path}, a file that a rotation does "
                     f"not replace; {DropFlag(service_of(machine.directory))}"
                 )
+    if credential is RotatedCredential.SERVICE_ACCOUNT and "master" in machine.roles:
+        _refuse_copy_of_signing_key(machine)
+
+
+def _is_replaced(path: Path, machine: MachineConfig, credential: RotatedCredential) -> bool:
+    if credential is RotatedCredential.SERVICE_ACCOUNT:
+        return path.resolve() == (machine.pki_directory / "sa.key").resolve()
+    return path.parent in (machine.pki_directory, machine.directory)
+
+
+def _refuse_copy_of_signing_key(machine: MachineConfig) -> None:
+    given = ServiceAccountArguments(machine.extra_flags_for("apiserver"), machine.directory)
+    for key, path in given.read_key_files().items():
+        if key in given.read_own_keys():
+            raise ConfigError(
+                f"its apiserver runs with --{KEY_FILE} {path}, which would keep the old key "
+                f"trusted; {DropFlag(service_of(machine.directory))}"
+            )
 
 
 def _split_flag(word: str) -> list[str]:

@@ -8,12 +8,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wherry.api.errors import WherryError
+from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.default_directory import service_of
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.masters.address_files import read_masters, write_if_changed
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.remedy_messages import RenewCredentials
+from wherry.machine.remedy_messages import DropFlag, RenewCredentials
+from wherry.machine.service_account_arguments import (
+    KEY_FILE,
+    ServiceAccountArguments,
+)
+from wherry.pki.service_account_keys import VerificationKey
 from wherry.store import retired_keys
 from wherry.store.kv import Store
 from wherry.store.retired_keys import Fingerprints
@@ -44,6 +49,10 @@ class RetiredCredentialsWatcher:
         self._machine = machine
         self._store = store
         self.problem: str | None = None
+        self._key_files: dict[VerificationKey, Path] = {}
+        given = ServiceAccountArguments(machine.extra_flags_for("apiserver"), machine.directory)
+        with suppress(ConfigError):  # the API server reports it
+            self._key_files = given.read_key_files()
 
     async def run(self) -> None:
         """Look every `LOOK_S` seconds, until cancelled."""
@@ -64,5 +73,10 @@ class RetiredCredentialsWatcher:
                 f"this master has the credential that 'wherry rotate {' and '.join(found)}' has "
                 "retired, as after going back to an older copy, so its API server does not "
                 f"serve; {RenewCredentials(service_of(directory), source, tuple(found))}"
+            )
+        elif paths := [p for key, p in self._key_files.items() if key.digest.hex() in listed]:
+            self.problem = (
+                f"--{KEY_FILE} {paths[0]} has a key that 'wherry rotate service-account' has "
+                f"retired, so this API server does not serve; {DropFlag(service_of(directory))}"
             )
         write_if_changed(directory / FILE, retired_keys.build_put_op(listed).value)

@@ -117,6 +117,7 @@ class RotationState(msgspec.Struct, frozen=True, kw_only=True):
         authority: The new authority's certificate, PEM.
         sealed: The new key or token, encrypted for each master, by name.
         skipped: Nodes that it does not wait for.
+        algorithm: Of the new ServiceAccount key.
     """
 
     id: str
@@ -126,6 +127,7 @@ class RotationState(msgspec.Struct, frozen=True, kw_only=True):
     authority: bytes = b""
     sealed: dict[str, bytes] = {}
     skipped: tuple[str, ...] = ()
+    algorithm: str = ""
 
     @property
     def step_requirements(self) -> StepRequirements:
@@ -169,6 +171,7 @@ class MasterReport(msgspec.Struct, frozen=True, kw_only=True):
         recipient: The public key for which the new credential is to be encrypted.
         problem: Why it cannot take the step under way.
         retired: The fingerprints of the credentials that it no longer has.
+        algorithms: Of the ServiceAccount keys that it can use; releases up to 0.4.0 do not say.
     """
 
     id: str
@@ -176,6 +179,7 @@ class MasterReport(msgspec.Struct, frozen=True, kw_only=True):
     done: str = ""
     recipient: bytes = b""
     retired: dict[str, str] = {}
+    algorithms: tuple[str, ...] = ("ES256",)
     problem: str = ""
 
 
@@ -218,6 +222,12 @@ def next_for_masters(
         f"master {name}: {reports[name].problem}"
         for name in pending
         if name in reports and reports[name].problem
+    ]
+    problems += [
+        f"master {name} cannot use a key for {state.algorithm}; run 'wherry rotate abort', and "
+        "upgrade that master first"
+        for name in masters
+        if name not in pending and state.algorithm not in ("", *reports[name].algorithms)
     ]
     if problems:
         return RotationWait(tuple(problems))

@@ -55,10 +55,21 @@ def merge_given_flags(kept: Values, given: Values, addons: Collection[str] = ())
                 *(each for each in stays if _flag_name(each) not in named),
                 *filter(None, value),
             ]
-            merged[flag] = old if set(items) == set(stays) and stays else list(dict.fromkeys(items))
+            merged[flag] = (
+                old if stays and is_same_list(items, stays) else list(dict.fromkeys(items))
+            )
         else:
             merged[flag] = value
     return {flag: value for flag, value in merged.items() if value not in ("", [])}
+
+
+def is_same_list(first: Sequence[str], second: Sequence[str]) -> bool:
+    """Tell whether two values of a list flag mean the same.
+
+    Order counts only among the items of one FLAG: the first `service-account-issuer` signs.
+    """
+    one, other = (sorted(dict.fromkeys(each), key=_flag_name) for each in (first, second))
+    return one == other
 
 
 def _without_names(flags: Values, flag: str, names: Collection[str]) -> Values:
@@ -100,9 +111,14 @@ def as_list(value: str | bool | list[str] | None) -> list[str]:  # noqa: FBT001 
     return value if isinstance(value, list) else []
 
 
+def argument_values(values: Sequence[str], flag: str) -> list[str]:
+    """Return all values of `flag` in `values`, a list of FLAG=VALUE."""
+    return [each.partition("=")[2] for each in values if _flag_name(each) == flag]
+
+
 def last_argument_value(values: Sequence[str], flag: str) -> str:
     """Return the last value of `flag` in `values`, a list of FLAG=VALUE; "" if there is none."""
-    return next((each.partition("=")[2] for each in values[::-1] if _flag_name(each) == flag), "")
+    return next(reversed(argument_values(values, flag)), "")
 
 
 def format_settings(flags: Values, before: str = "") -> str:

@@ -10,8 +10,13 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.controllers.manifests.listing import list_files
 from wherry.machine.addons import former_images_in_use
-from wherry.machine.join.master_files import ENCRYPTION_FILE, MANIFESTS, SHARED
+from wherry.machine.join.master_files import ENCRYPTION_FILE, FURTHER_KEYS_FILE, MANIFESTS, SHARED
 from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.service_account_arguments import (
+    KEY_FILE,
+    SIGNING_KEY_FILE,
+    ServiceAccountArguments,
+)
 from wherry.machine.settings.flag_merging import Values, last_argument_value
 from wherry.machine.settings.last_start import last_known_start, last_settings
 from wherry.machine.shared.compare import extra_san_hosts
@@ -34,18 +39,22 @@ class InheritedSettings(msgspec.Struct, frozen=True):
         arguments: Values of `--kube-apiserver-arg`.
         sans: Further names of the API servers.
         encrypts: The API server is to use `ENCRYPTION_FILE`.
+        has_further_keys: It is to use `FURTHER_KEYS_FILE`.
     """
 
     flags: Values = {}
     arguments: tuple[str, ...] = ()
     sans: tuple[str, ...] = ()
     encrypts: bool = False
+    has_further_keys: bool = False
 
     def machine_flags(self, directory: Path) -> Values:
         """Return the flags for the `machine.yaml` of a new master."""
         arguments = list(self.arguments)
         if self.encrypts:
             arguments.append(f"{ENCRYPTION}={directory.absolute() / ENCRYPTION_FILE}")
+        if self.has_further_keys:
+            arguments.append(f"{KEY_FILE}={directory.absolute() / FURTHER_KEYS_FILE}")
         return {**self.flags, _API_SERVER: arguments} if arguments else dict(self.flags)
 
 
@@ -57,7 +66,8 @@ def parse_handover(data: bytes) -> InheritedSettings:
 def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, bytes]:
     """Return the files beyond the keys that a master's join token carries, by name.
 
-    They are `shared.json`, the manifests and the encryption config of the master in `directory`.
+    They are `shared.json`, the manifests and the encryption config of the master in `directory`,
+    and the ServiceAccount keys that its flags name.
 
     Raises:
         ConfigError: one cannot be read.
@@ -78,9 +88,14 @@ def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, b
     }
     encryption = last_argument_value(arguments, ENCRYPTION)
     own = [part for master in cluster.masters for part in (master.name, master.address)]
+    tokens = ServiceAccountArguments(arguments, directory, Path(working_directory))
     try:
         names = certificate_hosts((directory / "pki/apiserver.crt").read_bytes())
         files = _read_user_manifests(directory / MANIFESTS, enabled)
+        if last_argument_value(arguments, SIGNING_KEY_FILE):
+            files["pki/sa.key"] = tokens.signing_key_file.read_bytes()
+        if further_keys := tokens.read_further_keys():
+            files[FURTHER_KEYS_FILE] = b"".join(key.pem for key in further_keys)
         if encryption:
             files[ENCRYPTION_FILE] = Path(working_directory, encryption).read_bytes()
     except OSError as error:
@@ -88,11 +103,14 @@ def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, b
     except ValueError as error:
         raise ConfigError(f"{directory / 'pki/apiserver.crt'} is damaged: restart") from error
     ranges = {flag: last_argument_value(arguments, flag) for flag in (NODE_PORTS, SERVICE_RANGE)}
+    inherited = [f"{flag}={value}" for flag, value in ranges.items() if value]
+    inherited += [f"{flag}={value}" for flag, values in tokens.values.items() for value in values]
     handover = InheritedSettings(
         {flag: value for flag, value in shared.items() if value},
-        tuple(f"{flag}={value}" for flag, value in ranges.items() if value),
+        tuple(inherited),
         tuple(extra_san_hosts(names, cluster.service_cidr, own)),
         encrypts=bool(encryption),
+        has_further_keys=bool(further_keys),
     )
     return {**files, SHARED: msgspec.json.encode(handover)}
 

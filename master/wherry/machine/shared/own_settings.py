@@ -13,6 +13,10 @@ from wherry.machine.default_directory import service_of
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.rotation.credential_files import RECORD
+from wherry.machine.service_account_arguments import (
+    ISSUER,
+    ServiceAccountArguments,
+)
 from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.settings import (
     IDENTITY,
@@ -20,6 +24,7 @@ from wherry.machine.shared.settings import (
     EncryptionRule,
     SecretFileInfo,
     SharedSettings,
+    TokenSettings,
 )
 from wherry.pki.certificates import certificate_hosts
 from wherry.system.text_decoding import read_text
@@ -50,10 +55,8 @@ class OwnSettings:
             machine.extra_flags_for("apiserver"),
             _apiserver_flag_path(machine, ENCRYPTION),
         )
-        key_file = (
-            _apiserver_flag_path(machine, "service-account-signing-key-file")
-            or machine.pki_directory / "sa.key"
-        )
+        tokens = ServiceAccountArguments(flags, machine.directory)
+        key_file = tokens.signing_key_file
         self._machine = machine
         self._key = key = read_text(key_file).encode()
         encryption = tuple(
@@ -76,6 +79,7 @@ class OwnSettings:
             service_account_key=SecretFileInfo(
                 fingerprint(key), str(key_file), _modified_s(key_file)
             ),
+            tokens=_token_settings(tokens),
             encryption=encryption,
             encryption_file=SecretFileInfo(
                 fingerprint(key, msgspec.json.encode(encryption)),
@@ -106,6 +110,15 @@ class OwnSettings:
             join_token=SecretFileInfo(joins, str(tokens), _modified_s(tokens)),
             static_tokens=SecretFileInfo(users, str(tokens), _modified_s(tokens)),
         )
+
+
+def _token_settings(given: ServiceAccountArguments) -> TokenSettings:
+    # Late, as `read_configured_keys`.
+    from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER
+
+    flags = given.values
+    flags[ISSUER] = flags[ISSUER] or (DEFAULT_ISSUER,)
+    return TokenSettings(flags, tuple(sorted(key.key_id for key in given.read_further_keys())))
 
 
 def _apiserver_flag_path(machine: MachineConfig, flag: str) -> Path | None:

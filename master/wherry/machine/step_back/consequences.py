@@ -15,7 +15,7 @@ from typing import Final
 
 from wherry.api.objects import fence
 from wherry.machine.datastore.flags import ENDPOINT
-from wherry.machine.settings.flag_merging import as_list
+from wherry.machine.settings.flag_merging import as_list, is_same_list
 from wherry.machine.shared.encryption_key_mismatch import keys_for
 from wherry.machine.shared.settings import IDENTITY
 from wherry.machine.step_back import stateful_features
@@ -109,6 +109,7 @@ class RefusalReason(Enum):
     DATA_FORMAT = auto()
     NO_ETCD_SUPPORT = auto()
     UNSUPPORTED_SETTINGS = auto()
+    UNSUPPORTED_TOKEN_SETTINGS = auto()
 
 
 FORCIBLE: Final = frozenset(
@@ -278,7 +279,7 @@ def _compare_settings(present: ClusterState, result: ClusterState) -> Iterator[C
         return
     for name, feature in stateful_features.BY_SETTING.items():
         now, then = present.flags.get(name), result.flags.get(name)
-        differs = set(as_list(now)) != set(then) if isinstance(then, list) else now != then
+        differs = not is_same_list(as_list(now), then) if isinstance(then, list) else now != then
         if differs and (now or then) and feature.on_restore is RestoreEffect.REVERTS:
             yield Consequence(PlanEffect.REVERTED, PlanTopic.SETTING, name)
 
@@ -348,3 +349,6 @@ def _release_refusals(
         yield Refusal(RefusalReason.NO_ETCD_SUPPORT, (str(older),))
     elif any(each.effect is PlanEffect.UNSUPPORTED for each in plan.consequences):
         yield Refusal(RefusalReason.UNSUPPORTED_SETTINGS, (str(older),))
+    if result.token_settings and stateful_features.TOKEN_SETTINGS.is_missing_in(older):
+        used = ", ".join(result.token_settings)
+        yield Refusal(RefusalReason.UNSUPPORTED_TOKEN_SETTINGS, (str(older), used))

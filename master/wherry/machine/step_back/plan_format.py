@@ -107,6 +107,10 @@ _MESSAGES: Final = {
         "Wherry {0} would not start with this machine's settings. Remove them first: "
         "sudo wherry install {removals}"
     ),
+    RefusalReason.UNSUPPORTED_TOKEN_SETTINGS: (
+        "Wherry {0} does not support {1}. First take such flags out of kube-apiserver-arg, and "
+        "replace such a key with 'wherry rotate service-account --algorithm ES256'"
+    ),
 }
 
 

@@ -136,6 +136,7 @@ class ClusterState:
         volumes: The directories of local-path volumes on this machine.
         release: The program; it is only given for a rollback.
         has_store: This machine has files of Wherry's own store.
+        token_settings: What it uses of `stateful_features.TOKEN_SETTINGS`; only for a rollback.
     """
 
     store: StoreState | None = None
@@ -147,6 +148,7 @@ class ClusterState:
     volumes: Sequence[str] = ()
     release: InstalledRelease | None = None
     has_store: bool = False
+    token_settings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

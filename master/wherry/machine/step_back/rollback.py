@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -11,13 +11,21 @@ from typing import Final
 import orjson
 
 from wherry.api import kinds
-from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, WherryError
 from wherry.api.objects import fence
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.service_account_arguments import (
+    AUDIENCES,
+    ISSUER,
+    JWKS_URI,
+    KEY_FILE,
+    ServiceAccountArguments,
+)
+from wherry.machine.settings.flag_merging import argument_values, as_list
 from wherry.machine.step_back.consequences import (
     ENFORCE,
     PlanEffect,
@@ -27,6 +35,7 @@ from wherry.machine.step_back.consequences import (
 )
 from wherry.machine.step_back.current_state import read_installed_flags, read_machine, read_objects
 from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
+from wherry.pki.service_account_keys import DEFAULT_ALGORITHM
 
 _PROBE: Final = {
     "apiVersion": "v1",
@@ -41,13 +50,24 @@ def plan_rollback(directory: Path, older: InstalledRelease) -> StepBackPlan:
     machine, key_file = read_machine(directory)
     flags = read_installed_flags(directory) or machine.flags or {}
     is_master = has_store(directory)
+    tokens = ServiceAccountArguments(as_list(flags.get("kube-apiserver-arg")), directory)
     present = ClusterState(
         store=read_objects(directory, [key_file.encryption]) if is_master else StoreState(),
         # `cluster.yaml` still names etcd if the owner has removed the flags.
         flags={**flags, **read_masters(directory).datastore.flags},
         retired=machine.retired,
+        token_settings=tuple(_newer_token_settings(tokens)),
     )
     return plan_step_back(present, replace(present, release=older))
+
+
+def _newer_token_settings(given: ServiceAccountArguments) -> Iterator[str]:
+    if len(given.values[ISSUER]) > 1:
+        yield f"a second {ISSUER}"
+    yield from (f for f in (AUDIENCES, JWKS_URI, KEY_FILE) if argument_values(given.arguments, f))
+    with suppress(ConfigError):  # a node has no key
+        algorithms = {key.algorithm for key in given.read_own_keys()} - {DEFAULT_ALGORITHM}
+        yield from (f"a ServiceAccount key for {each}" for each in sorted(algorithms))
 
 
 def pin_pod_security_labels(

@@ -63,6 +63,8 @@ FENCES: Final = StatefulFeature("0.3.0", RestoreEffect.REVERTS)
 RETIRED_CREDENTIALS: Final = StatefulFeature(
     "0.3.0", RestoreEffect.STAYS_REVOKED, keys="/wherry/retired"
 )
+TOKEN_SETTINGS: Final = StatefulFeature("0.4.1", RestoreEffect.REVERTS)
+"""Several issuers, audiences, further keys, and signing keys other than P-256: all after 0.4.0."""
 FEATURES: Final = (
     ETCD,
     FENCES,
