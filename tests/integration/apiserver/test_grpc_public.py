@@ -10,6 +10,7 @@ from random import Random
 
 import grpc
 import grpc.aio
+import httpx
 import pytest
 from google.rpc import error_details_pb2, status_pb2
 from grpc import StatusCode
@@ -319,3 +320,23 @@ def test_the_private_socket_is_made_anew_and_removed(serve, tmp_path_factory, mo
 
     serve(story)
     assert not [*temporary.iterdir()]
+
+
+class OnlyHttp2(ssl.SSLContext):
+    def set_alpn_protocols(self, _protocols):
+        super().set_alpn_protocols(["h2"])
+
+
+@pytest.mark.parametrize(("method", "body"), [("GET", None), ("DELETE", None), ("POST", {})])
+def test_rest_over_http2_gets_a_status_and_a_reason(serve, method, body):
+    async def story(server, _stub):
+        tls = OnlyHttp2(ssl.PROTOCOL_TLS_CLIENT)
+        tls.load_verify_locations(server.admin.ca)
+        async with httpx.AsyncClient(
+            http2=True, verify=tls, trust_env=False, timeout=180
+        ) as client:
+            answer = await client.request(method, f"{server.url}/version", json=body)
+        assert (answer.http_version, answer.status_code) == ("HTTP/2", 505)
+        assert "use HTTP/1.1" in answer.json()["message"]
+
+    serve(story)

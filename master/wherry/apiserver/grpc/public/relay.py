@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from wherry.apiserver.grpc.public.plain_http2 import PlainHttp2Refusal
 from wherry.apiserver.grpc.server import MAX_MESSAGE_BYTES
 from wherry.http import HttpServer
 from wherry.pki.tls import peer_certificate_chain
@@ -33,6 +34,7 @@ class ConnectionRelay:
         self.held = 0
         self._reader, self._writer = reader, writer
         self._http = http
+        self._refusal = PlainHttp2Refusal()
         self.ended = asyncio.Event()
         self._authenticated = asyncio.Event()
         self._unauthenticated_since = http.now
@@ -58,6 +60,7 @@ class ConnectionRelay:
             while data := await self._reader.read(_CHUNK_BYTES):
                 if backend.is_closing():
                     return  # `_copy_replies` still delivers what grpcio has sent
+                self._refusal.note_request(data)
                 backend.write(data)
                 self._count_partial_message_bytes(len(data))
                 await backend.drain()
@@ -70,9 +73,11 @@ class ConnectionRelay:
         limits = self._http.limits
         with suppress(OSError):  # TimeoutError is one
             while (data := await backend.read(_CHUNK_BYTES)) and not self._writer.is_closing():
-                self._writer.write(data)
+                self._writer.write(self._refusal.rewrite_reply(data))
                 async with asyncio.timeout(limits.write_stall_s):
                     await self._writer.drain()
+                if self._refusal.is_refused:
+                    break
             self._writer.close()
             async with asyncio.timeout(limits.goodbye_s):
                 await self._writer.wait_closed()
@@ -92,6 +97,7 @@ class ConnectionRelay:
 
     def note_authentication(self, *, succeeded: bool) -> None:
         """Lift the bounds of a new connection, or restore them once its credentials fail."""
+        self._refusal.is_grpc = True  # grpcio has accepted a call, whatever its content type
         if succeeded:
             self._authenticated.set()
         elif self.is_authenticated and not self.calls:
