@@ -16,7 +16,8 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from wherry.api.errors import ConfigError
+from wherry.api import yaml_text
+from wherry.api.errors import ConfigError, UnreadableError
 from wherry.api.times import parse_time
 from wherry.client.clock import SystemClock
 from wherry.system.text_decoding import read_text
@@ -161,11 +162,11 @@ class ExecPlugin:
     def _parse(self, output: bytes) -> tuple[Credential, float | None]:
         """Return the credential in the program's output, and the time of its expiry."""
         try:
-            printed = msgspec.json.decode(output, type=_ExecCredential)
+            printed = _decode_exec_credential(output)
             status = printed.status or _ExecCredentialStatus()
             expiry = status.expiration_timestamp
             expires_s = parse_time(expiry) if expiry else None
-        except (msgspec.DecodeError, ValueError) as error:
+        except (msgspec.DecodeError, UnreadableError, ValueError) as error:
             raise self._plugin_error(f"printed no ExecCredential: {error}") from error
         if printed.api_version != self.api_version:
             raise self._plugin_error(
@@ -180,6 +181,13 @@ class ExecPlugin:
 
     def _plugin_error(self, problem: str) -> ConfigError:
         return ConfigError(f"the kubeconfig's exec plugin {self.command[0]} {problem}")
+
+
+def _decode_exec_credential(output: bytes) -> _ExecCredential:
+    """Decode JSON if the output begins with a brace, and else YAML, as client-go does."""
+    if output.lstrip().startswith(b"{"):
+        return msgspec.json.decode(output, type=_ExecCredential)
+    return msgspec.convert(yaml_text.decode(output)[0], _ExecCredential)
 
 
 def _bearer_header(token: str) -> str:
