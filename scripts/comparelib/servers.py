@@ -150,11 +150,13 @@ def skips_fsync() -> bool:
 
 
 @contextmanager
-def wherry(directory: Path, files: TlsFiles, source: Path | None = None) -> Iterator[Server]:
+def wherry(
+    directory: Path, files: TlsFiles, source: Path | None = None, flags: Sequence[str] = ()
+) -> Iterator[Server]:
     """Run Wherry's API server over a store in memory; `source` is another checkout to run."""
     secure, grpc = free_ports(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://"]
-    argv += [*_serving(files, secure), f"--grpc-port={grpc}"]
+    argv += [*_serving(files, secure), f"--grpc-port={grpc}", *flags]
     ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"
     with healthy(argv, ready, files.ca, log, _environment(source)) as pid:
         yield Server(secure, (pid,), grpc_port=grpc)

@@ -151,6 +151,21 @@ def identity(certificate: bytes) -> tuple[str, tuple[str, ...]]:
     return (names[-1] if names else ""), groups
 
 
+def user_uid(certificate: bytes) -> str:
+    """Return Kubernetes' UID attribute in the subject of a PEM or DER certificate, or "".
+
+    Raises:
+        ValueError: it is empty, or there are several.
+    """
+    with allow_long_names():
+        subject = _load(certificate).subject
+    found = subject.get_attributes_for_oid(x509.ObjectIdentifier("1.3.6.1.4.1.57683.2"))
+    uids = [str(each.value) for each in found]
+    if len(uids) > 1 or "" in uids:
+        raise ValueError(f"expected one UID that is not empty, but found {uids}")
+    return uids[0] if uids else ""
+
+
 def fingerprint(certificate: bytes) -> str:
     """Return the SHA-256 of a PEM or DER certificate, of its DER form and in hexadecimal."""
     return _load(certificate).fingerprint(hashes.SHA256()).hex()

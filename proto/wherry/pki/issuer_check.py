@@ -3,7 +3,7 @@
 TLS verifies a client's certificate once, when the connection is made, and OpenSSL cannot forget an
 authority that it was given. kube-apiserver verifies with each request (`x509.Certificate.Verify`).
 So does Wherry, but only what may have changed since the handshake: the time and the authorities.
-TLS has checked the certificates' purpose and constraints.
+Purpose and constraints are left to TLS, and in the API server to `client_trust`.
 """
 
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-_MAX_CHAIN_LENGTH: Final = 8
+MAX_CHAIN_LENGTH: Final = 8
 """The longest chain: clients choose it, and each certificate costs a signature check."""
 
 Certificate = x509.Certificate
@@ -50,7 +50,7 @@ class ClientCaBundle:
     """
 
     def __init__(self, file: bytes) -> None:
-        self._anchors = parse_certificates(file)
+        self.anchors = parse_certificates(file)
 
     def trusted_until(self, chain: Sequence[Certificate], now_s: float) -> float | None:
         """Verify a client's certificate chain; return when it expires, in epoch seconds, or None.
@@ -63,24 +63,29 @@ class ClientCaBundle:
             The earliest notAfter of the leaf, the intermediates and the CA; None if the chain leads
             to no trusted CA, or one of its certificates is not valid at `now_s`.
         """
-        return self._chain_expiry(chain[0], list(chain[1:_MAX_CHAIN_LENGTH]), now_s)
+        return _chain_expiry(chain[0], list(chain[1:MAX_CHAIN_LENGTH]), self.anchors, now_s)
 
-    def _chain_expiry(
-        self, one: Certificate, between: list[Certificate], now_s: float
-    ) -> float | None:
-        if not is_valid_at(one, now_s):
-            return None
-        for anchor in self._anchors:
-            if is_valid_at(anchor, now_s) and _is_issued_by(one, anchor):
-                return min(not_after_s(one), not_after_s(anchor))
-        for issuer in [
-            each for each in between if _is_authority(each) and _is_issued_by(one, each)
-        ]:
-            if issuer in between:  # else it was tried already, further up
-                between.remove(issuer)
-                if (above_s := self._chain_expiry(issuer, between, now_s)) is not None:
-                    return min(not_after_s(one), above_s)
+    def rooted_until(self, chain: Sequence[Certificate], now_s: float) -> float | None:
+        """Like `trusted_until`, but only a root of the file ends the chain."""
+        roots = [each for each in self.anchors if each.subject == each.issuer]
+        issuing = [each for each in self.anchors if each not in roots]
+        return _chain_expiry(chain[0], [*chain[1:MAX_CHAIN_LENGTH], *issuing], roots, now_s)
+
+
+def _chain_expiry(
+    one: Certificate, between: list[Certificate], anchors: Sequence[Certificate], now_s: float
+) -> float | None:
+    if not is_valid_at(one, now_s):
         return None
+    for anchor in anchors:
+        if is_valid_at(anchor, now_s) and _is_issued_by(one, anchor):
+            return min(not_after_s(one), not_after_s(anchor))
+    for issuer in [each for each in between if _is_authority(each) and _is_issued_by(one, each)]:
+        if issuer in between:  # else it was tried already, further up
+            between.remove(issuer)
+            if (above_s := _chain_expiry(issuer, between, anchors, now_s)) is not None:
+                return min(not_after_s(one), above_s)
+    return None
 
 
 def _is_issued_by(one: Certificate, issuer: Certificate) -> bool:

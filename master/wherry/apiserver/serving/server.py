@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from random import Random
-from ssl import OP_NO_RENEGOTIATION, OP_NO_TICKET, SSLContext, TLSVersion
+from ssl import OP_NO_RENEGOTIATION, OP_NO_TICKET, VERIFY_X509_PARTIAL_CHAIN, SSLContext, TLSVersion
 from typing import TYPE_CHECKING, Any, Final
 
 from wherry.api.clock import Clock
@@ -417,6 +417,8 @@ def _random_watch_timeout_s(least_s: float, rng: Random | None) -> float | None:
 def _rest_tls_context(files: TlsFiles, least: TLSVersion) -> SSLContext:
     """Return the REST listener's TLS context: client certificates optional, HTTP/1.1."""
     context = server_context(files, require_client=False)
+    # An issuing CA needs no root. Only here, where `pki.client_trust` judges each client too.
+    context.verify_flags |= VERIFY_X509_PARTIAL_CHAIN
     context.minimum_version = least
     context.set_alpn_protocols(["http/1.1"])
     context.num_tickets = 0  # a resumed session would hide what came along with a certificate

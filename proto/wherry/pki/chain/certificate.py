@@ -26,6 +26,7 @@ _STRINGS: Final = {
 }
 """Encoding and alphabet of UTF8String, NumericString, PrintableString, T61, IA5 and BMPString."""
 _SERVER_USAGES: Final = {"1.3.6.1.5.5.7.3.1", "2.5.29.37.0"}  # serverAuth, any
+_CLIENT_USAGES: Final = {"1.3.6.1.5.5.7.3.2", "2.5.29.37.0"}  # clientAuth, any
 _CERT_SIGN: Final = 0x0400
 _KEY_USAGES: Final = 0xFF80
 
@@ -49,6 +50,7 @@ class ParsedCertificate:
     max_path_length: int | None = None
     may_sign_certificates: bool = True
     may_serve: bool = True
+    may_be_client: bool = True
     key_id: bytes = b""
     issuer_key_id: bytes = b""
     names: GeneralNames = field(default_factory=GeneralNames)
@@ -176,6 +178,7 @@ def _read_key_usage(certificate: ParsedCertificate, value: der.DerReader) -> Non
 def _read_extended_key_usage(certificate: ParsedCertificate, value: der.DerReader) -> None:
     usages = {der.DerReader(each.encoded).read_oid() for each in value.enter()}
     certificate.may_serve = not usages or bool(usages & _SERVER_USAGES)
+    certificate.may_be_client = not usages or bool(usages & _CLIENT_USAGES)
 
 
 def _read_alternative_names(certificate: ParsedCertificate, value: der.DerReader) -> None:

@@ -1,4 +1,4 @@
-"""Finds a valid path from a server's certificate to a trusted one, as Go's TLS client does. Pure.
+"""Finds a valid path from a peer's certificate to a trusted one, as Go does. Pure.
 
 OpenSSL picks one issuer by name and key identifier, and takes a certificate that has its issuer's
 name for self-signed. Go tries every certificate with the issuer's name, and lets the signature
@@ -6,7 +6,7 @@ decide. Each certificate of the bundle ends a path, also an intermediate or the 
 Source: Go 1.26, `x509.ParsedCertificate.Verify` and `tls.Conn.verifyServerCertificate`.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from enum import IntEnum
@@ -18,7 +18,7 @@ from wherry.pki.chain.policies import has_valid_policies
 from wherry.pki.chain.signature import check_signature, is_oversized
 
 Path = tuple[ParsedCertificate, ...]
-"""The server's certificate, followed by its issuers."""
+"""The peer's certificate, followed by its issuers."""
 _MAX_CANDIDATES: Final = 100
 _MAX_COMPARISONS: Final = 250_000
 """Bounds on the issuers tried and on names times constraints: the server chooses its chain."""
@@ -43,7 +43,7 @@ class ChainErrorReason(IntEnum):
 
 
 class ChainError(Exception):
-    """The server's chain is not trusted."""
+    """The peer's chain is not trusted."""
 
     def __init__(self, reason: ChainErrorReason, message: str) -> None:
         super().__init__(f"x509: {message}")
@@ -68,6 +68,23 @@ def verify(
     """
     if not chain:
         raise ChainError(ChainErrorReason.REJECTED, "the server sent no certificate")
+    leaf, others = _parse_chain(chain, now)
+    if why := host_mismatch(leaf.names, host):
+        raise ChainError(ChainErrorReason.WRONG_HOST, why)
+    _PathSearch(roots, others, now, lambda each: each.may_serve).find_path(leaf)
+
+
+def verify_client(
+    chain: Sequence[bytes], roots: Sequence[ParsedCertificate], now: datetime
+) -> Path:
+    """Return the path from a client's DER `chain` to one of `roots`, or raise `ChainError`."""
+    leaf, others = _parse_chain(chain, now)
+    return _PathSearch(roots, others, now, lambda each: each.may_be_client).find_path(leaf)
+
+
+def _parse_chain(
+    chain: Sequence[bytes], now: datetime
+) -> tuple[ParsedCertificate, list[ParsedCertificate]]:
     try:
         leaf, *others = map(parse_certificate, (chain[0], *dict.fromkeys(chain[1:])))
     except ValueError as error:
@@ -75,9 +92,7 @@ def verify(
     if leaf.key is None or any(is_oversized(each.key) for each in (leaf, *others)):
         raise ChainError(ChainErrorReason.REJECTED, "unsupported type or size of public key")
     _check_validity(leaf, now)
-    if why := host_mismatch(leaf.names, host):
-        raise ChainError(ChainErrorReason.WRONG_HOST, why)
-    _PathSearch(roots, others, now).find_path(leaf)
+    return leaf, others
 
 
 class _PathSearch:
@@ -88,7 +103,9 @@ class _PathSearch:
         roots: Sequence[ParsedCertificate],
         intermediates: Sequence[ParsedCertificate],
         now: datetime,
+        has_usage: Callable[[ParsedCertificate], bool],
     ) -> None:
+        self._has_usage = has_usage
         self._roots, self._intermediates, self._now = roots, intermediates, now
         self._candidates_left = _MAX_CANDIDATES
         self._comparisons_left = _MAX_COMPARISONS
@@ -131,7 +148,7 @@ class _PathSearch:
                     yield from self._paths_from((*path, issuer))
 
     def _check_path(self, path: Path) -> None:
-        if not all(each.may_serve for each in path):
+        if not all(map(self._has_usage, path)):
             raise ChainError(
                 ChainErrorReason.WRONG_USAGE, "certificate specifies an incompatible key usage"
             )

@@ -31,6 +31,7 @@ from wherry.apiserver.access.authentication.client_certificates import (
     CREDENTIAL,
     CertificateUser,
     ClientCertificateVerifier,
+    authenticated_groups,
 )
 from wherry.apiserver.access.authentication.credential_cache import CredentialCache
 from wherry.apiserver.access.authentication.oidc import OidcVerifier
@@ -82,7 +83,9 @@ def read_token_file(text: str) -> dict[bytes, User]:
         if len(cells) < 3 or not cells[0] or not cells[1]:
             raise ConfigError(f"token file, line {line}: expected token,user,uid[,groups]")
         groups = tuple(g.strip() for g in cells[3].split(",") if g.strip()) if cells[3:] else ()
-        users[_token_digest(cells[0])] = User(cells[1], (*groups, AUTHENTICATED), cells[2])
+        users[_token_digest(cells[0])] = User(
+            cells[1], authenticated_groups(cells[1], groups), cells[2]
+        )
     return users
 
 

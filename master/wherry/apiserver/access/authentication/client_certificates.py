@@ -1,4 +1,4 @@
-"""Caches the users of client certificates until a certificate or its authority expires. Pure.
+"""Caches the users of client certificates until a certificate or its authority expires.
 
 TLS verifies a certificate only when the connection is made. The connection may outlive the
 certificate, and the authority may be removed from `--client-ca-file` meanwhile. As kube-apiserver
@@ -7,6 +7,7 @@ verification is cached, so a request costs one comparison of times (see `Certifi
 """
 
 import hashlib
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -16,8 +17,10 @@ from weakref import WeakSet
 from wherry.api.clock import Clock
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authentication.credential_cache import CredentialCache
-from wherry.apiserver.verbs import User
-from wherry.pki.certificates import fingerprint, identity
+from wherry.apiserver.verbs import ANONYMOUS, User
+from wherry.pki.certificates import fingerprint, identity, user_uid
+from wherry.pki.chain.verify import ChainError
+from wherry.pki.client_trust import ClientTrust
 from wherry.pki.issuer_check import (
     Certificate,
     ClientCaBundle,
@@ -26,8 +29,16 @@ from wherry.pki.issuer_check import (
     parse_certificates,
 )
 
+log = logging.getLogger(__name__)
 AUTHENTICATED: Final = "system:authenticated"
 CREDENTIAL: Final = "authentication.kubernetes.io/credential-id"
+
+
+def authenticated_groups(name: str, groups: Sequence[str]) -> tuple[str, ...]:
+    """Add `system:authenticated` to a user's groups, as upstream's `AuthenticatedGroupAdder`."""
+    if name == ANONYMOUS.name or {AUTHENTICATED, *ANONYMOUS.groups}.intersection(groups):
+        return tuple(groups)
+    return (*groups, AUTHENTICATED)
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
@@ -52,13 +63,13 @@ class ClientCertificateVerifier:
 
     def __init__(self, clock: Clock, authorities: ClientCaBundle | None = None) -> None:
         self._clock = clock
-        self._authorities = authorities
+        self._trust = None if authorities is None else ClientTrust(authorities)
         self._known: CredentialCache[CertificateUser] = CredentialCache(clock.monotonic)
         self._given: WeakSet[CertificateUser] = WeakSet()
 
     def set_trusted_cas(self, authorities: ClientCaBundle) -> None:
         """Replace the trusted authorities; cached certificates are verified again."""
-        self._authorities = authorities
+        self._trust = ClientTrust(authorities)
         for certified in self._given:
             certified.until_s = float("-inf")
 
@@ -86,27 +97,36 @@ class ClientCertificateVerifier:
         try:
             chain = parse_certificates(presented)
             name, groups = identity(presented)
+            uid = user_uid(presented)
         except ValueError as error:
             raise UnauthorizedError(f"cannot read the certificate: {error}") from error
-        until_s = self._chain_valid_until(chain, now_s)
+        until_s = self._chain_valid_until(name, chain, now_s)
         if not name:
             return None
         extra = {CREDENTIAL: [f"X509SHA256={fingerprint(presented)}"]}
-        return CertificateUser(User(name, (*groups, AUTHENTICATED), extra=extra), until_s)
+        return CertificateUser(User(name, authenticated_groups(name, groups), uid, extra), until_s)
 
-    def _chain_valid_until(self, chain: Sequence[Certificate], now_s: float) -> float:
-        own, authorities = chain[0], self._authorities
+    def _chain_valid_until(self, name: str, chain: Sequence[Certificate], now_s: float) -> float:
+        own = chain[0]
         if not is_valid_at(own, now_s):
             raise _invalid_certificate_error(
                 own,
                 f"certificate has expired or is not yet valid: {_describe_validity_violation(own, now_s)}",
             )
-        until_s = (
-            not_after_s(own) if authorities is None else authorities.trusted_until(chain, now_s)
-        )
-        if until_s is None:
-            raise _invalid_certificate_error(own, "certificate signed by unknown authority")
-        return until_s
+        if self._trust is None:
+            return not_after_s(own)
+        try:
+            trusted = self._trust.verify(chain, now_s)
+        except ChainError as error:
+            raise _invalid_certificate_error(own, str(error).removeprefix("x509: ")) from error
+        if trusted.objection and name:
+            log.warning(
+                "the client certificate of %r is accepted only for compatibility with Wherry "
+                "0.4.0; replace it, because Kubernetes refuses it: %s",
+                name,
+                trusted.objection,
+            )
+        return trusted.until_s
 
 
 def _invalid_certificate_error(certificate: Certificate, why: str) -> UnauthorizedError:

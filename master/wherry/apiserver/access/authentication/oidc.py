@@ -21,7 +21,10 @@ import msgspec
 
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError, WherryError
-from wherry.apiserver.access.authentication.client_certificates import AUTHENTICATED, CREDENTIAL
+from wherry.apiserver.access.authentication.client_certificates import (
+    CREDENTIAL,
+    authenticated_groups,
+)
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.bodies.unicode import repair_json_unicode
 from wherry.apiserver.verbs import User
@@ -103,9 +106,10 @@ def user_from_claims(claims: dict[str, Any], config: OidcConfig, now: float) -> 
         if claims.get(claim) != value:
             raise InvalidTokenError(f"oidc: required claim {claim} value does not match")
     has_id = isinstance(token.jti, str) and token.jti
+    name = config.username_prefix + name
     return User(
-        config.username_prefix + name,
-        (*(config.groups_prefix + group for group in groups), AUTHENTICATED),
+        name,
+        authenticated_groups(name, [config.groups_prefix + group for group in groups]),
         extra={CREDENTIAL: [f"JTI={token.jti}"]} if has_id else {},
     )
 
