@@ -86,15 +86,18 @@ def build_access_gate(
     tasks = [trusting.run]
     if (file := flags.token_auth_file) is not None:
         tasks.append(FileReloader([file], lambda: _reload_tokens(who, file), what="token file").run)
+    verifier = None
+    if oidc is not None:
+        fetch = partial(fetch_https, _oidc_tls_context(flags.oidc_ca_file))
+        verifier = OidcVerifier(oidc, fetch, clock)
+        tasks.append(verifier.provider.run)
     who = Authenticator(
         registry,
         clock=clock,
         tokens=tokens,
         static=read_token_file(read_text(flags.token_auth_file)) if flags.token_auth_file else {},
         authorities=authorities,
-        oidc=None
-        if oidc is None
-        else OidcVerifier(oidc, partial(fetch_https, _oidc_tls_context(flags.oidc_ca_file)), clock),
+        oidc=verifier,
     )
     roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
     return AccessGate(who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, *tasks))

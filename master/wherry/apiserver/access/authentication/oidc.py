@@ -1,16 +1,10 @@
 """Authenticates the ID tokens of an OpenID Connect provider (`--oidc-issuer-url`).
 
-The provider's keys are fetched with the first token, so the API server starts while the provider is
-down. They are fetched again for a token that none of them verifies, and after an hour, so that a
-withdrawn key stops counting. While the provider does not answer, the last keys stay in use.
 Source: apiserver `plugin/pkg/authenticator/token/oidc`.
 """
 
-import asyncio
-import logging
-import math
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -20,25 +14,18 @@ import jwt
 import msgspec
 
 from wherry.api.clock import Clock
-from wherry.api.errors import UnavailableError, WherryError
+from wherry.api.errors import UnavailableError
 from wherry.apiserver.access.authentication.client_certificates import (
     CREDENTIAL,
     authenticated_groups,
 )
+from wherry.apiserver.access.authentication.oidc_keys import Fetch, ProviderKeys
 from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.bodies.unicode import repair_json_unicode
 from wherry.apiserver.verbs import User
-from wherry.http.client import ClientConnection, ClientResponse, send_request
+from wherry.http.client import ClientResponse, connect, send_request
 
-log = logging.getLogger(__name__)
 ALGORITHMS: Final = tuple(f"{a}{bits}" for a in ("RS", "ES", "PS") for bits in (256, 384, 512))
-Fetch = Callable[[str], Awaitable[bytes]]
-"""Returns the document at a URL; raises WherryError, OSError or ValueError."""
-_FETCH_S: Final = 5.0
-_PAUSE_S: Final = 10.0
-"""The least time between two fetches of the provider's keys: anybody can send tokens that no key
-verifies."""
-_KEYS_S: Final = 3600.0
 _LEEWAY_S: Final = 300.0
 """How far the provider's clock may be ahead."""
 _MAX_BYTES: Final = 1 << 20
@@ -58,15 +45,6 @@ class OidcConfig:
     groups_prefix: str = ""
     required_claims: Mapping[str, str] = field(default_factory=dict)
     algorithms: tuple[str, ...] = ("RS256",)
-
-
-class _DiscoveryDocument(msgspec.Struct):
-    issuer: str
-    jwks_uri: str
-
-
-class _KeySet(msgspec.Struct):
-    keys: list[dict[str, Any]]
 
 
 class _RegisteredClaims(msgspec.Struct):
@@ -128,15 +106,12 @@ def _string_as_list(value: Any) -> Any:
 
 
 class OidcVerifier:
-    """Verifies ID tokens with the provider's keys."""
+    """Verifies ID tokens with the provider's keys; the caller runs `provider.run()`."""
 
     def __init__(self, config: OidcConfig, fetch: Fetch, clock: Clock) -> None:
         self.config = config
-        self._fetch = fetch
         self._clock = clock
-        self._keys: list[jwt.PyJWK] = []
-        self._asked_s = -math.inf
-        self._fetching = asyncio.Lock()
+        self.provider = ProviderKeys(config.issuer, fetch, clock)
 
     async def authenticate(self, token: str) -> User:
         """Return the user of an ID token.
@@ -144,52 +119,29 @@ class OidcVerifier:
         Raises:
             InvalidTokenError: the token is invalid, or the provider's keys are not known.
         """
-        claims = self._verified_claims(token) if self._keys_age_s() < _KEYS_S else None
+        claims = self._verified_claims(token)
+        # A fetch that is under way may have begun before the provider had this token's key.
+        for _ in range(2 if self.provider.is_fetching else 1):
+            if claims is None:
+                await self.provider.wait_for_fetch()
+                claims = self._verified_claims(token)
         if claims is None:
-            await self._refresh_keys()
-            claims = self._verified_claims(token)
-        if claims is None:
-            why = "failed to verify signature" if self._keys else "authenticator not initialized"
+            why = (
+                "failed to verify signature"
+                if self.provider.keys
+                else "authenticator not initialized"
+            )
             raise InvalidTokenError(f"oidc: {why}")
         return user_from_claims(claims, self.config, self._clock.now())
 
-    def _keys_age_s(self) -> float:
-        return self._clock.monotonic() - self._asked_s
-
     def _verified_claims(self, token: str) -> dict[str, Any] | None:
-        for key in self._keys:
+        for key in self.provider.keys:
             # TypeError: the key is of another type than the token's algorithm needs.
             with suppress(jwt.PyJWTError, TypeError, msgspec.DecodeError):
                 if jwt.get_unverified_header(token).get("kid") in (None, "", key.key_id):
                     payload = jwt.api_jws.decode(token, key.key, list(self.config.algorithms))
                     return msgspec.json.decode(repair_json_unicode(payload), type=dict[str, Any])
         return None
-
-    async def _refresh_keys(self) -> None:
-        async with self._fetching:
-            if self._keys_age_s() < _PAUSE_S:
-                return
-            try:
-                async with asyncio.timeout(_FETCH_S):
-                    self._keys = await self._fetch_keys()
-            except (
-                WherryError,
-                OSError,
-                ValueError,
-                TypeError,
-                msgspec.DecodeError,
-                jwt.PyJWTError,
-            ) as error:
-                log.warning("oidc: cannot fetch the keys of %s: %r", self.config.issuer, error)
-            self._asked_s = self._clock.monotonic()
-
-    async def _fetch_keys(self) -> list[jwt.PyJWK]:
-        url = f"{self.config.issuer.rstrip('/')}/.well-known/openid-configuration"
-        provider = msgspec.json.decode(await self._fetch(url), type=_DiscoveryDocument)
-        if provider.issuer != self.config.issuer:
-            raise ValueError(f"the provider reports its issuer as {provider.issuer!r}")
-        found = msgspec.json.decode(await self._fetch(provider.jwks_uri), type=_KeySet)
-        return jwt.PyJWKSet([key for key in found.keys if key.get("use", "sig") == "sig"]).keys
 
 
 async def fetch_https(context: ssl.SSLContext, url: str) -> bytes:
@@ -212,10 +164,10 @@ async def _https_get(context: ssl.SSLContext, url: str) -> tuple[ClientResponse,
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
         raise ValueError(f"{url!r} is not an https URL")
-    streams = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=context)
+    connection = await connect(parts.hostname, parts.port or 443, tls=context)
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     headers = [("Host", parts.netloc), ("User-Agent", "wherry-apiserver"), ("Connection", "close")]
-    answer = await send_request(ClientConnection(*streams), "GET", target, headers)
+    answer = await send_request(connection, "GET", target, headers)
     body = b""
     async with aclosing(answer.body()) as pieces:
         async for piece in pieces:
