@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
-from wherry.pki.service_account_key_files import read_verification_keys
 from wherry.process.flags import FILE, CommaList, Flag, split_commas
+from wherry.process.service_account_key_files import read_verification_keys
 from wherry.system.text_decoding import read_text
 
 

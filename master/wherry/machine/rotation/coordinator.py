@@ -52,8 +52,8 @@ from wherry.machine.rotation.steps import (
 )
 from wherry.machine.rotation.stored_state import RotationRecords, RotationSnapshot
 from wherry.pki.request import certificate_matches_key
-from wherry.pki.service_account_key_files import read_signing_keys
 from wherry.pki.tls import TlsFiles
+from wherry.process.service_account_key_files import read_signing_keys
 from wherry.store.kv import Store
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.framed_connections import SocketNetwork

@@ -17,12 +17,12 @@ from wherry.machine.kubeconfig import CLUSTER, USER, Kubeconfig
 from wherry.machine.rotation.steps import RotatedCredential, RotationState, RotationStep
 from wherry.pki.bundle import issued_by, split_pem_bundle, subject_of
 from wherry.pki.certificates import create_ca, issue
-from wherry.pki.service_account_key_files import read_signing_keys
 from wherry.pki.service_account_keys import (
     create_next_signing_key,
 )
 from wherry.pki.subject import KeyPair
 from wherry.process.files import atomic_write
+from wherry.process.service_account_key_files import read_signing_keys
 from wherry.system.text_decoding import read_text
 
 RECORD: Final = "pki/rotation.json"

@@ -50,7 +50,7 @@ from wherry.machine.rotation.steps import (
     RotationStep,
 )
 from wherry.machine.rotation.stored_state import RotationRecords
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.service_account_arguments import (
     ServiceAccountArguments,
 )
 from wherry.pki.certificates import issue

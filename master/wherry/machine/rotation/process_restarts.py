@@ -11,7 +11,7 @@ from wherry.machine.default_directory import service_of
 from wherry.machine.process_plan import MachineConfig, plan_processes
 from wherry.machine.remedy_messages import DropFlag
 from wherry.machine.rotation.steps import RotatedCredential
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.service_account_arguments import (
     KEY_FILE,
     ServiceAccountArguments,
 )

@@ -14,7 +14,7 @@ from wherry.machine.join.token_files import TOKENS
 from wherry.machine.masters.address_files import read_masters, write_if_changed
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.remedy_messages import DropFlag, RenewCredentials
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.service_account_arguments import (
     KEY_FILE,
     ServiceAccountArguments,
 )

@@ -12,13 +12,13 @@ from wherry.controllers.manifests.listing import list_files
 from wherry.machine.addons import former_images_in_use
 from wherry.machine.join.master_files import ENCRYPTION_FILE, FURTHER_KEYS_FILE, MANIFESTS, SHARED
 from wherry.machine.masters.cluster_file import ClusterFile
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.flag_merging import Values, last_argument_value
+from wherry.machine.settings.last_start import last_known_start, last_settings
+from wherry.machine.settings.service_account_arguments import (
     KEY_FILE,
     SIGNING_KEY_FILE,
     ServiceAccountArguments,
 )
-from wherry.machine.settings.flag_merging import Values, last_argument_value
-from wherry.machine.settings.last_start import last_known_start, last_settings
 from wherry.machine.shared.compare import extra_san_hosts
 from wherry.machine.shared.own_settings import ENCRYPTION, NODE_PORTS, SERVICE_RANGE
 from wherry.pki.certificates import certificate_hosts

@@ -13,11 +13,11 @@ from wherry.machine.default_directory import service_of
 from wherry.machine.join.token_files import TOKENS
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.rotation.credential_files import RECORD
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.flag_merging import last_argument_value
+from wherry.machine.settings.service_account_arguments import (
     ISSUER,
     ServiceAccountArguments,
 )
-from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.settings import (
     IDENTITY,
     EncryptionKey,

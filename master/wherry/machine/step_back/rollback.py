@@ -18,14 +18,14 @@ from wherry.client.rest import RestApi
 from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.service_account_arguments import (
+from wherry.machine.settings.flag_merging import argument_values, as_list
+from wherry.machine.settings.service_account_arguments import (
     AUDIENCES,
     ISSUER,
     JWKS_URI,
     KEY_FILE,
     ServiceAccountArguments,
 )
-from wherry.machine.settings.flag_merging import argument_values, as_list
 from wherry.machine.step_back.consequences import (
     ENFORCE,
     PlanEffect,

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Final
 
 from wherry.machine.settings.flag_merging import argument_values, last_argument_value
-from wherry.pki.service_account_key_files import read_signing_keys, read_verification_keys
 from wherry.pki.service_account_keys import VerificationKey
 from wherry.process.flags import split_commas
+from wherry.process.service_account_key_files import read_signing_keys, read_verification_keys
 
 ISSUER: Final = "service-account-issuer"
 AUDIENCES: Final = "api-audiences"
