@@ -7,6 +7,7 @@ The words depend on who starts `wherry up` there. To remove the add-on helm from
 """
 
 import shlex
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -91,7 +92,7 @@ class SetFlags:
     """
 
     service: MachineService
-    flags: dict[str, str | tuple[str, ...]]
+    flags: Mapping[str, str | tuple[str, ...]]
     enabled: tuple[str, ...] = ()
 
     def __str__(self) -> str:
