@@ -311,8 +311,8 @@ def _load_signing_ca(certificate: Path | None, key: Path | None) -> KeyPair | No
 def _read_token_key(path: Path | None) -> str:
     flag = "--service-account-private-key-file"
     key = _read_flag_file(flag, path)
-    if path is not None and not re.search("-----BEGIN (EC )?PRIVATE KEY-----", key):
-        raise click.UsageError(f"{flag}: {path}: expected an unencrypted EC P-256 key in PEM")
+    if path is not None and not re.search("-----BEGIN (EC |RSA )?PRIVATE KEY-----", key):
+        raise click.UsageError(f"{flag}: {path}: expected an unencrypted RSA or ECDSA key in PEM")
     return key
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import MANAGER, Rights, default_rbac
+from support.pki.drafts import key_pem, private_key
 from wherry.api.errors import UnauthorizedError
 from wherry.api.kinds import CLUSTER_ROLE, SECRET, SERVICE_ACCOUNT
 from wherry.apiserver.access.authentication.authenticator import Authenticator
@@ -17,9 +18,8 @@ from wherry.apiserver.verbs import User
 from wherry.controllers.catalogue import CONTROLLERS
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.pki.certificates import create_signing_key
 
-KEY = create_signing_key()
+KEY = key_pem(private_key("tokens", "RSA2048"))
 
 
 def play(controller: str, story) -> None:

@@ -48,7 +48,7 @@ class ServiceAccountTokenController:
     """Fills Secrets of the type service-account-token with a token.
 
     Args:
-        key: The API servers' EC P-256 key for ServiceAccount tokens, PEM.
+        key: The API servers' signing key for ServiceAccount tokens, PEM.
         ca: The cluster's CA certificate, PEM; "" for none.
     """
 
@@ -74,16 +74,21 @@ class ServiceAccountTokenController:
         actual = (await env.fetch_object(SECRET, meta.name, meta.namespace)).get("data", {})
         texts = {"namespace": meta.namespace, "ca.crt": self._ca}
         if not actual.get("token"):
-            texts["token"] = self._sign_token(account.metadata, meta.name)
+            texts["token"] = self._sign_token(account.metadata, meta)
         data = {k: base64.b64encode(text.encode()).decode() for k, text in texts.items() if text}
         if data.items() <= actual.items():
             return NOTHING
         body = {"metadata": {"annotations": {_UID: account.metadata.uid}}, "data": data}
         return Result([Patch(SECRET, meta.namespace, meta.name, body, revision=revision)])
 
-    def _sign_token(self, account: ObjectMeta, secret: str) -> str:
+    def _sign_token(self, account: ObjectMeta, secret: ObjectMeta) -> str:
         import jwt  # with cryptography 8 MB, and most clusters have no such Secret
 
+        from wherry.pki.service_account_keys import parse_signing_keys
+
+        signer = parse_signing_keys(self._key.encode())[0]
         user = f"system:serviceaccount:{account.namespace}:{account.name}"
-        claims = SecretClaims(user, account.namespace, secret, account.name, account.uid)
-        return jwt.encode(msgspec.to_builtins(claims), self._key, algorithm="ES256")
+        claims = SecretClaims(user, account.namespace, secret.name, account.name, account.uid)
+        # RSA signs equal claims equally, so without an ID a revoked token would be issued again.
+        unique = {**msgspec.to_builtins(claims), "jti": f"{secret.uid}.{secret.resource_version}"}
+        return jwt.encode(unique, signer.key, signer.public.algorithm)
