@@ -33,7 +33,7 @@ from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.api_client_flags import ClientFlags
 from wherry.process.certificate_reload import TlsContextReloader
 from wherry.process.command import process_command
-from wherry.process.flags import PORT, Flag
+from wherry.process.flags import PORT, Flag, split_commas
 from wherry.process.metrics_proxy import NeighbourFlags
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.process.task_restart import keep_running
@@ -185,7 +185,7 @@ def command(process: ProcessOptions, flags: AgentFlags) -> None:
             root=flags.root_dir,
             log_root=flags.log_dir.absolute(),
             resources=resources,
-            cluster_dns=flags.cluster_dns,
+            cluster_dns=split_commas(",".join(flags.cluster_dns)),
             cluster_domain=flags.cluster_domain,
             cgroup_root=flags.cgroup_root,
             seccomp_default=flags.seccomp_default,

@@ -22,7 +22,7 @@ from wherry.apiserver.verbs import User
 from wherry.pki.request import validity
 from wherry.pki.server_trust import LegacyCaller, load_key_pair, verifying_context
 from wherry.pki.tls import TlsFiles
-from wherry.process.flags import FILE, Flag
+from wherry.process.flags import FILE, CommaList
 from wherry.system.text_decoding import read_text
 
 CONFIG_MAP: Final = "extension-apiserver-authentication"
@@ -49,7 +49,7 @@ class FrontProxyFlags:
     requestheader_allowed_names: Annotated[
         str,
         "Common names that those servers accept from this CA.  [default: all]",
-        Flag(metavar="NAME[,NAME...]"),
+        CommaList(metavar="NAME[,NAME...]"),
     ] = ""
 
     def client_certificate_paths(self) -> tuple[Path, Path] | None:

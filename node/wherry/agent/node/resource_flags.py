@@ -18,6 +18,7 @@ from wherry.agent.node.resource_housekeeping import ResourceSettings
 from wherry.agent.spec.resources import STORAGE, parse_amount
 from wherry.api.duration import parse_duration
 from wherry.api.errors import InvalidQuantityError
+from wherry.process.flags import CommaList
 
 T = TypeVar("T")
 _PERCENT: Final = click.IntRange(0, 100)
@@ -29,22 +30,26 @@ class ResourceFlags:
     """The resource flags of `wherry agent`."""
 
     system_reserved: Annotated[
-        str, "Reserved, not available to pods: cpu=500m,memory=1Gi,pid=1000."
+        str, "Reserved, not available to pods: cpu=500m,memory=1Gi,pid=1000.", CommaList()
     ] = ""
-    kube_reserved: Annotated[str, "Added to --system-reserved."] = ""
+    kube_reserved: Annotated[str, "Added to --system-reserved.", CommaList()] = ""
     pod_max_pids: Annotated[int, click.IntRange(min=-1), "Threads of a pod; -1: no limit."] = -1
     single_process_oom_kill: Annotated[bool, "cgroup v2: do not kill whole containers."] = False
     eviction_hard: Annotated[
-        str | None, "Replaces the defaults: memory.available<100Mi,nodefs.available<10%."
+        str | None,
+        "Replaces the defaults: memory.available<100Mi,nodefs.available<10%.",
+        CommaList(),
     ] = None
-    eviction_soft: Annotated[str, "Thresholds that have a grace period."] = ""
+    eviction_soft: Annotated[str, "Thresholds that have a grace period.", CommaList()] = ""
     eviction_soft_grace_period: Annotated[
-        str, "Grace period of each soft threshold: memory.available=1m30s."
+        str, "Grace period of each soft threshold: memory.available=1m30s.", CommaList()
     ] = ""
     eviction_max_pod_grace_period: Annotated[
         int, "A pod's grace period in seconds at a soft threshold; negative: the pod's own."
     ] = 0
-    eviction_minimum_reclaim: Annotated[str, "Freed beyond a threshold: nodefs.available=1Gi."] = ""
+    eviction_minimum_reclaim: Annotated[
+        str, "Freed beyond a threshold: nodefs.available=1Gi.", CommaList()
+    ] = ""
     eviction_pressure_transition_period: Annotated[
         str, "How long a pressure condition stays set after the pressure ends."
     ] = "5m"

@@ -90,7 +90,10 @@ class RequestAuthorizer:
             pairs = [pair for part in peer.subject for pair in part]
             name = dict(pairs).get("commonName", "")  # of several, the last
             groups = [value for key, value in pairs if key == "organizationName"]
-            return {"user": name, "groups": [*groups, "system:authenticated"]}
+            has_own = {"system:authenticated", "system:unauthenticated"}.intersection(groups)
+            if name != "system:anonymous" and not has_own:  # as the API server
+                groups.append("system:authenticated")
+            return {"user": name, "groups": groups}
         match request.headers.get("authorization", "").split():
             case [scheme, token] if scheme.lower() == "bearer" and token.isascii():
                 spec = {"token": token}
