@@ -1,6 +1,7 @@
 """HAProxy must accept whatever the controller makes of regular expressions and annotations."""
 
 import asyncio
+import base64
 import subprocess
 from contextlib import suppress
 from itertools import islice
@@ -47,6 +48,7 @@ ANNOTATIONS = {
     "upstream-vhost": "x",
     "x-forwarded-prefix": "/x",
 }
+KEYWORDS = ["}", "{", "!", "||", "or", "if", "unless", "-m", "-f", "--", "password", ".endif"]
 ODD = [*"\"'\\%]$?#,{}-é \t\n", "%[", "$1", "${uri}", "$http_a", "if", "99999999", "", ""]
 
 
@@ -98,5 +100,48 @@ def test_haproxy_starts_with_odd_text_in_every_annotation():
                 await rig.put("Ingress", f"h{number}", metadata=meta, spec={"rules": rules})
             async with rig.running():
                 await rig.switch("b")
+
+    asyncio.run(main())
+
+
+def test_haproxy_keywords_are_plain_text_as_user_names_headers_and_annotations():
+    to = {"service": {"name": "a", "port": {"number": 80}}}
+    named = ("auth-realm", "cors-max-age", "session-cookie-name", "x-forwarded-prefix")
+    on = {"enable-cors": "1", "affinity": "cookie", "auth-type": "basic", "auth-secret": "users"}
+
+    async def put_objects(rig, host, word):
+        asked = on | dict.fromkeys(named, word)
+        meta = {"annotations": {PREFIX + name: value for name, value in asked.items()}}
+        rules = [{"host": host, "http": {"paths": [{"path": "/", "backend": to}]}}]
+        await rig.put("Ingress", host, metadata=meta, spec={"rules": rules})
+        name = word if word[0] not in "{}!|" else "x"
+        fields = [{"name": name, "value": word}]
+        changes = {"set": fields, "remove": [name]}
+        rule = {
+            "matches": [{"headers": fields, "queryParams": fields}, {"path": {"value": "/route"}}],
+            "filters": [{"type": "RequestHeaderModifier", "requestHeaderModifier": changes}],
+            "sessionPersistence": {"type": "Header", "sessionName": name},
+            "backendRefs": [{"name": "b", "port": 80}],
+        }
+        spec = {"parentRefs": [{"name": "g"}], "hostnames": [host], "rules": [rule]}
+        await rig.put("HTTPRoute", host, spec=spec)
+
+    async def main():
+        async with ingress_rig() as rig:
+            lines = [f"{word}:{{SHA}}5en6G6MezRroT3XKqkdPOmY/BfQ=" for word in KEYWORDS]
+            await rig.secret("users", {"auth": "\n".join(lines).encode()})
+            listeners = [{"name": "a", "port": 80, "protocol": "HTTP"}]
+            await rig.put(
+                "Gateway", "g", spec={"gatewayClassName": "wherry", "listeners": listeners}
+            )
+            for number, word in enumerate(KEYWORDS):
+                await put_objects(rig, f"h{number}", word)
+            async with rig.running():
+                for number, word in enumerate(KEYWORDS):
+                    assert (await rig.ask(f"h{number}/route"))["to"] == "b"
+                    for password, status in (("secret", "200"), ("wrong", "401")):
+                        login = base64.b64encode(f"{word}:{password}".encode()).decode()
+                        headers = {"authorization": f"Basic {login}"}
+                        assert (await rig.ask(f"h{number}/", headers=headers))["status"] == status
 
     asyncio.run(main())

@@ -140,9 +140,9 @@ def _basic_auth_lines(auth: BasicAuth, exempt: str) -> Iterator[str]:
     ask = f"http-request auth realm {escape_argument(auth.realm)} if{others}"
     yield f"{ask} {{ req.fhdr(authorization) -m len gt {_LONGEST_CREDENTIALS} }}"
     by_lua = [(user, hashed) for user, hashed in auth.users if _NEEDS_LUA.match(hashed)]
-    for user, hashed in by_lua:
-        when = f"{{ http_auth_user -m str -- {escape_argument(user)} }}"
-        yield f"http-request set-var-fmt(txn.hash) {escape_log_format(hashed)} if {when}"
+    for at, (user, hashed) in enumerate(by_lua):
+        yield f"acl user{at} http_auth_user -m str -- {escape_argument(user)}"
+        yield f"http-request set-var-fmt(txn.hash) {escape_log_format(hashed)} if user{at}"
     if by_lua:
         yield f"http-request lua.check_password if{others} {{ var(txn.hash) -m found }}"
     yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({short_hash(repr(auth.users))}) }}"

@@ -23,7 +23,11 @@ _SAMPLES: Final = {
 
 
 def escape_argument(text: str | bytes) -> str:
-    """Escape `text` as one HAProxy argument, so that quotes, spaces, `#` and `$` are literal."""
+    """Escape `text` as one HAProxy argument, so that quotes, spaces, `#` and `$` are literal.
+
+    Never put the result between the braces of an anonymous ACL: HAProxy decodes the escapes before
+    it looks for the closing brace. Use a named `acl`.
+    """
     data = text if isinstance(text, bytes) else text.encode()
     return re.sub(rb"[^\w/.:*-]", lambda found: b"\\x%02x" % found[0][0], data).decode()
 
