@@ -82,13 +82,17 @@ def parse_account(pem: bytes) -> AccountKey | None:
     return AccountKey(old_form, _base64url(digest))
 
 
-@functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
+@functools.lru_cache(maxsize=4096)
 def parse_leaf(chain: bytes, key: bytes) -> LeafCertificate | None:
     """Read a certificate's hosts and validity; None if it is unreadable or `key` is not its key."""
     try:
         leaf = x509.load_pem_x509_certificate(chain)
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        if load_pem_private_key(normalize_key(key), None).public_key() != leaf.public_key():
+        # Nothing is signed with this key, and validating a long one stalls all orders for seconds.
+        private = load_pem_private_key(
+            normalize_key(key), None, unsafe_skip_rsa_key_validation=True
+        )
+        if private.public_key() != leaf.public_key():
             return None
     except _UNREADABLE:
         return None

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InternalError, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -24,9 +24,22 @@ _MAX_USERS: Final = 1000
 """The most users in one password file: HAProxy computes a hash for each at every start."""
 Users = tuple[tuple[str, str], ...]
 _CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
+_MAX_PEM_BYTES: Final = 1 << 18
+"""Go refuses a longer certificate chain in a handshake, and OpenSSL one of 100 KiB."""
+_MAX_RSA_BITS: Final = 16_384
+"""OpenSSL's own limit."""
+_UNREADABLE: Final = (
+    ValueError,
+    TypeError,  # a key with a password, or a bit string in a name
+    KeyError,  # an unknown string type in a name
+    InternalError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+)
+"""What `cryptography` raises for a damaged certificate or key; its errors have no common base."""
 
 
-@functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
+@functools.lru_cache(maxsize=4096)
 def parse_tls_secret(data: SecretData) -> str:
     """Return a TLS Secret's certificate chain and key as one PEM text for HAProxy.
 
@@ -43,20 +56,44 @@ def parse_tls_secret(data: SecretData) -> str:
         # Clients have the roots.
         chain[1:] = (each for each in chain[1:] if each.issuer != each.subject)
         weakness = next(filter(None, map(_describe_weakness, chain)), "")
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+    except _UNREADABLE as error:
         raise ValueError("tls.crt is not a PEM certificate") from error
     if weakness:
         raise ValueError(f"tls.crt has {weakness}")
     try:
         key = serialization.load_pem_private_key(
-            normalize_key(_decode_base64_text(data.key).encode()), None
+            normalize_key(_decode_base64_text(data.key).encode()),
+            None,
+            unsafe_skip_rsa_key_validation=True,
         )
-    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        matches = key.public_key() == public
+        if matches and isinstance(key, rsa.RSAPrivateKey):
+            matches = _is_consistent_rsa_key(key.private_numbers())
+    except _UNREADABLE as error:
         raise ValueError("tls.key is not a PEM key without a password") from error
-    if key.public_key() != public:
+    if not matches:
         raise ValueError("tls.key is not the key of tls.crt")
     private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return b"".join([*(each.public_bytes(Encoding.PEM) for each in chain), private]).decode()
+    pem = b"".join([*(each.public_bytes(Encoding.PEM) for each in chain), private])
+    if len(pem) > _MAX_PEM_BYTES:
+        raise ValueError(f"tls.crt has a chain of more than {_MAX_PEM_BYTES >> 10} KiB")
+    return pem.decode()
+
+
+def _is_consistent_rsa_key(key: rsa.RSAPrivateNumbers) -> bool:
+    """Check that the numbers of an RSA key fit together, but not that its factors are prime.
+
+    OpenSSL's test for primes takes seconds for a long key, and all namespaces would wait for it.
+    """
+    n, e, p, q = key.public_numbers.n, key.public_numbers.e, key.p, key.q
+    return (
+        n.bit_length() <= _MAX_RSA_BITS
+        and all(0 < each < n for each in (e, p, q, key.d, key.iqmp))
+        and n % 2 == 1
+        and p * q == n
+        and (key.dmp1, key.dmq1) == (key.d % (p - 1), key.d % (q - 1))
+        and e * key.dmp1 % (p - 1) == e * key.dmq1 % (q - 1) == q * key.iqmp % p == 1
+    )
 
 
 def _describe_weakness(certificate: x509.Certificate) -> str:
