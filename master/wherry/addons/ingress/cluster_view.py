@@ -2,9 +2,9 @@
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import ip_address
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -75,6 +75,8 @@ class IngressClusterView:
     secrets: Mapping[str, Secret]
     services: Mapping[str, Service]
     slices_of: Callable[[str], Iterable[EndpointSlice]]
+    _parsed: dict[object, object] = field(default_factory=dict, init=False)
+    """The results and errors of `read_secret`: thousands of objects may name one large Secret."""
 
     @property
     def own_service(self) -> Service:
@@ -168,10 +170,15 @@ class IngressClusterView:
         key = f"{namespace}/{name}"
         if key not in self.secrets:
             raise MissingReferenceError(f"Secret {key!r} not found")
-        try:
-            return read(self.secrets[key].data)
-        except ValueError as error:
-            raise ValueError(f"Secret {key!r}: {error}") from error
+        if (key, read) not in self._parsed:
+            try:
+                self._parsed[key, read] = read(self.secrets[key].data)
+            except ValueError as error:
+                self._parsed[key, read] = error
+        found = self._parsed[key, read]
+        if isinstance(found, ValueError):
+            raise ValueError(f"Secret {key!r}: {found}") from found  # noqa: TRY004
+        return cast("T", found)
 
     def permits_reference(self, source: Kind, namespace: str, target: Kind, ref: Reference) -> bool:
         """Tell whether a `source` object in `namespace` may refer to the `target` object `ref`.
@@ -189,6 +196,14 @@ class IngressClusterView:
 def oldest_first(objects: Iterable[ObjectT]) -> list[ObjectT]:
     """Sort objects by `creationTimestamp`, then key: the order in which they win conflicts."""
     return sorted(objects, key=lambda o: (o.metadata.creation_timestamp or "", o.metadata.key))
+
+
+def by_namespace(objects: Iterable[ObjectT]) -> dict[str, list[ObjectT]]:
+    """Group objects by namespace, keeping their order."""
+    groups: dict[str, list[ObjectT]] = {}
+    for each in objects:
+        groups.setdefault(each.metadata.namespace, []).append(each)
+    return groups
 
 
 def _usable_endpoints(slices: Iterable[EndpointSlice], port_name: str) -> tuple[Endpoint, ...]:

@@ -14,6 +14,7 @@ from typing import Final
 from wherry.addons.ingress import views
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE, IngressClusterView
 from wherry.addons.ingress.publisher import DEFINITIONS, StatusPublisher
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import Entry, Table
 from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.addons.ingress.status import ServedPlan
@@ -100,6 +101,7 @@ class Controller:
     ) -> None:
         self._deliver = deliver
         self._elector = elector
+        self._translations = ReuseCache()
         self._caches = caches = InformerSet(api, rng, _VIEWS)
         self._settings = Informer(
             api,
@@ -152,7 +154,7 @@ class Controller:
         """Rebuild the routing table from all objects, deliver it, and queue status updates."""
         del key
         cluster = self._cluster_snapshot()
-        planned = build_routing_plan(cluster)
+        planned = build_routing_plan(cluster, self._translations)
         delivery = await self._deliver(planned.table, cluster.secrets)
         if self._elector is None or self._elector.leading:
             for each in self._publisher.replace_pending_writes(

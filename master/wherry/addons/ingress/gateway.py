@@ -4,10 +4,12 @@ All Gateways share the controller's Service, and so its addresses. A port speaks
 oldest listener on it; 80 is always HTTP and 443 HTTPS.
 """
 
+from collections import defaultdict
 from dataclasses import dataclass, field
 
 from wherry.addons.ingress import input_validation, secret_parsing
 from wherry.addons.ingress.cluster_view import IngressClusterView, oldest_first
+from wherry.addons.ingress.namespace_budget import MAX_PORTS, NamespaceBudget
 from wherry.addons.ingress.routing_table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, Listener
@@ -63,6 +65,7 @@ def translate_gateways(cluster: IngressClusterView) -> dict[str, GatewayState]:
     """Return this controller's Gateways by key, the oldest first."""
     ports = {port.number: port for port in STANDARD_PORTS}
     found = {}
+    budgets = defaultdict[str, NamespaceBudget](NamespaceBudget)
     for gateway in oldest_first(cluster.gateways.values()):
         of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
         if of_class is None or of_class.spec.controller_name != CONTROLLER:
@@ -72,11 +75,12 @@ def translate_gateways(cluster: IngressClusterView) -> dict[str, GatewayState]:
         )
         listeners = [ListenerState(spec) for spec in gateway.spec.listeners]
         fenced = cluster.is_fenced(gateway.metadata.namespace)
+        budget = budgets[gateway.metadata.namespace]
         for each in listeners:
-            each.unaccepted = problem or _claim_port(each, ports, fenced=fenced)
-            each.unresolved = _add_certificates(each, gateway, cluster) or _route_kinds_problem(
-                each.spec
-            )
+            each.unaccepted = problem or _claim_port(each, ports, budget, fenced=fenced)
+            each.unresolved = _add_certificates(
+                each, gateway, cluster, budget
+            ) or _route_kinds_problem(each.spec)
         found[gateway.metadata.key] = GatewayState(gateway, problem, listeners)
     return found
 
@@ -99,7 +103,7 @@ def _unsupported_gateway_problem(
 
 
 def _claim_port(
-    listener: ListenerState, ports: dict[int, Port], *, fenced: bool
+    listener: ListenerState, ports: dict[int, Port], budget: NamespaceBudget, *, fenced: bool
 ) -> ConditionProblem | None:
     port = listener.port
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
@@ -112,6 +116,8 @@ def _claim_port(
         return ConditionProblem(
             "PortUnavailable", "a fenced namespace may use only the ports 80 and 443"
         )
+    if port.number not in ports and not budget.admits_port(port.number):
+        return ConditionProblem("PortUnavailable", f"a namespace may open {MAX_PORTS} ports")
     if ports.setdefault(port.number, port) != port:
         other = "HTTP" if port.tls else "HTTPS"
         return ConditionProblem("ProtocolConflict", f"port {port.number} is used for {other}")
@@ -119,7 +125,7 @@ def _claim_port(
 
 
 def _add_certificates(
-    listener: ListenerState, gateway: Gateway, cluster: IngressClusterView
+    listener: ListenerState, gateway: Gateway, cluster: IngressClusterView, budget: NamespaceBudget
 ) -> ConditionProblem | None:
     """Load a listener's `certificateRefs` into it, all or none; return the problem, or None."""
     spec, meta = listener.spec, gateway.metadata
@@ -138,9 +144,10 @@ def _add_certificates(
                 ref.namespace or meta.namespace, ref.name, secret_parsing.parse_tls_secret
             )
             host = input_validation.validate_host(spec.hostname)
+            found.append(Certificate(f"Gateway/{meta.key}", spec.port, host, pem))
+            budget.charge_certificates(found[-1:])
         except ValueError as error:
             return ConditionProblem("InvalidCertificateRef", str(error))
-        found.append(Certificate(f"Gateway/{meta.key}", spec.port, host, pem))
     listener.certificates = found
     return (
         None if found else ConditionProblem("InvalidCertificateRef", "tls.certificateRefs is empty")

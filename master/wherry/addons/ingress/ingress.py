@@ -4,12 +4,12 @@ A path whose Service is missing, or whose Ingress asks for a protection that can
 503. If it were left out, a rule with a shorter path would serve its requests, without the protection.
 """
 
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+import dataclasses
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from wherry.addons.ingress import input_validation, path_regex, secret_parsing
@@ -17,9 +17,12 @@ from wherry.addons.ingress.annotations import AnnotationOptions, Canary, parse_o
 from wherry.addons.ingress.cluster_view import (
     IngressClusterView,
     MissingReferenceError,
+    by_namespace,
     oldest_first,
 )
 from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.namespace_budget import MAX_NAMESPACE_RULES, NamespaceBudget
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     ACME_PATH,
     HTTP,
@@ -44,9 +47,6 @@ _CLOSED: Final = RoutingAction(status=503)
 _MAX_BYTES: Final = 8 << 20
 """The size limit of one Ingress' entries in the table; each path repeats the annotations and its
 endpoints."""
-_NAMESPACE_RULES: Final = 5 * MAX_RULES
-_NAMESPACE_BYTES: Final = 2 * _MAX_BYTES
-"""What all Ingresses of a namespace may have; its oldest ones come first."""
 
 
 @dataclass(slots=True)
@@ -60,6 +60,8 @@ class TranslatedIngress:
     canary: Canary | None = None
     missing: set[tuple[str, str]] = field(default_factory=set)
     """Those of the `warnings` that say that a Service, a port or a Secret does not exist."""
+    hosts_to_close: Sequence[str] = ()
+    """The hosts of a protected Ingress that is too large to be served."""
 
     def warn(self, reason: str, error: ValueError, more: str = "") -> None:
         self.warnings.append((reason, f"{error}{more}"))
@@ -72,42 +74,73 @@ class TranslatedIngress:
         return f"Ingress/{self.ingress.metadata.key}"
 
 
-@dataclass(slots=True)
-class _NamespaceBudget:
-    """What a namespace has left of its part of the routing table."""
-
-    rules: int = _NAMESPACE_RULES
-    bytes: int = _NAMESPACE_BYTES
-
-
-def translate_ingresses(cluster: IngressClusterView) -> list[TranslatedIngress]:
+def translate_ingresses(
+    cluster: IngressClusterView, cache: ReuseCache | None = None
+) -> list[TranslatedIngress]:
     """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
     classes = {k: c for k, c in cluster.ingress_classes.items() if c.spec.controller == CONTROLLER}
     names = set(classes)
     if any(each.metadata.annotations.get(_IS_DEFAULT) == "true" for each in classes.values()):
         names.add("")
-    shares = defaultdict[str, _NamespaceBudget](_NamespaceBudget)
-    found = [
-        _translate_ingress(each, cluster, shares[each.metadata.namespace])
+    ours = [
+        each
         for each in oldest_first(cluster.ingresses.values())
         if (each.spec.ingress_class_name or each.metadata.annotations.get(_OLD_CLASS, "")) in names
     ]
-    # An Ingress without rules exists to be the default backend.
-    found.sort(key=lambda each: (each.canary is None, bool(each.ingress.spec.rules)))
-    main = [each for each in found if each.canary is None]
-    _warn_of_conflicts(main)
-    for each in found:
-        if each.canary is not None:
-            each.rules = list(_canary_rules(each, each.canary, main))
+    cache = cache or ReuseCache()
+    translated = {
+        # A copy, since the steps that compare namespaces change it.
+        each.ingress.metadata.key: dataclasses.replace(each, warnings=list(each.warnings))
+        for namespace, own in by_namespace(ours).items()
+        for each in cache.translate(
+            ("Ingress", namespace), own, cluster, partial(_translate_namespace, own)
+        )
+    }
+    found = sorted((translated[each.metadata.key] for each in ours), key=_precedence_key)
+    _warn_of_conflicts([each for each in found if each.canary is None])
     return found
 
 
+def _precedence_key(each: TranslatedIngress) -> tuple[bool, bool]:
+    """Sort canaries first, then Ingresses without rules, which exist to be the default backend."""
+    return each.canary is None, bool(each.ingress.spec.rules)
+
+
+def _translate_namespace(
+    ingresses: Sequence[Ingress], cluster: IngressClusterView
+) -> list[TranslatedIngress]:
+    budget = NamespaceBudget()
+    found = [_translate_ingress(each, cluster, budget) for each in ingresses]
+    main = sorted((each for each in found if each.canary is None), key=_precedence_key)
+    _close_hosts_of_oversized(main)
+    originals = {_route_key(rule): rule for each in reversed(main) for rule in each.rules}
+    budget = NamespaceBudget()  # a canary repeats the annotations of its primary Ingress
+    for each in found:
+        if each.canary is None:
+            continue
+        rules = []
+        for rule in _canary_rules(each, each.canary, originals):
+            if not budget.exceeded:
+                budget.charge_rules([rule])
+            if budget.exceeded:
+                _reject_oversized_ingress(each, _over_budget_text(budget), protects=False)
+                break
+            rules.append(rule)
+        else:
+            each.rules = rules
+    return found
+
+
+def _over_budget_text(budget: NamespaceBudget) -> str:
+    return f"more than older Ingresses leave of its namespace's limit of {budget.exceeded}"
+
+
 def _translate_ingress(
-    ingress: Ingress, cluster: IngressClusterView, share: _NamespaceBudget
+    ingress: Ingress, cluster: IngressClusterView, budget: NamespaceBudget
 ) -> TranslatedIngress:
     result, size = TranslatedIngress(ingress), 0
     options: dict[str, AnnotationOptions] = {}
-    secured = set(_add_certificates(result, cluster))
+    secured = set(_add_certificates(result, cluster, budget))
     for place, kind, backend in _ingress_paths(ingress):
         # Only `auth-url` can differ by host.
         host = place.host if "$" in ingress.metadata.annotations.get(_AUTH_URL, "") else ""
@@ -117,32 +150,39 @@ def _translate_ingress(
             result.canary = options[host].canary
         rules = list(_rules_for_path(result, options[host], place, kind, backend, secured, cluster))
         result.rules += rules
-        size += len(msgspec.msgpack.encode(rules))
+        size += 0 if budget.exceeded else budget.charge_rules(rules)
         if len(result.rules) > MAX_RULES or size > _MAX_BYTES:
             why = f"more than {MAX_RULES // 2} paths, or too many for its annotations and endpoints"
-        elif len(result.rules) > share.rules or size > share.bytes:
-            why = (
-                "more paths than older Ingresses leave of its namespace's limit of "
-                f"{_NAMESPACE_RULES // 2}"
-            )
+        elif budget.exceeded:
+            why = _over_budget_text(budget)
         else:
             continue
-        # The work counts although nothing comes of it, or each such Ingress would cause it again.
-        share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
         _reject_oversized_ingress(result, why, protects=options[host].action.restricts_access)
-        return result
-    share.rules, share.bytes = share.rules - len(result.rules), share.bytes - size
+        break
     return result
 
 
 def _reject_oversized_ingress(result: TranslatedIngress, why: str, *, protects: bool) -> None:
     result.warnings.insert(0, ("TooLarge", f"the Ingress has {why}; it is not served"))
-    hosts = dict.fromkeys(rule.host for rule in result.ingress.spec.rules if protects)
-    result.rules = [
-        Rule(result.owner_name, port, _subtree_match(host, "/"), _CLOSED)
-        for host in list(hosts)[: MAX_RULES // 2]
-        for port in (HTTP, HTTPS)
-    ]
+    result.rules = []
+    result.hosts_to_close = [rule.host for rule in result.ingress.spec.rules if protects]
+
+
+def _close_hosts_of_oversized(ingresses: Sequence[TranslatedIngress]) -> None:
+    """Add rules that answer 503 for the `hosts_to_close` of one namespace's Ingresses.
+
+    These rules need a bound too. Beyond it, only the hosts that the namespace serves are closed.
+    """
+    served = {rule.match.host for each in ingresses for rule in each.rules}
+    closed: set[str] = set()
+    for each in ingresses:
+        for host in each.hosts_to_close:
+            if host not in closed and (host in served or len(closed) < MAX_NAMESPACE_RULES // 2):
+                closed.add(host)
+                match = RequestMatch(host=host, one_label=True, closes_host=True)
+                each.rules += [
+                    Rule(each.owner_name, port, match, _CLOSED) for port in (HTTP, HTTPS)
+                ]
 
 
 def _subtree_match(host: str, path: str) -> RequestMatch:
@@ -150,7 +190,9 @@ def _subtree_match(host: str, path: str) -> RequestMatch:
     return RequestMatch(host=host, one_label=True, path_type="regex-prefix", path=f"{path}.*")
 
 
-def _add_certificates(result: TranslatedIngress, cluster: IngressClusterView) -> list[str]:
+def _add_certificates(
+    result: TranslatedIngress, cluster: IngressClusterView, budget: NamespaceBudget
+) -> list[str]:
     """Add an Ingress's usable `spec.tls` certificates to `result`; return all its TLS hosts."""
     spec, namespace = result.ingress.spec, result.ingress.metadata.namespace
     secured = []
@@ -165,10 +207,12 @@ def _add_certificates(result: TranslatedIngress, cluster: IngressClusterView) ->
                 pem = cluster.read_secret(
                     namespace, tls.secret_name, secret_parsing.parse_tls_secret
                 )
-                result.certificates += [
+                found = [
                     Certificate(result.owner_name, HTTPS, input_validation.validate_host(each), pem)
                     for each in hosts
                 ]
+                budget.charge_certificates(found)
+                result.certificates += found
         except ValueError as error:
             result.warn("InvalidCertificate", error, "; using the default one")
     return secured
@@ -284,18 +328,12 @@ def _warn_of_conflicts(found: Sequence[TranslatedIngress]) -> None:
 
 
 def _canary_rules(
-    result: TranslatedIngress, canary: Canary, main: Sequence[TranslatedIngress]
+    result: TranslatedIngress, canary: Canary, originals: Mapping[tuple[object, ...], Rule]
 ) -> Iterator[Rule]:
-    """Yield a canary Ingress's rules: those of the `main` Ingress, with the canary's endpoints.
+    """Yield a canary Ingress's rules: those of the main Ingress, with the canary's endpoints.
 
     The main Ingress's annotations thus apply to the canary's requests too.
     """
-    originals = {
-        _route_key(rule): rule
-        for each in reversed(main)
-        if each.ingress.metadata.namespace == result.ingress.metadata.namespace
-        for rule in each.rules
-    }
     for rule in result.rules:
         original = originals.get(_route_key(rule))
         if original is None:

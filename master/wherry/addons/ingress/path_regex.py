@@ -115,8 +115,11 @@ def regex_for_decoded_path(text: str) -> str:
 
 def literal_prefix(text: str) -> str:
     """Return the literal path prefix of the regex `text`, which may be invalid; at least "/"."""
-    if "|" in text.partition("(")[0]:
-        return "/"
+    depth = 0
+    for token in re.findall(rf"\\.|\[\^?\]?(?:{_POSIX}|\\.|[^\\\]])*+\]?|[(|)]", text):
+        depth += {"(": 1, ")": -1}.get(token, 0)
+        if token == "|" and depth <= 0:  # noqa: S105
+            return "/"
     found = re.match(r"\^?(/(?:[\w/~-](?![*?{]))*)", text, re.ASCII)
     return found[1] if found else "/"
 

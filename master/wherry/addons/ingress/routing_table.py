@@ -70,6 +70,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
         below: For traffic splits: the request's random number (under `ALL`) must be less.
         session: The request must have a valid token of this session.
         fallback: The rule is a default backend, and comes after the others of its host.
+        closes_host: The rule stands for protected paths that are left out, and comes first.
     """
 
     host: str = ""
@@ -83,6 +84,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
     below: int = ALL
     session: SessionPersistence | None = None
     fallback: bool = False
+    closes_host: bool = False
 
 
 class UrlRewrite(Struct, frozen=True):
@@ -247,6 +249,7 @@ def sort_by_precedence(rules: Iterable[Rule]) -> list[Rule]:
         match = rule.match
         return (
             *host_specificity(match.host),
+            match.closes_host,
             not match.fallback,
             match.path_type == "exact",
             len(match.path.rstrip("/")),

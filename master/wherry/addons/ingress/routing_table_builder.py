@@ -8,6 +8,7 @@ from wherry.addons.ingress.challenge import challenge_rules
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routes.http_route import RouteState, translate_routes
 from wherry.addons.ingress.routing_table import (
     STANDARD_PORTS,
@@ -38,14 +39,17 @@ class RoutingPlan:
     routes: Sequence[RouteState]
 
 
-def build_routing_plan(cluster: IngressClusterView) -> RoutingPlan:
+def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = None) -> RoutingPlan:
     """Build the routing table from all Ingresses, Gateways and HTTPRoutes.
 
-    Where an Ingress and an HTTPRoute have the same match, the Ingress wins.
+    Where an Ingress and an HTTPRoute have the same match, the Ingress wins. With the `cache` of the
+    last call, only the namespaces that a change touches are translated again.
     """
-    ingresses = translate_ingresses(cluster)
+    cache = cache or ReuseCache()
+    cache.begin_pass()
+    ingresses = translate_ingresses(cluster, cache)
     gateways = translate_gateways(cluster)
-    routes = translate_routes(cluster, gateways)
+    routes = translate_routes(cluster, gateways, cache)
     hosts = host_ownership.HostOwners(cluster, ingresses, routes)
     host_ownership.enforce_namespace_fences(hosts, ingresses, gateways.values(), routes)
     host_ownership.limit_password_hashing(ingresses)

@@ -6,10 +6,11 @@ import msgspec
 import pytest
 
 from support.controllers.why_reader import MemoryReader
-from wherry.addons.ingress import views
+from wherry.addons.ingress import path_regex, views
 from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import HTTP, Certificate, Port, Rule
 from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.api import gateway, kinds
@@ -63,7 +64,7 @@ def world(*objects, fenced=()):
     return [*around, *objects]
 
 
-def planned(objects):
+def planned(objects, *cache, endpoints=1):
     def of(kind, view):
         found = (msgspec.convert(each, view) for each in objects if each["kind"] == kind.kind)
         return {each.metadata.key: each for each in found}
@@ -71,12 +72,13 @@ def planned(objects):
     piece = {
         "addressType": "IPv4",
         "ports": [{"port": 80}],
-        "endpoints": [{"addresses": ["10.0.0.2"]}],
+        "endpoints": [{"addresses": [f"10.0.0.{2 + n}"]} for n in range(endpoints)],
     }
     caches = {name: of(*each) for name, each in KINDS.items()}
     slices = [msgspec.convert(piece, EndpointSlice)]
     return build_routing_plan(
-        IngressClusterView(settings=views.IngressConfigMap(), slices_of=lambda _: slices, **caches)
+        IngressClusterView(settings=views.IngressConfigMap(), slices_of=lambda _: slices, **caches),
+        *cache,
     )
 
 
@@ -241,3 +243,101 @@ def test_restricted_route_cannot_claim_a_host_through_a_listener(host):
     objects = gate("ann/g", hostname=host), old, ingress("bob/web", "bob.example")
     result = planned(world(*objects, fenced=["ann", "bob"]))
     assert (served(result, "ann"), served(result, "bob")) == (set(), {"bob.example/"})
+
+
+def many_hosts(number, count):
+    return [f"h{number}-{n}.example" for n in range(count)]
+
+
+def wide_route(number):
+    found = route(f"ann/r{number}", "")
+    found["spec"]["hostnames"] = many_hosts(number, 16)
+    found["spec"]["rules"][0]["matches"] = [{"path": {"value": f"/{n}"}} for n in range(64)]
+    return found
+
+
+def oversized_protected_ingress(number):
+    found = ingress(f"ann/i{number}", "", annotations={"allowlist-source-range": "::1"})
+    (rule,) = found["spec"]["rules"]
+    found["spec"]["rules"] = [rule | {"host": host} for host in many_hosts(number, 1001)]
+    return found
+
+
+def many_tls_hosts(number):
+    tls = [{"secretName": "tls", "hosts": many_hosts(number, 2000)}]
+    return ingress(f"ann/i{number}", "ann.example", tls=tls)
+
+
+def gateway_port(number):
+    return gate(f"ann/g{number}", port=2000 + number)
+
+
+def password_canary(number):
+    return ingress(f"ann/c{number}", "ann.a.example", annotations={"canary": "true"})
+
+
+@pytest.mark.parametrize(
+    ("make", "count", "most_entries"),
+    [
+        (wide_route, 11, 10_000),
+        (oversized_protected_ingress, 6, 10_000),
+        (many_tls_hosts, 3, 5000),
+        (gateway_port, 300, 256),
+        (password_canary, 150, 250),
+    ],
+)
+def test_sum_of_a_namespace_is_bounded_and_takes_nothing_from_others(make, count, most_entries):
+    first = gate("bob/g"), *with_passwords("ann/a", 1000, 4)
+    last = secured("bob/web", "bob.example", "bob.example"), route("bob/r", "bob.example")
+    result = planned(world(*first, *map(make, range(count)), *last))
+    added = len(result.table) - len(planned(world(*first, *last)).table)
+    assert most_entries / 2 < added <= most_entries
+    assert served(result, "bob") == {"bob.example/", "bob.example/login"}
+    assert not warnings(result, "bob/web")
+
+
+def test_endpoints_per_namespace_are_limited():
+    crowd = [ingress(f"ann/i{number}", f"h{number}.example") for number in range(101)]
+    result = planned(world(*crowd, ingress("bob/web", "bob.example")), endpoints=250)
+    assert (len(served(result, "ann")), len(served(result, "bob"))) == (100, 1)
+    assert "25000 endpoints" in warnings(result, "ann/i100")["TooLarge"]
+
+
+def test_cached_plan_equals_a_fresh_one_when_any_object_goes_and_returns():
+    objects = world(
+        gate("bob/g"),
+        secured("bob/web", "bob.example", "bob.example"),
+        route("ann/r", "bob.example"),
+        ingress("ann/x", "bob.example"),
+        *with_passwords("ann/a", 1, 4),
+        fenced=["ann"],
+    )
+    cache = ReuseCache()
+    for gone in objects:
+        for present in (objects, [each for each in objects if each is not gone]):
+            assert planned(present, cache) == planned(present)
+    for endpoints in (1, 2):
+        assert planned(objects, cache, endpoints=endpoints) == planned(objects, endpoints=endpoints)
+
+
+def test_change_translates_only_its_own_namespace():
+    objects = world(gate("bob/g"), ingress("bob/web", "bob.example"), route("bob/r", "bob.example"))
+    cache = ReuseCache()
+    before = [each for each in planned(objects, cache).table if isinstance(each, Rule)]
+    after = planned([*objects, ingress("ann/x", "ann.example")], cache).table
+    assert [any(each is rule for each in after) for rule in before] == [True] * 3
+
+
+def test_protected_path_of_an_oversized_ingress_does_not_fall_through():
+    large = oversized_protected_ingress(0)
+    large["spec"]["rules"][0]["http"]["paths"][0]["path"] = "/shop/admin"
+    table = planned(world(ingress("ann/open", "h0-0.example", "/shop"), large)).table
+    first = next(e for e in table if isinstance(e, Rule) and e.match.host == "h0-0.example")
+    assert first.action.status == 503
+
+
+@pytest.mark.parametrize(
+    ("regex", "prefix"), [("/a(b|c)", "/a"), ("/a(b)|/c", "/"), ("/a[(]|/c", "/"), ("/a(|", "/a")]
+)
+def test_closed_prefix_of_a_regex_covers_all_its_alternatives(regex, prefix):
+    assert path_regex.literal_prefix(regex) == prefix

@@ -7,16 +7,25 @@ With `sessionPersistence`, a rule for each backend comes before these, and takes
 that backend's token, also if its weight is 0.
 """
 
+import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
 from msgspec.structs import replace
 
 from wherry.addons.ingress import input_validation, path_regex
-from wherry.addons.ingress.cluster_view import IngressClusterView, ResolvedBackend, oldest_first
+from wherry.addons.ingress.cluster_view import (
+    IngressClusterView,
+    ResolvedBackend,
+    by_namespace,
+    oldest_first,
+)
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState, ListenerState
+from wherry.addons.ingress.namespace_budget import NamespaceBudget
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routes.filters import apply_filters
 from wherry.addons.ingress.routes.session_persistence import translate_session
 from wherry.addons.ingress.routing_table import (
@@ -67,19 +76,54 @@ class RouteState:
     invalid: dict[int, str] = field(default_factory=dict)
     rules: dict[Rule, int] = field(default_factory=dict)
     """The table's rules, each with the index of the route's rule that it comes from."""
+    listeners: set[tuple[str, str]] = field(default_factory=set)
+    """Where it is attached: the Gateway's key, and the listener's name."""
 
 
 def translate_routes(
-    cluster: IngressClusterView, gateways: Mapping[str, GatewayState]
+    cluster: IngressClusterView, gateways: Mapping[str, GatewayState], cache: ReuseCache
 ) -> list[RouteState]:
     """Translate all HTTPRoutes, oldest first, and record each in the listeners it attaches to."""
-    found = [RouteState(route) for route in oldest_first(cluster.routes.values())]
+    routes = oldest_first(cluster.routes.values())
+    parents = {
+        key: [(each.spec, each.can_serve) for each in gateway.listeners]
+        for key, gateway in gateways.items()
+    }
+    translated = {}
+    for namespace, own in by_namespace(routes).items():
+        refs = (ref for route in own for ref in route.spec.parent_refs)
+        inputs = own, [parents.get(f"{ref.namespace or namespace}/{ref.name}") for ref in refs]
+        translate = partial(_translate_namespace, own, gateways)
+        for state in cache.translate(("HTTPRoute", namespace), inputs, cluster, translate):
+            # A copy, since the steps that compare namespaces change it.
+            translated[state.route.metadata.key] = dataclasses.replace(
+                state, rules=dict(state.rules), invalid=dict(state.invalid)
+            )
+    listeners = {(key, each.spec.name): each for key, g in gateways.items() for each in g.listeners}
+    for key, state in translated.items():
+        for place in state.listeners:
+            listeners[place].routes.add(key)
+    return [translated[each.metadata.key] for each in routes]
+
+
+def _translate_namespace(
+    routes: Sequence[HttpRoute], gateways: Mapping[str, GatewayState], cluster: IngressClusterView
+) -> list[RouteState]:
+    found, budget = [RouteState(route) for route in routes], NamespaceBudget()
     for state in found:
         spec, namespace = state.route.spec, state.route.metadata.namespace
         for ref in spec.parent_refs:
             gateway = gateways.get(f"{ref.namespace or namespace}/{ref.name}")
             if gateway is not None and ref.is_a(GATEWAY):
-                state.parents[ref] = _attach_to_gateway(state, ref, gateway, cluster)
+                state.parents[ref] = (
+                    None
+                    if budget.exceeded
+                    else _attach_to_gateway(state, ref, gateway, cluster, budget)
+                )
+        if budget.exceeded:
+            why = f"the HTTPRoutes of the namespace exceed its limit of {budget.exceeded}"
+            state.parents = dict.fromkeys(state.parents, ConditionProblem("UnsupportedValue", why))
+            state.rules, state.listeners = {}, set()
         backends = (
             _resolve_backend_ref(b, namespace, cluster) for r in spec.rules for b in r.backend_refs
         )
@@ -90,7 +134,11 @@ def translate_routes(
 
 
 def _attach_to_gateway(
-    state: RouteState, ref: Reference, gateway: GatewayState, cluster: IngressClusterView
+    state: RouteState,
+    ref: Reference,
+    gateway: GatewayState,
+    cluster: IngressClusterView,
+    budget: NamespaceBudget,
 ) -> ConditionProblem | None:
     meta = state.route.metadata
     named = [
@@ -123,9 +171,9 @@ def _attach_to_gateway(
         what = "combinations of listener, hostname, match and backend"
         return ConditionProblem("UnsupportedValue", f"the route has more than {MAX_RULES} {what}")
     for listener, host in hosts:
-        listener.routes.add(meta.key)
+        state.listeners.add((gateway.gateway.metadata.key, listener.spec.name))
         if listener.can_serve:
-            _add_rules(state, host, listener.port, cluster)
+            _add_rules(state, host, listener.port, cluster, budget)
     return None
 
 
@@ -163,11 +211,17 @@ def _host_matches(
 
 
 def _add_rules(
-    state: RouteState, host: RequestMatch, port: Port, cluster: IngressClusterView
+    state: RouteState,
+    host: RequestMatch,
+    port: Port,
+    cluster: IngressClusterView,
+    budget: NamespaceBudget,
 ) -> None:
     meta = state.route.metadata
     for index, rule in enumerate(state.route.spec.rules):
         for given in rule.matches or [RouteMatch()]:
+            if budget.exceeded:
+                return
             shares = []
             try:
                 match = _translate_match(host, given)
@@ -175,8 +229,10 @@ def _add_rules(
                 shares = list(_weighted_actions(rule, match, port, meta, cluster))
             except ValueError as error:
                 state.invalid[index] = str(error)
-            for share in shares:
-                state.rules.setdefault(Rule(f"HTTPRoute/{meta.key}", port.number, *share), index)
+            rules = [Rule(f"HTTPRoute/{meta.key}", port.number, *share) for share in shares]
+            budget.charge_rules(rules)
+            for each in rules:
+                state.rules.setdefault(each, index)
 
 
 def _translate_match(host: RequestMatch, given: RouteMatch) -> RequestMatch:
