@@ -21,7 +21,7 @@ CLUSTER: Final = "masters"
 STALE_S: Final = 300.0
 _CLUSTER_TOPICS: Final = frozenset(
     {"members", "lag", "cluster id", "API servers", "API address", "settings", "version", "quota"}
-    | {"addon-backup", "etcd", "etcd alarms", "etcd access"}
+    | {"addon-backup", "etcd", "etcd alarms", "etcd access", "ingress"}
 )
 _SKIPPED_TOPICS: Final = frozenset({"processes", "addon-alerts"})
 """Topics of `wherry status` that raise no alert: `processes` is bad only where `wherry up` does

@@ -65,12 +65,13 @@ _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
 class DeliveryResult:
     """The result of delivering a routing table to HAProxy.
 
-    `refused` has the entries that were left out, each with the reason; `writes` are the API writes
-    that deliver the rest.
+    `refused` has the entries that were left out or closed, each with the reason; `writes` are the
+    API writes that deliver the rest. With `again_s`, the result may differ after that time.
     """
 
     refused: Mapping[Entry, str]
     writes: Sequence[Apply] = ()
+    again_s: float | None = None
 
 
 Deliver = Callable[[Table, Mapping[str, views.Secret]], Awaitable[DeliveryResult]]
@@ -134,6 +135,10 @@ class Controller:
                 else self._run_status_writer()
             )
 
+    def requeue(self) -> None:
+        """Ask for a pass although no object has changed."""
+        self._serving.queue.add(_KEY)
+
     async def _run_table_delivery(self) -> None:
         for kind in _VIEWS:
             if kind.group != GROUP:
@@ -161,7 +166,7 @@ class Controller:
                 ServedPlan(planned, delivery.refused, env.now)
             ):
                 self._writing.queue.add(each)
-        return Result(delivery.writes, pause_s=_PAUSE_S)
+        return Result(delivery.writes, delivery.again_s, pause_s=_PAUSE_S)
 
     def _cluster_snapshot(self) -> IngressClusterView:
         caches = self._caches

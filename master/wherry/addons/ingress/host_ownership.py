@@ -16,7 +16,13 @@ from wherry.addons.ingress.cluster_view import IngressClusterView
 from wherry.addons.ingress.gateway import ConditionProblem, GatewayState
 from wherry.addons.ingress.ingress import TranslatedIngress
 from wherry.addons.ingress.routes.http_route import RouteState
-from wherry.addons.ingress.routing_table import Certificate, RequestMatch, RoutingAction, Rule
+from wherry.addons.ingress.routing_table import (
+    Certificate,
+    RequestMatch,
+    RoutingAction,
+    Rule,
+    owner_namespace,
+)
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.fence import patterns_of
 
@@ -28,10 +34,6 @@ _Age = tuple[str, str, str]
 
 def _age_key(meta: ObjectMeta) -> _Age:
     return meta.creation_timestamp or "", meta.namespace, meta.name
-
-
-def _owner_namespace(entry: Rule | Certificate) -> str:
-    return entry.owner.split("/")[1]
 
 
 class HostOwners:
@@ -183,14 +185,12 @@ def certificates_by_precedence(
     defaults = [one for _, found in lists for one in found if not one.host]
     lists.sort(key=lambda each: _age_key(each[0]))
     named = [one for _, found in lists for one in found if one.host]
-    held = {(_owner_namespace(one), one.port, one.host) for one in named}
+    held = {(owner_namespace(one), one.port, one.host) for one in named}
 
     def is_displaced(one: Certificate) -> bool:
         owner = hosts.owner_namespace(one.host)
         covering = patterns_of(one.host)[:2]  # a certificate's wildcard is one label
-        return owner != _owner_namespace(one) and any(
-            (owner, one.port, h) in held for h in covering
-        )
+        return owner != owner_namespace(one) and any((owner, one.port, h) in held for h in covering)
 
     return [*defaults, *(one for one in named if not is_displaced(one))]
 
@@ -215,7 +215,7 @@ def warn_host_owners(
     entries: list[Rule | Certificate] = [*first_rules.values(), *first_certificates.values()]
     for entry in entries:
         host = entry.match.host if isinstance(entry, Rule) else entry.host
-        if hosts.owner_namespace(host) not in ("", _owner_namespace(entry)):
+        if hosts.owner_namespace(host) not in ("", owner_namespace(entry)):
             what = repr(host + entry.match.path) if isinstance(entry, Rule) else ""
             guests[host].setdefault(entry.owner, what or f"the certificate of {host}")
     for each in ingresses:

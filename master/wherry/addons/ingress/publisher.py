@@ -1,6 +1,7 @@
 """Writes the ingress controller's statuses, Events and Gateway API CRDs, on the leader only."""
 
 import logging
+from collections import Counter
 from importlib.resources import files
 from typing import Final
 
@@ -16,6 +17,8 @@ DEFINITIONS: Final = "definitions"
 _WARNINGS: Final = "warnings"
 _REPEAT_S: Final = 1800.0
 """Events expire after an hour, and nothing else tells why an Ingress answers 503."""
+_NAMESPACE_BURST: Final = 50
+"""Further Events of a namespace wait a second, or they would fill the recorder's queue."""
 _UPSTREAMS: Final = f"{GROUP}/bundle-version"
 """The annotation by which upstream's definitions are known."""
 
@@ -50,15 +53,27 @@ class StatusPublisher:
         if key == DEFINITIONS:
             return Result(await _apply_crd_actions(env))
         if key == _WARNINGS:
-            recent = {each: at for each, at in self._warned_at.items() if env.now - at < _REPEAT_S}
-            new = [event for each, event in self._warnings.items() if each not in recent]
-            self._warned_at = {each: recent.get(each, env.now) for each in self._warnings}
-            for event in new:
+            return self._due_warnings(env.now)
+        return Result([self._patches[key]] if key in self._patches and env.current else ())
+
+    def _due_warnings(self, now: float) -> Result:
+        self._warned_at = {
+            key: at
+            for key, at in self._warned_at.items()
+            if key in self._warnings and now - at < _REPEAT_S
+        }
+        due, counts = [], Counter[str]()
+        for key, event in self._warnings.items():
+            if key not in self._warned_at and counts[event.ref["namespace"]] < _NAMESPACE_BURST:
+                counts[event.ref["namespace"]] += 1
+                self._warned_at[key] = now
+                due.append(event)
                 log.warning(
                     "%(kind)s %(namespace)s/%(name)s: %(text)s", event.ref | {"text": event.message}
                 )
-            return Result(new, again_s=_REPEAT_S / 6 if self._warnings else None)
-        return Result([self._patches[key]] if key in self._patches and env.current else ())
+        if len(self._warned_at) < len(self._warnings):
+            return Result(due, again_s=1.0, pause_s=1.0)
+        return Result(due, again_s=_REPEAT_S / 6 if self._warnings else None)
 
 
 async def _apply_crd_actions(env: Environment) -> list[Apply]:

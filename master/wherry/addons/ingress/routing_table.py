@@ -1,7 +1,7 @@
 """The routing table, into which both Ingresses and HTTPRoutes are translated. Pure.
 
 A table is a sequence of ports, certificates and rules. A request gets the action of the first rule that
-matches it. HAProxy must accept every entry: if it refused one, no change would reach it. A *template*
+matches it. HAProxy should accept every entry: a pod closes the object of one that it refuses. A *template*
 is a text with the variables of `nginx_variables.py`.
 """
 
@@ -240,6 +240,11 @@ class TrustedProxies(Struct, frozen=True, tag=True):
 Entry = Port | Certificate | Rule | TrustedProxies
 Table = tuple[Entry, ...]
 STANDARD_PORTS: Final = (Port(HTTP, tls=False), Port(HTTPS, tls=True))
+
+
+def owner_namespace(entry: Rule | Certificate) -> str:
+    """Return the namespace of the object that an entry comes from."""
+    return entry.owner.split("/")[1]
 
 
 def sort_by_precedence(rules: Iterable[Rule]) -> list[Rule]:

@@ -45,14 +45,21 @@ class ServedPlan:
     now: float
 
     def warning_events(self) -> Iterator[Emit]:
-        """Yield warning Events for Ingresses, which have no conditions, and the ConfigMap."""
+        """Yield warning Events for Ingresses, the ConfigMap, and refused routes and Gateways."""
         if invalid := "; ".join(self.plan.invalid_settings):
             yield warning(CONFIG_MAP, self.plan.settings.metadata, "InvalidSetting", invalid)
         for each in self.plan.ingresses:
             entries: list[Entry] = [*each.certificates, *each.rules]
             refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
-            for reason, message in list(dict.fromkeys((*each.warnings, *refusals)))[:_MAX_EVENTS]:
+            for reason, message in list(dict.fromkeys((*refusals, *each.warnings)))[:_MAX_EVENTS]:
                 yield warning(INGRESS, each.ingress.metadata, reason, message)
+        for route in self.plan.routes:
+            if problem := self._refused_entry_problem("Rejected", *route.rules):
+                yield warning(HTTP_ROUTE, route.route.metadata, problem.reason, problem.message)
+        for state in self.plan.gateways:
+            entries = [e for one in state.listeners for e in (one.port, *one.certificates)]
+            if problem := self._refused_entry_problem("Rejected", *entries):
+                yield warning(GATEWAY, state.gateway.metadata, problem.reason, problem.message)
 
     def status_patches(self) -> Iterator[Patch]:
         """Yield patches for outdated Ingress and Gateway API statuses and the Service's ports."""

@@ -29,6 +29,7 @@ from wherry.explain.traffic.ingress_controller_warnings import (
     find_overriding_route,
     ingress_warnings,
 )
+from wherry.explain.traffic.served_configuration import explain_unserved
 from wherry.explain.traffic.service import EMPTY, explain_service, ready_backends
 from wherry.explain.views import AnyObject, Event
 from wherry.proxy.policy import isolation
@@ -142,6 +143,8 @@ def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader
         for message in (text for word, text in warnings if word == warning):
             cause = f"{effect}: {message}"
             return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
+    if unserved := explain_unserved(told, reader):
+        return unserved
     for message in (text for word, text in warnings if word == "SharedHost"):
         cause = f"shares its host: {message}"
         return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
@@ -275,6 +278,9 @@ def _web_addresses(service: Service) -> list[str]:
 def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain a route by what each parent's controller reports, or a Gateway by its listeners."""
     told = explain_any_kind(kind, obj, reader)
+    controllers = (each.get("controllerName") for each in _get_dict_list(obj.status, "parents"))
+    if CONTROLLER in controllers and (unserved := explain_unserved(told, reader)):
+        return unserved
     parts = [
         (f"at {_get_field(p.get('parentRef'), 'name')}", p)
         for p in _get_dict_list(obj.status, "parents")

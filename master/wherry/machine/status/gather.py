@@ -49,6 +49,7 @@ from wherry.machine.status.report import (
     StatusFacts,
 )
 from wherry.machine.status.rotation import unfinished_rotation_problem
+from wherry.machine.status.rows import StatusRow
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
@@ -127,6 +128,9 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         api_address=api_address,
         api_servers=api_servers,
         etcd=etcd,
+        ingress=await _probe_ingress(directory, masters, cluster)
+        if "addon-ingress" in ports
+        else None,
         backup=SavedFile(backup.file, backup.saved_at) if backup else None,
         daily_backup=daily_backup_state(directory),
         snapshot=None
@@ -197,6 +201,18 @@ async def _probe_masters(
     if running or len(cluster.masters) > 1:
         return await probe_masters(directory, name, cluster)
     return [MasterStatus(master.name, address=master.address) for master in cluster.masters], ""
+
+
+async def _probe_ingress(
+    directory: Path, masters: list[MasterStatus], cluster: ClusterFile
+) -> StatusRow | None:
+    from wherry.machine.status.ingress import fetch_ingress_row  # only while the add-on is on
+
+    for master in (one for one in masters if one.api_server == ""):
+        return await fetch_ingress_row(
+            directory, join_host_port(master.address, cluster.ports["secure"])
+        )
+    return None
 
 
 async def _probe_etcd(directory: Path, cluster: ClusterFile) -> EtcdStatus | None:

@@ -118,6 +118,7 @@ class StatusFacts:
         api_address: The result of probing `--api-address`, if that is set.
         api_servers: The results of probing the API servers that a running node knows.
         etcd: None unless the masters use one instead of their own store.
+        ingress: None unless that add-on runs here, and an API server is ready.
         snapshot_interval_s: 0 if none are scheduled.
     """
 
@@ -148,6 +149,7 @@ class StatusFacts:
     api_address: EndpointProbe | None = None
     api_servers: Sequence[EndpointProbe] = ()
     etcd: EtcdStatus | None = None
+    ingress: StatusRow | None = None
     backup: SavedFile | None = None
     daily_backup: DailyBackup | None = None
     snapshot: SavedFile | None = None
@@ -172,6 +174,8 @@ def status_rows(facts: StatusFacts) -> list[StatusRow]:
         _daily_backup_rows,
     )
     rows = [row for topic in topics for row in topic(facts)]
+    if facts.ingress:
+        rows.append(facts.ingress)
     return [*rows, *_problem_rows(facts, {row.topic for row in rows if row.level})]
 
 

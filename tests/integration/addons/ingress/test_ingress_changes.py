@@ -21,6 +21,7 @@ from wherry.addons.ingress.routing_table import (
     RequestMatch,
     RoutingAction,
     Rule,
+    TrustedProxies,
 )
 from wherry.api import kinds
 from wherry.api.gateway import GATEWAY, GROUP
@@ -101,7 +102,7 @@ def test_last_good_rules_stay_while_the_config_is_truncated_or_invalid(capfd):
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("a")
             part, said = rig.directory / "part-0", []
-            invalid = Rule("a", 80, RequestMatch(path_type="regex", path="("), RoutingAction())
+            invalid = TrustedProxies(("300.0.0.0/99",))
             refused = pack_config_archive((*STANDARD_PORTS, invalid), rig.setup).data
             for data in (part.read_bytes()[:-9], refused):
                 atomic_write(part, data)

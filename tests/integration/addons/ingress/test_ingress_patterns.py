@@ -100,6 +100,7 @@ def test_haproxy_starts_with_odd_text_in_every_annotation():
                 await rig.put("Ingress", f"h{number}", metadata=meta, spec={"rules": rules})
             async with rig.running():
                 await rig.switch("b")
+                assert "refused" not in (rig.directory / "report").read_text()
 
     asyncio.run(main())
 

@@ -13,11 +13,14 @@ from typing import Final
 
 from wherry.addons.ingress.haproxy.escaping import short_hash
 from wherry.addons.ingress.haproxy.render import HaproxySettings, render
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import Table
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 
 SCRIPT: Final = (files(__package__) / "run.sh").read_bytes()
+SCRIPT_REVISION: Final = 2
+"""`REVISION` in `run.sh`. Raise both to have the pods replaced, which keep their script."""
 _ACTIONS: Final = (files(__package__) / "actions.lua").read_text()
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
@@ -30,13 +33,17 @@ class ConfigArchive:
     version: str
 
 
-def pack_config_archive(table: Table, setup: HaproxySettings) -> ConfigArchive:
+def pack_config_archive(
+    table: Table, setup: HaproxySettings, cache: ReuseCache | None = None
+) -> ConfigArchive:
     """Render a routing table as HAProxy's files, and pack them into a versioned tar archive."""
-    rendered = {"actions.lua": _ACTIONS} | render(table, setup)
+    rendered = {"actions.lua": _ACTIONS} | render(table, setup, cache or ReuseCache())
     version = short_hash("".join(rendered.values()))[:12]
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w", format=tarfile.USTAR_FORMAT) as tar:
-        for name, text in (rendered | {"version": version}).items():
+        for name, text in (
+            rendered | {"version": version, "report": f"version {version}\n"}
+        ).items():
             info, data = tarfile.TarInfo(name), text.encode()
             info.size, info.mode = len(data), 0o600
             tar.addfile(info, io.BytesIO(data))

@@ -62,9 +62,20 @@ def render_backend(name: str, owner: str, action: RoutingAction) -> Iterator[str
     yield from (f"  {line}" for lines in steps for line in lines)
 
 
-def render_userlist(auth: BasicAuth) -> Iterator[str]:
-    """Yield HAProxy's `userlist` section for basic auth, without hashes that need Lua."""
-    yield f"userlist {short_hash(repr(auth.users))}"
+def render_auth_backend(name: str, server: RoutingAction) -> Iterator[str]:
+    """Yield the `backend` section through which `actions.lua` reaches an `auth-url` server."""
+    yield f"backend auth_{name}"
+    yield f"  http-request del-header {AUTH_BACKEND}"
+    yield from (f"  {each}" for each in render_servers(server))
+
+
+def userlist_name(auth: BasicAuth) -> str:
+    """Return the name of a `userlist`, which all Ingresses with the same password file share."""
+    return short_hash(repr(auth.users))
+
+
+def render_users(auth: BasicAuth) -> Iterator[str]:
+    """Yield the lines of HAProxy's `userlist` for basic auth, without hashes that need Lua."""
     for user, hashed in auth.users:
         if not _NEEDS_LUA.match(hashed):
             yield f"  user {escape_argument(user)} password {escape_argument(hashed)}"
@@ -145,7 +156,7 @@ def _basic_auth_lines(auth: BasicAuth, exempt: str) -> Iterator[str]:
         yield f"http-request set-var-fmt(txn.hash) {escape_log_format(hashed)} if user{at}"
     if by_lua:
         yield f"http-request lua.check_password if{others} {{ var(txn.hash) -m found }}"
-    yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({short_hash(repr(auth.users))}) }}"
+    yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({userlist_name(auth)}) }}"
 
 
 def _forward_auth_lines(owner: str, forward: ForwardAuth, exempt: str) -> Iterator[str]:

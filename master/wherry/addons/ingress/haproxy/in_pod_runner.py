@@ -13,7 +13,9 @@ from typing import Final
 from wherry.addons.ingress.controller import DeliveryResult
 from wherry.addons.ingress.haproxy.archive import SCRIPT, pack_config_archive
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import STANDARD_PORTS, STATUS_PORT, Entry, Port, Table
+from wherry.addons.ingress.served_state import closed_entries, parse_report
 from wherry.addons.ingress.views import Secret
 from wherry.api.errors import ConfigError
 from wherry.process.files import atomic_write
@@ -34,6 +36,7 @@ class LocalHaproxy:
         self._setup = setup
         self._ports: set[Port] = set()
         self._data = b""
+        self._rendered = ReuseCache()
 
     @property
     def pid(self) -> int | None:
@@ -96,7 +99,7 @@ class LocalHaproxy:
         }
         refused: dict[Entry, str] = {each: why for each, why in taken.items() if why}
         archive = pack_config_archive(
-            tuple(each for each in table if each not in refused), self._setup
+            tuple(each for each in table if each not in refused), self._setup, self._rendered
         )
         if archive.data != self._data:
             atomic_write(self._directory / "part-0", archive.data, mode=0o600)
@@ -104,7 +107,9 @@ class LocalHaproxy:
         async with asyncio.timeout(_START_S):
             while self.version != archive.version:  # noqa: ASYNC110
                 await asyncio.sleep(0.02)
-        return DeliveryResult(refused)
+        closed = parse_report(self._read_file("report")).closed
+        again_s = 2.0 if "unchecked" in closed.values() else None
+        return DeliveryResult(refused | closed_entries(table, closed), again_s=again_s)
 
     def _ports_of_last_run(self, ports: set[Port]) -> set[Port]:
         config = self._read_file("files/haproxy.cfg") if self.pid else ""

@@ -2,35 +2,31 @@ r"""Renders the ingress routing table as HAProxy's configuration files. Pure.
 
 A port is a frontend, a rule a line `use_backend`, and an action a backend:
 
-    acl a0 var(txn.host) -m str -- shop.example
-    acl a1 var(txn.directory) -m beg -- /cart/
-    use_backend Ingress_shop_web_0 if a0 a1
+    acl 3f9c_0 var(txn.host) -m str -- shop.example
+    acl 3f9c_1 var(txn.directory) -m beg -- /cart/
+    use_backend Ingress_shop_web_0 if 3f9c_0 3f9c_1
 
-Text of users appears only through `escaping.py`, and only where HAProxy expects a value. HAProxy starts
-in the directory that has its Unix sockets, with these files in `files/`.
+Text of users appears only through `escaping.py`, only where HAProxy expects a value, and only in its
+object's blocks (`blocks.py`). HAProxy starts in the directory that has its Unix sockets, with these
+files in `files/`.
 """
 
-import re
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
-from urllib.parse import unquote_to_bytes
 
-from wherry.addons.ingress.haproxy import session_persistence
-from wherry.addons.ingress.haproxy.backend import (
-    AUTH_BACKEND,
-    auth_backend_name,
-    render_backend,
-    render_servers,
-    render_userlist,
+from wherry.addons.ingress.haproxy.backend import AUTH_BACKEND, render_backend
+from wherry.addons.ingress.haproxy.blocks import Block, config_files, join_lines
+from wherry.addons.ingress.haproxy.escaping import escape_argument, short_hash
+from wherry.addons.ingress.haproxy.object_config import (
+    ANY_PATH_ACL,
+    ObjectConfig,
+    regex_steps,
+    render_object,
 )
-from wherry.addons.ingress.haproxy.escaping import (
-    MAX_STEPS,
-    bounded_regex,
-    escape_argument,
-    short_hash,
-)
+from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     ALL,
     HTTPS,
@@ -38,21 +34,16 @@ from wherry.addons.ingress.routing_table import (
     MAX_HEADER_BYTES,
     STATUS_PORT,
     Certificate,
-    FieldMatch,
     Port,
-    RequestMatch,
     RoutingAction,
     Rule,
     Table,
     TrustedProxies,
-    path_pattern,
+    owner_namespace,
 )
+from wherry.addons.ingress.served_state import REPORT_PATH, report_name
 
-CONFIG: Final = "haproxy.cfg"
 _HEADER_BYTES: Final = 64 << 10
-_STEPS_OF_A_HOST: Final = 50_000
-"""The regular expressions of one host share this many match steps, since one request may be
-compared with all of them."""
 _MAX_PROXIES: Final = 4
 """The most trusted proxies between a client and HAProxy that X-Forwarded-For is searched for."""
 _GLOBAL: Final = """\
@@ -131,45 +122,67 @@ class HaproxySettings:
     nameserver: str = ""
 
 
-def render(table: Table, setup: HaproxySettings) -> dict[str, str]:
+def render(table: Table, setup: HaproxySettings, cache: ReuseCache) -> dict[str, str]:
     """Render a routing table as HAProxy's files, and return their contents by file name.
 
-    `haproxy.cfg`, which changes most often, comes last.
+    `haproxy.cfg`, which changes most often, comes last. Only the objects whose rules differ from
+    those in `cache` are rendered.
     """
     files = {"default.pem": setup.default_pem}  # for run.sh
     rules = [each for each in table if isinstance(each, Rule)]
     proxies = [r for each in table if isinstance(each, TrustedProxies) for r in each.ranges]
-    backends = _backend_names(rules)
-    header_bytes = max([_HEADER_BYTES, *(action.header_bytes for _, action in backends)])
-    lines = [_GLOBAL, f"  tune.bufsize {min(header_bytes, MAX_HEADER_BYTES)}", _COMMON]
-    lines += _status_frontend_lines(setup)
+    objects = _render_objects(rules, cache)
+    header_bytes = max([_HEADER_BYTES, *(each.action.header_bytes for each in rules)])
+    head = [_GLOBAL, f"  tune.bufsize {min(header_bytes, MAX_HEADER_BYTES)}", _COMMON]
+    head += [
+        "frontend auth",
+        "  bind unix@auth.sock",
+        f"  use_backend auth_%[req.fhdr({AUTH_BACKEND})]",
+    ]
+    if any(a.outside or (a.forward and a.forward.to.outside) for a in (r.action for r in rules)):
+        source = f"nameserver given {setup.nameserver}" if setup.nameserver else "parse-resolv-conf"
+        head += ["resolvers dns", f"  {source}", "  accepted_payload_size 4096"]
+    parts: list[Block | str] = [*head, *_status_frontend_lines(setup)]
+    routing = _routing_by_port(rules, objects)
     for port in (each for each in table if isinstance(each, Port)):
-        lines += _frontend_lines(port, setup, proxies)
-        lines += _routing_lines([each for each in rules if each.port == port.number], backends)
+        parts += [*_frontend_lines(port, setup, proxies), ANY_PATH_ACL, *routing[port.number]]
         if port.tls:
             files |= _certificate_files(port, table, setup.default_pem)
-    for (owner, action), name in backends.items():
-        lines += render_backend(name, owner, action)
-    for auth in {action.auth.users: action.auth for _, action in backends if action.auth}.values():
-        lines += render_userlist(auth)
-    lines += _auth_sections(backends)
-    if any(each.outside or (each.forward and each.forward.to.outside) for _, each in backends):
-        source = f"nameserver given {setup.nameserver}" if setup.nameserver else "parse-resolv-conf"
-        lines += ["resolvers dns", f"  {source}", "  accepted_payload_size 4096"]
-    return files | {CONFIG: "\n".join(lines) + "\n"}
+    parts += (each.backends for each in objects.values())
+    userlists = {name: users for each in objects.values() for name, users in each.userlists.items()}
+    for name, users in userlists.items():
+        parts += [f"userlist {name}", users]
+    parts += (each for each in _certificate_blocks(table) if each.file in files)
+    # What `run.sh` puts before the blocks that it checks. An image that refuses the plain backend
+    # would refuse those of all objects, and none of them would be the cause.
+    plain = render_backend("plain", "", RoutingAction(endpoints=(("192.0.2.1", 80),)))
+    files["check.cfg"] = join_lines([*head, *plain, *(f"userlist {name}" for name in userlists)])
+    return files | config_files(parts)
 
 
-def _backend_names(rules: Iterable[Rule]) -> dict[tuple[str, RoutingAction], str]:
-    """Return a HAProxy backend name for each (owner, action), such as `Ingress_shop_web_0`.
+def _render_objects(rules: Sequence[Rule], cache: ReuseCache) -> dict[str, ObjectConfig]:
+    steps, by_owner = regex_steps(rules), defaultdict[str, list[tuple[Rule, int]]](list)
+    for rule in rules:
+        by_owner[rule.owner].append((rule, steps[rule.port, rule.match.host]))
+    cache.begin_pass()
+    return {
+        owner: cache.compute(owner, own, partial(render_object, own))
+        for owner, own in by_owner.items()
+    }
 
-    The name shows the object in logs and metrics.
-    """
-    names, counts = {}, Counter[str]()
-    for owner, action in dict.fromkeys((each.owner, each.action) for each in rules):
-        name = re.sub("[^a-zA-Z0-9.-]", "_", owner)
-        names[owner, action] = f"{name}_{counts[name]}"
-        counts[name] += 1
-    return names
+
+def _routing_by_port(
+    rules: Sequence[Rule], objects: Mapping[str, ObjectConfig]
+) -> defaultdict[int, list[Block | str]]:
+    """Return each port's ACLs, followed by its `use_backend` lines in the order of `rules`."""
+    found = defaultdict[int, list[Block | str]](list)
+    for each in objects.values():
+        for port, acls in each.acls.items():
+            found[port].append(acls)
+    lines = {owner: iter(each.routing_lines) for owner, each in objects.items()}
+    for rule in rules:
+        found[rule.port].append(next(lines[rule.owner]))
+    return found
 
 
 def _bind_lines(port: int, setup: HaproxySettings, options: str = "") -> Iterator[str]:
@@ -186,21 +199,8 @@ def _status_frontend_lines(setup: HaproxySettings) -> Iterator[str]:
     yield "  option httpclose"
     yield "  monitor-uri /healthz"
     yield "  http-request use-service prometheus-exporter if { path /metrics }"
+    yield f"  http-request return content-type text/plain file files/report if {{ path {REPORT_PATH} }}"
     yield "  default_backend not_found"
-
-
-def _auth_sections(backends: Iterable[tuple[str, RoutingAction]]) -> Iterator[str]:
-    """Yield the HAProxy sections through which `actions.lua` reaches the `auth-url` servers."""
-    yield "frontend auth"
-    yield "  bind unix@auth.sock"
-    yield f"  use_backend auth_%[req.fhdr({AUTH_BACKEND})]"
-    wanted = {
-        auth_backend_name(owner, a.forward): a.forward.to for owner, a in backends if a.forward
-    }
-    for name, action in wanted.items():
-        yield f"backend auth_{name}"
-        yield f"  http-request del-header {AUTH_BACKEND}"
-        yield from (f"  {each}" for each in render_servers(action))
 
 
 def _frontend_lines(port: Port, setup: HaproxySettings, proxies: Sequence[str]) -> Iterator[str]:
@@ -262,86 +262,16 @@ def _certificate_files(port: Port, table: Table, default_pem: str) -> dict[str, 
         *((each.pem, each.host) for each in found if each.host and owners[each.host] == each.owner),
         *((pem, "") for pem in unnamed[1:]),  # for the names in the certificate itself
     ]
-    lines = (
-        f"{short_hash(pem)}.pem {escape_argument(host)}".strip() + "\n" for pem, host in listed
-    )
-    return {f"{short_hash(pem)}.pem": pem for pem, _ in listed} | {
-        f"{port.number}.list": "".join(lines)
-    }
+    names = {pem: f"{short_hash(pem)}.pem" for pem in dict(listed)}
+    lines = (f"{names[pem]} {escape_argument(host)}".strip() for pem, host in listed)
+    return {name: pem for pem, name in names.items()} | {f"{port.number}.list": join_lines(lines)}
 
 
-def _routing_lines(
-    rules: Sequence[Rule], backends: Mapping[tuple[str, RoutingAction], str]
-) -> Iterator[str]:
-    """Yield HAProxy's `acl` and `use_backend` lines that route requests by `rules`.
-
-    A regular expression that gives up does not match, and a later rule would get a request that this
-    one is to protect. So a second line refuses the request unless the opposite expression matches.
-    """
-    names: dict[tuple[str, ...], str] = {}
-    patterns = Counter(each.match.host for each in rules for _ in range(_count_regexes(each.match)))
-    for rule in rules:
-        match = rule.match
-        steps = max(1, min(MAX_STEPS, _STEPS_OF_A_HOST // (patterns[match.host] or 1)))
-        terms: list[tuple[str, tuple[str, ...]]] = [
-            ("", (each,)) for each in _acl_tests(match, steps)
-        ]
-        if match.except_hosts:
-            terms.append(
-                ("!", tuple(_host_acl(each, one_label=False) for each in match.except_hosts))
-            )
-        uses = {backends[rule.owner, rule.action]: terms}
-        if match.path_type.startswith("regex"):
-            test, pattern = "var(txn.path) -m reg --", path_pattern(match)
-            uses["undecided"] = [
-                *terms,
-                ("!", (f"{test} {bounded_regex(f'(?!{pattern})', steps)}",)),
-            ]
-            terms.append(("", (f"{test} {bounded_regex(pattern, steps)}",)))
-        for name, all_of in uses.items():
-            for _, any_of in all_of:
-                if any_of not in names:
-                    names[any_of] = f"a{len(names)}"
-                    yield from (f"  acl {names[any_of]} {each}" for each in any_of)
-            yield f"  use_backend {name} if {' '.join(sign + names[of] for sign, of in all_of)}"
-
-
-def _count_regexes(match: RequestMatch) -> int:
-    fields = sum(each.regex for each in (*match.headers, *match.query))
-    return match.path_type.startswith("regex") + 4 * fields  # a query may repeat a parameter
-
-
-def _acl_tests(match: RequestMatch, steps: int) -> Iterator[str]:
-    if match.host:
-        yield _host_acl(match.host, one_label=match.one_label)
-    path = unquote_to_bytes(match.path)
-    if match.path_type == "exact":
-        yield f"var(txn.path) -m str -- {escape_argument(path)}"
-    elif match.path_type == "prefix":
-        yield f"var(txn.directory) -m beg -- {escape_argument(path.rstrip(b'/'))}/"
-    if match.method:
-        yield f"method -- {escape_argument(match.method)}"
-    for each in match.headers:
-        yield _field_acl(
-            f"req.fhdr({escape_argument(each.name)}{',1' if each.regex else ''})", each, steps
+def _certificate_blocks(table: Table) -> Iterator[Block]:
+    for pem, each in {e.pem: e for e in table if isinstance(e, Certificate)}.items():
+        yield Block(
+            kind="certificate",
+            namespace=owner_namespace(each),
+            report_name=report_name(pem),
+            file=f"{short_hash(pem)}.pem",
         )
-    for each in match.query:
-        yield _field_acl(f"url_param({escape_argument(each.name)}),url_dec(1)", each, steps)
-    if match.session:
-        yield from session_persistence.valid_token_acls(match.session)
-    if match.below < ALL:
-        yield f"var(txn.random) -m int lt {match.below}"
-
-
-def _host_acl(host: str, *, one_label: bool) -> str:
-    if not host.startswith("*"):
-        return f"var(txn.host) -m str -- {escape_argument(host)}"
-    if one_label:
-        return f"var(txn.domain) -m str -- {escape_argument(host)}"
-    return f"var(txn.host) -m end -- {escape_argument(host[1:])}"
-
-
-def _field_acl(sample: str, wanted: FieldMatch, steps: int) -> str:
-    if wanted.regex:
-        return f"{sample} -m reg -- {bounded_regex(f'(?:{wanted.value})$', steps)}"
-    return f"{sample} -m str -- {escape_argument(wanted.value)}"

@@ -8,14 +8,23 @@
 #
 # The parts are written one by one; gzip's checksum tells when they belong together. The last archive
 # that HAProxy accepted stays in STATE, for a restart at a moment when SOURCE is of no use.
+#
+# If HAProxy refuses the files, a bisection with `haproxy -c` finds the blocks that it refuses by
+# themselves, and they are closed (blocks.py). If it still refuses, the running process stays as it is.
 # Needs only what HAProxy's image has: bash, tar, gzip and coreutils.
 
 source=$1
 cd "$2" || exit
 umask 077
-readonly MOST_DRAINING=100 DRAIN_S=20 RETRY_S=5
-declare -A checked
-current='' refused=() draining=() stopping='' retry_at='' revive_at=0
+export LC_ALL=C # lengths are bytes
+readonly REVISION=2 MOST_DRAINING=100 DRAIN_S=20 RETRY_S=5
+# All namespaces wait for the search. After this many refused blocks of one namespace, its other new
+# blocks stay closed as "unchecked" until the next search.
+readonly MOST_REFUSALS=3
+readonly MOST_REPORTED=100 REPORT_BYTES=48000 # for a namespace; in all, to fit HAProxy's buffer
+declare -A verdict kind_of namespace_of text_of # by block; verdicts: accepted, refused, unchecked
+declare -A refusals                             # by namespace
+current='' draining=() stopping='' retry_at='' revive_at=0
 [[ -e /proc/net/if_inet6 ]] && export HAS_IPV6=1
 
 rm -f tick serving && mkfifo tick && exec 4<>tick 5</dev/null || exit
@@ -23,32 +32,115 @@ pause() { read -r -t 0.1 -u 4; } # as sleep, without a process
 say() { printf '%(%FT%T%z)T %s\n' -1 "$*" >&2; }
 alive() { [[ $1 && -e /proc/$1/exe ]]; }
 
+# A block's id follows from its text, so an object that changes loses its verdict.
+keep_verdicts_of_present_blocks() {
+  local id
+  local -A kept=()
+  while read -r _ id _; do kept[$id]=${verdict[$id]#unchecked}; done <files/blocks
+  verdict=()
+  for id in "${!kept[@]}"; do verdict[$id]=${kept[$id]}; done
+}
+
+# Prints the configuration with the closed blocks replaced. Adds to the caller's `report` and `untried`.
+close_blocks() {
+  local kind id namespace name bytes closed_bytes needs text closed each why
+  local -A reported=()
+  while read -r kind id namespace name bytes closed_bytes needs; do
+    text='' closed='' why=''
+    ((bytes == 0)) || read -r -N "$bytes" -u 6 text
+    ((closed_bytes == 0)) || read -r -N "$closed_bytes" -u 7 closed
+    for each in $id $needs; do
+      [[ $why != refused && ${verdict[$each]#accepted} ]] && why=${verdict[$each]}
+    done
+    if [[ $why ]]; then
+      text=$closed untried[$id]=1
+      [[ $kind == certificate ]] && cp files/default.pem "files/$id"
+      if [[ $name != - ]] && ((${reported[$why$namespace]:-0} < MOST_REPORTED)); then
+        reported[$why$namespace]=$((${reported[$why$namespace]:-0} + 1))
+        report+="$why $name"$'\n'
+      fi
+    fi
+    printf %s "$text"
+  done <files/blocks 6<files/haproxy.cfg 7<files/closed.cfg
+}
+
 # As a daemon: its start then has an exit status. Also, in the foreground HAProxy 2.6 leaves the shared
 # sockets in its epoll set when it stops, and wakes up for each connection of its successors.
 launch() {
-  local pem sockets=()
-  for pem in "${refused[@]}"; do [[ -e $pem ]] && cp files/default.pem "$pem"; done
+  local id config=files/haproxy.cfg report='' sockets=()
+  local -A untried=()
+  if [[ ${verdict[*]} == *refused* ]]; then
+    config=files/partly-closed.cfg
+    close_blocks >"$config" || return
+  fi
+  printf 'version %s\nscript %s\n%s' "$(<files/version)" $REVISION "${report::REPORT_BYTES}" >files/report
   alive "$current" && sockets=(-x admin.sock)
-  haproxy -D -p haproxy.pid -f files/haproxy.cfg "${sockets[@]}" 3>&1 4<&- 5<&-
+  haproxy -D -p haproxy.pid -f "$config" "${sockets[@]}" 3>&1 4<&- 5<&- || return
+  for id in "${!verdict[@]}"; do [[ ${untried[$id]} ]] || verdict[$id]=accepted; done
 }
 
-# The controller checks certificates, but not with this image's OpenSSL. Succeeds if one is refused.
+# Succeeds if HAProxy accepts the given blocks by themselves.
+check() {
+  local id
+  {
+    cat files/check.cfg
+    printf 'frontend check\n bind unix@unused ssl crt default.pem\n'
+    for id; do
+      case ${kind_of[$id]} in
+      acls) printf 'backend %s\n' "$id" ;;
+      users) printf 'userlist %s\n' "$id" ;;
+      certificate) printf 'frontend %s\n bind unix@unused ssl crt %s\n' "$id" "$id" ;;
+      esac
+      printf %s "${text_of[$id]}"
+    done
+  } >check.cfg && haproxy -c -f check.cfg &>check.log
+}
+
+# Gives a verdict to each of the given blocks, which are grouped by namespace.
+bisect() {
+  local id namespace=${namespace_of[$1]}
+  if check "$@"; then
+    for id; do verdict[$id]=accepted; done
+  elif (($# == 1)); then
+    check && ! check "$1" || return 0 # the cause was not the block, but perhaps a lack of memory
+    verdict[$1]=refused refusals[$namespace]=$((${refusals[$namespace]:-0} + 1))
+    if [[ ${kind_of[$1]} == certificate ]]; then
+      say "HAProxy refuses $1 of namespace $namespace, which gives way to the default certificate"
+    else
+      say "HAProxy refuses the ${kind_of[$1]} of an object in namespace $namespace: $(head -c 2000 check.log)"
+    fi
+  elif [[ $namespace == "${namespace_of[${!#}]}" ]] && ((${refusals[$namespace]:-0} >= MOST_REFUSALS)); then
+    for id; do verdict[$id]=unchecked; done
+  else
+    bisect "${@:1:$#/2}"
+    bisect "${@:$#/2+1}"
+  fi
+}
+
+# Searches the blocks that have no verdict yet. Succeeds if HAProxy refuses one of them.
 find_refused() {
-  local pem found=1
-  for pem in files/*.pem; do
-    [[ ${checked[$pem]} ]] && continue
-    checked[$pem]=1
-    printf 'frontend a\n bind unix@unused ssl crt %s\n' "$pem" >check.cfg
-    haproxy -c -q -f check.cfg && continue
-    say "HAProxy refuses $pem, which gives way to the default certificate"
-    refused+=("$pem") found=0
-  done
-  return $found
+  local kind id namespace bytes text suspects
+  local -A by_namespace=()
+  kind_of=() namespace_of=() text_of=() refusals=()
+  [[ -s files/blocks ]] && check || return
+  while read -r kind id namespace _ bytes _; do
+    text=''
+    ((bytes == 0)) || read -r -N "$bytes" -u 6 text
+    [[ $kind == shared || ${verdict[$id]} || ${kind_of[$id]} ]] && continue
+    [[ $text || $kind == certificate ]] || continue
+    kind_of[$id]=$kind namespace_of[$id]=$namespace text_of[$id]=$text by_namespace[$namespace]+=" $id"
+  done <files/blocks 6<files/haproxy.cfg
+  read -r -a suspects <<<"${by_namespace[*]}"
+  ((${#suspects[@]})) && bisect "${suspects[@]}"
+  ((${#refusals[@]}))
 }
 
 start() {
   rm -rf files && mkdir files && tar -xzmf "$1" -C files || return
+  : >>files/blocks # the archive of an earlier release has none
+  keep_verdicts_of_present_blocks
   launch || { find_refused && launch; } || return
+  [[ ${verdict[*]} == *unchecked* ]] && retry_at=$((SECONDS + RETRY_S))
   if alive "$current"; then
     kill -USR1 "$current"
     draining+=("$current")
@@ -61,6 +153,7 @@ update() {
   cat "$source"/part-* >new.tgz 2>/dev/null && gzip -t new.tgz 2>/dev/null || return
   if start new.tgz; then
     mv new.tgz good.tgz
+    cp files/report report.new && mv report.new report
     cp files/version serving
     say "HAProxy $current serves version $(<serving)"
   else

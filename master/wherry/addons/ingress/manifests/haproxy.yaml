@@ -1,4 +1,5 @@
-# The controller writes the Secrets that the pods mount (master.py).
+# The controller writes the Secrets that the pods mount (secret_delivery.py), and records what the
+# pods serve (pod_monitor.py).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: "wherry:ingress:files", namespace: kube-system}
@@ -9,6 +10,12 @@ rules:
                     wherry-ingress-4, wherry-ingress-5, wherry-ingress-6, wherry-ingress-7]
     verbs: [create, patch]
   - {apiGroups: [apps], resources: [daemonsets], resourceNames: [wherry-ingress], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [pods/proxy], verbs: [get]}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [wherry-ingress-status]
+    verbs: [list, watch, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -16,7 +23,19 @@ metadata: {name: "wherry:ingress:files", namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress:files"}
 subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}]
 ---
-# It gives the pods a sidecar while the mesh is on (mesh_sidecar.py).
+# For everybody's `wherry why`. It has the names of HAProxy's pods and nodes, and of no user's object.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "wherry:ingress:status", namespace: kube-system}
+rules: [{apiGroups: [""], resources: [configmaps], resourceNames: [wherry-ingress-status], verbs: [get]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "wherry:ingress:status", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress:status"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:authenticated"}]
+---
+# The controller gives the pods a sidecar while the mesh is on (mesh_sidecar.py).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "wherry:ingress:sidecar"}
