@@ -28,6 +28,8 @@ from wherry.xds.resource import (
 )
 
 PASSTHROUGH: Final = "passthrough"
+MAX_DECLARED_PORTS: Final = 256
+"""Each declared port of a pod is a listener in every sidecar of the cluster."""
 _SILENCE: Final = "2s"
 """How long a client in plain text waits for the greeting of a server that speaks first."""
 _OWN_SOURCE: Final = {4: "127.0.0.6", 6: "::6"}
@@ -40,7 +42,10 @@ _INSPECTOR: Final = extension("inspector", "filters.listener.tls_inspector.v3.Tl
 
 
 def inbound_ports(objects: ObjectIndex, pod: MeshPod) -> dict[int, bool]:
-    """Return the TCP ports that the pod or its Services declare, and whether each is HTTP."""
+    """Return the TCP ports that the pod or its Services declare, and whether each is HTTP.
+
+    Beyond `MAX_DECLARED_PORTS`, the highest count as undeclared, those without HTTP first.
+    """
     found = dict.fromkeys((number for number, _ in pod.ports), False)
     named = {name: number for number, name in pod.ports}
     for label in pod.metadata.labels.items():
@@ -50,7 +55,8 @@ def inbound_ports(objects: ObjectIndex, pod: MeshPod) -> dict[int, bool]:
                 number = named.get(target) if isinstance(target, str) else target
                 if number and port.protocol == "TCP":
                     found[number] = found.get(number, False) or shared_envoy_config.is_http(port)
-    return found
+    kept = sorted(found, key=lambda number: (not found[number], number))[:MAX_DECLARED_PORTS]
+    return {number: found[number] for number in kept}
 
 
 def build_pod_resources(objects: ObjectIndex, pod: MeshPod) -> Iterator[tuple[str, Json]]:
@@ -74,7 +80,7 @@ def build_pod_resources(objects: ObjectIndex, pod: MeshPod) -> Iterator[tuple[st
             own = (
                 for_tcp.restricted_to_port(port)
                 if port
-                else for_tcp.for_other_ports({n for n, _ in pod.ports})
+                else for_tcp.for_other_ports({n for n, _ in pod.ports if n in declared})
             )
             chains += _filter_chains(
                 port, _tcp_filters(own), own.allowed_callers(pod, port), strict=strict

@@ -54,6 +54,8 @@ class Pilot:
         self.feed = XdsFeed()
         self._reports: dict[str, StatusReport] = {}
         self._writer: Driver | None = None
+        self._is_translating = False
+        self._pending: list[tuple[Kind, Any, Any]] = []
         self._changed = asyncio.Event()
         self.translated = asyncio.Event()
         self._definitions = Informer(api, kinds.CUSTOM_RESOURCE_DEFINITION, Meta, rng=rng)
@@ -74,7 +76,11 @@ class Pilot:
         return informer
 
     def _on_object_change(self, kind: Kind, old: Any, new: Any) -> None:
-        self._translator.update_object(kind, old, new)
+        """Keep a change for the next round: one that took in changes might never be published."""
+        if self._is_translating:
+            self._pending.append((kind, old, new))
+        else:
+            self._translator.update_object(kind, old, new)
         self._changed.set()
 
     async def watch_and_publish(self) -> None:
@@ -85,8 +91,12 @@ class Pilot:
                 tasks.create_task(self._run_when_crd_exists(each))
             for each in (self._definitions, *self._informers):
                 await each.synced.wait()
+            self._is_translating = True
             while True:
                 self._changed.clear()
+                for change in self._pending:
+                    self._translator.update_object(*change)
+                self._pending.clear()
                 for count, (unit, output) in enumerate(self._translator.translate_stale_units(), 1):
                     try:
                         self.feed.stage_resources(unit, output)

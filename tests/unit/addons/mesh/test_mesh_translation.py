@@ -356,3 +356,17 @@ def test_incremental_translation_equals_a_full_translation():
             if str(content) not in encoded:
                 encoded.add(str(content))
                 encode_resource(key, content)  # fails for a field that Envoy lacks
+
+
+def test_ports_of_a_pod_add_a_bounded_number_of_listeners_and_all_stay_protected():
+    wide = pod("web-v1", "10.1.0.1")
+    wide["spec"]["containers"][0]["ports"] = [{"containerPort": n} for n in range(1, 1001)]
+    deny = "{action: DENY, rules: [{to: [{operation: {ports: ['999']}}]}]}"
+    strict = obj("PeerAuthentication", "all", "{mtls: {mode: STRICT}}")
+    found = Translated(WEB, wide, strict, obj("AuthorizationPolicy", "deny", deny))
+    shared = [key.name for key in found.units["address", "10.1.0.1"].resources]
+    assert (len(shared), "10.1.0.1_8080" in shared) == (257, True)
+    assert chains(found, 999) == ["tls", "tls"]
+    assert "'destination_port': 999" in str(
+        found.resources[ResourceKey("web-v1", LISTENER, "inbound")]
+    )

@@ -229,6 +229,8 @@ spec:
   validations:
     - expression: size(variables.unserved) == 0
       messageExpression: "'the annotation ' + variables.unserved[0] + ' has no effect in this mesh'"
+    - expression: object.spec.?containers.orValue([]).map(c, size(c.?ports.orValue([]))).sum() < 256
+      message: the mesh treats all but 256 TCP ports of a pod as undeclared
     - expression: "!('wherry.io/sidecar-ignores' in object.metadata.?annotations.orValue({}))"
       messageExpression: >-
         'of the container istio-proxy only image and resources have an effect, not '
