@@ -22,6 +22,7 @@ from wherry.addons.acme.desired_certificates import (
     collect_desired_certificates,
     collect_host_claims,
     hosts_by_fenced_namespace,
+    overlapping_claims,
 )
 from wherry.addons.acme.order_decision import (
     ISSUER_NAME,
@@ -30,6 +31,7 @@ from wherry.addons.acme.order_decision import (
     AcmeSnapshot,
     OrderDecision,
     Secret,
+    choose_orders,
     decide_order,
     next_order_s,
     record_order_attempt,
@@ -152,7 +154,9 @@ class Controller:
             now_s=env.now,
             issuers=issuers,
             secrets=dict(self._certificates.items),
-            served=collect_host_claims(ingresses, gateways, routes, fenced),
+            served=overlapping_claims(
+                collect_host_claims(ingresses, gateways, routes, fenced), wanted.values()
+            ),
             entrance=any(each.status.load_balancer.ingress for each in self._entrance.values()),
             running=env.running,
         )
@@ -173,11 +177,11 @@ class Controller:
                 actions.append(Create(MANAGED_CERTIFICATE, key.split("/")[0], body))
             actions += _status_patches(key, decision.status, records.get(key))
         due = [(key, it.order) for key, it in decisions.items() if it.order and it.due]
-        ready = [
-            (key, order) for key, order in due if key in old and self._is_challenge_served(order)
-        ]
-        for key, order in ready[: _MAX_ORDERS - len(env.running)]:
-            actions.append(Run(key, partial(self._run_order, key, order, old[key])))
+        ready = {
+            key: order for key, order in due if key in old and self._is_challenge_served(order)
+        }
+        for key in choose_orders(ready, env.running, _MAX_ORDERS):
+            actions.append(Run(key, partial(self._run_order, key, ready[key], old[key])))
         for key in records.keys() - wanted.keys():
             meta = records[key].metadata
             # The back-off outlives an Ingress that is deleted and created again.

@@ -11,7 +11,7 @@ from wherry.api.gateway import GATEWAY, Gateway, HttpRoute, Object
 from wherry.api.kinds import INGRESS, SECRET, Kind
 from wherry.api.objects import Meta, View
 from wherry.api.objects.acme import ISSUER_ANNOTATION
-from wherry.api.objects.fence import is_fenced
+from wherry.api.objects.fence import is_fenced, patterns_of
 from wherry.control.framework import Emit
 from wherry.control.guarded import warning
 
@@ -183,6 +183,15 @@ def collect_host_claims(
                 HostClaim(host, (own, parent.namespace or own)) for host in route.spec.hostnames
             }
     return {each for each in found if not _is_fenced_off(each.namespaces[0], each.host, fenced)}
+
+
+def overlapping_claims(
+    served: set[HostClaim], wanted: Iterable[DesiredCertificate]
+) -> set[HostClaim]:
+    """Return the claims that concern a wanted host, each of which is compared with all of them."""
+    hosts = {host for each in wanted for host in each.hosts}
+    covering = {pattern for host in hosts for pattern in patterns_of(host)}
+    return {c for c in served if c.host in covering or not hosts.isdisjoint(patterns_of(c.host))}
 
 
 def find_rival_namespace(namespace: str, host: str, served: set[HostClaim]) -> str:

@@ -8,7 +8,8 @@ A change of the hosts, the issuer or its credentials is tried at once.
 # ruff: noqa: RUF012  # views are msgspec Structs, which copy a default list
 
 import hashlib
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -147,6 +148,16 @@ def decide_order(
             build_status("OrderFailed" if last.error else "BackOff", cause, remedy), order
         )
     return OrderDecision(build_status("Pending"), order, due=True)
+
+
+def choose_orders(ready: Iterable[str], running: Collection[str], slots: int) -> list[str]:
+    """Return the Secrets whose orders start: a free slot goes to the namespace with the fewest."""
+    counts, rank = Counter(key.partition("/")[0] for key in running), {}
+    for key in ready:
+        namespace = key.partition("/")[0]
+        rank[key] = counts[namespace]
+        counts[namespace] += 1
+    return sorted(rank, key=lambda key: rank[key])[: slots - len(running)]
 
 
 def _build_order(

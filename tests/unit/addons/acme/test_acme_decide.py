@@ -12,6 +12,7 @@ from wherry.addons.acme.desired_certificates import (
     collect_host_claims,
     find_rival_namespace,
     hosts_by_fenced_namespace,
+    overlapping_claims,
 )
 from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
 from wherry.addons.acme.order_decision import (
@@ -19,6 +20,7 @@ from wherry.addons.acme.order_decision import (
     SERVER,
     AcmeSnapshot,
     Secret,
+    choose_orders,
     decide_order,
     failing_certificate_line,
     record_order_attempt,
@@ -233,3 +235,17 @@ WEBHOOK = (
 def test_invalid_issuer_is_rejected_with_a_reason(given, said):
     with pytest.raises(ValueError, match=said):
         issuer(**given)
+
+
+def test_free_order_slot_goes_to_the_namespace_with_the_fewest_orders():
+    ready = ["ann/1", "ann/2", "ann/3", "bob/1"]
+    assert choose_orders(ready, {"ann/a", "ann/b"}, 3) == ["bob/1"]
+    assert choose_orders(ready, (), 3) == ["ann/1", "bob/1", "ann/2"]
+
+
+def test_only_claims_that_can_be_rivals_are_compared():
+    hosts = ["a.test", "b.test", "x.a.test", "*.test", "*.a.test", "*.example"]
+    claims = {HostClaim(host, ("other",)) for host in hosts}
+    for host in hosts:
+        rivals = {each for each in claims if find_rival_namespace("n", host, {each})}
+        assert overlapping_claims(claims, [DesiredCertificate("ca", {}, [host])]) == rivals
