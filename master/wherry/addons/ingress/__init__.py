@@ -2,5 +2,5 @@
 
 master   objects --ingress.py, gateway.py, routes/--> table --haproxy/--> archive --> Secrets
 node     Secrets --volume--> haproxy/run.sh --> HAProxy
-master   HAProxy's report --pod_monitor.py--> Events, and a ConfigMap for `wherry status` and `why`
+master   HAProxy's report --pods/monitor.py--> Events, and a ConfigMap for `wherry status` and `why`
 """

@@ -8,8 +8,8 @@ from wherry.addons.ingress.controller import Controller
 from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.addons.ingress.mesh_sidecar import SidecarController
-from wherry.addons.ingress.pod_monitor import FetchReport, PodMonitor, fetch_report
-from wherry.addons.ingress.secret_delivery import SecretDelivery
+from wherry.addons.ingress.pods.monitor import FetchReport, PodMonitor, fetch_report
+from wherry.addons.ingress.pods.secret_delivery import SecretDelivery
 from wherry.api.clock import Clock
 from wherry.client.api import Api
 from wherry.control.manager import run_controllers

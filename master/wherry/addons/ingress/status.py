@@ -57,7 +57,8 @@ class ServedPlan:
             if problem := self._refused_entry_problem("Rejected", *route.rules):
                 yield warning(HTTP_ROUTE, route.route.metadata, problem.reason, problem.message)
         for state in self.plan.gateways:
-            entries = [e for one in state.listeners for e in (one.port, *one.certificates)]
+            entries = [one.port for one in state.listeners]
+            entries += (e for one in state.listeners for e in one.certificates)
             if problem := self._refused_entry_problem("Rejected", *entries):
                 yield warning(GATEWAY, state.gateway.metadata, problem.reason, problem.message)
 

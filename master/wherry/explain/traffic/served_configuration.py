@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
-from wherry.addons.ingress.served_state import (
+from wherry.addons.ingress.pods.served_state import (
     CAUSES,
     CONFIG_MAP_NAME,
     SEE_LOG,

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.addons.ingress.cluster_view import NAMESPACE
-from wherry.addons.ingress.served_state import CONFIG_MAP_NAME, ServedState, parse_state
+from wherry.addons.ingress.pods.served_state import CONFIG_MAP_NAME, ServedState, parse_state
 from wherry.addons.ingress.views import IngressConfigMap
 from wherry.api.errors import NotFoundError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP

@@ -12,6 +12,7 @@ import pytest
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.haproxy import render
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.pods.secret_delivery import PARTS, SecretDelivery
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     STANDARD_PORTS,
@@ -22,7 +23,6 @@ from wherry.addons.ingress.routing_table import (
     RoutingAction,
     Rule,
 )
-from wherry.addons.ingress.secret_delivery import PARTS, SecretDelivery
 from wherry.addons.ingress.views import Secret
 from wherry.api.kinds import DAEMON_SET
 from wherry.client.clock import SystemClock

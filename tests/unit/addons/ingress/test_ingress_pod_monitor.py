@@ -14,9 +14,9 @@ from support.waiting import eventually
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.haproxy.archive import SCRIPT, SCRIPT_REVISION
 from wherry.addons.ingress.master import run_leader
-from wherry.addons.ingress.pod_monitor import SCRIPT_ANNOTATION
-from wherry.addons.ingress.pod_observation import PodObservation
-from wherry.addons.ingress.served_state import PodReport, parse_report, report_name
+from wherry.addons.ingress.pods.monitor import SCRIPT_ANNOTATION
+from wherry.addons.ingress.pods.observation import PodObservation
+from wherry.addons.ingress.pods.served_state import PodReport, parse_report, report_name
 from wherry.addons.ingress.views import CONTROLLER
 from wherry.api import kinds, mesh
 from wherry.api.gateway import GATEWAY, GATEWAY_CLASS

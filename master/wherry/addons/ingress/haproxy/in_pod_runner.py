@@ -13,9 +13,9 @@ from typing import Final
 from wherry.addons.ingress.controller import DeliveryResult
 from wherry.addons.ingress.haproxy.archive import SCRIPT, pack_config_archive
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.pods.served_state import closed_entries, parse_report
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import STANDARD_PORTS, STATUS_PORT, Entry, Port, Table
-from wherry.addons.ingress.served_state import closed_entries, parse_report
 from wherry.addons.ingress.views import Secret
 from wherry.api.errors import ConfigError
 from wherry.process.files import atomic_write

@@ -18,6 +18,7 @@ from wherry.addons.ingress.haproxy.backend import (
 from wherry.addons.ingress.haproxy.blocks import Block, join_lines
 from wherry.addons.ingress.haproxy.escaping import MAX_STEPS, bounded_regex, escape_argument
 from wherry.addons.ingress.path_regex import literal_prefix
+from wherry.addons.ingress.pods.served_state import report_name
 from wherry.addons.ingress.routing_table import (
     ALL,
     FieldMatch,
@@ -26,7 +27,6 @@ from wherry.addons.ingress.routing_table import (
     owner_namespace,
     path_pattern,
 )
-from wherry.addons.ingress.served_state import report_name
 
 ANY_PATH_ACL: Final = "  acl any_path var(txn.directory) -m beg /"
 """All objects share this one, because HAProxy's start takes the square of the number of ACLs."""

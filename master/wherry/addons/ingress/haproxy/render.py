@@ -26,6 +26,7 @@ from wherry.addons.ingress.haproxy.object_config import (
     regex_steps,
     render_object,
 )
+from wherry.addons.ingress.pods.served_state import REPORT_PATH, report_name
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     ALL,
@@ -41,7 +42,6 @@ from wherry.addons.ingress.routing_table import (
     TrustedProxies,
     owner_namespace,
 )
-from wherry.addons.ingress.served_state import REPORT_PATH, report_name
 
 _HEADER_BYTES: Final = 64 << 10
 _MAX_PROXIES: Final = 4

@@ -1,5 +1,5 @@
-# The controller writes the Secrets that the pods mount (secret_delivery.py), and records what the
-# pods serve (pod_monitor.py).
+# The controller writes the Secrets that the pods mount (pods/secret_delivery.py), and records what the
+# pods serve (pods/monitor.py).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: "wherry:ingress:files", namespace: kube-system}

@@ -21,6 +21,7 @@ from wherry.addons.ingress.haproxy.archive import (
     pack_config_archive,
 )
 from wherry.addons.ingress.haproxy.render import HaproxySettings
+from wherry.addons.ingress.pods.served_state import Verdict, closed_entries
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
     Certificate,
@@ -32,7 +33,6 @@ from wherry.addons.ingress.routing_table import (
     Table,
     owner_namespace,
 )
-from wherry.addons.ingress.served_state import Verdict, closed_entries
 from wherry.addons.ingress.views import Secret, SecretData
 from wherry.api import Json, mesh
 from wherry.api.kinds import DAEMON_SET, SECRET

@@ -7,7 +7,7 @@ only if it has stayed at one version for `OUTDATED_AFTER_S` although there was a
 from dataclasses import dataclass, replace
 from typing import Final
 
-from wherry.addons.ingress.served_state import PodReport, PodState
+from wherry.addons.ingress.pods.served_state import PodReport, PodState
 from wherry.api.objects import Pod
 
 OUTDATED_AFTER_S: Final = 30.0

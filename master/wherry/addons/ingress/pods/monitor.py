@@ -14,10 +14,9 @@ import msgspec
 
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE
 from wherry.addons.ingress.haproxy.archive import SCRIPT_REVISION
-from wherry.addons.ingress.pod_observation import PodObservation
-from wherry.addons.ingress.routing_table import STATUS_PORT
-from wherry.addons.ingress.secret_delivery import SecretDelivery, owned_metadata
-from wherry.addons.ingress.served_state import (
+from wherry.addons.ingress.pods.observation import PodObservation
+from wherry.addons.ingress.pods.secret_delivery import SecretDelivery, owned_metadata
+from wherry.addons.ingress.pods.served_state import (
     CONFIG_MAP_NAME,
     REPORT_PATH,
     STATE_KEY,
@@ -26,6 +25,7 @@ from wherry.addons.ingress.served_state import (
     parse_report,
     parse_state,
 )
+from wherry.addons.ingress.routing_table import STATUS_PORT
 from wherry.addons.ingress.views import IngressConfigMap
 from wherry.api import mesh
 from wherry.api.clock import Clock

@@ -1,0 +1,1 @@
+"""How the masters configure and observe the pods of HAProxy."""
