@@ -99,6 +99,7 @@ def test_new_haproxy_starts_beside_refused_matches_and_password_files():
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_many_refused_objects_of_one_namespace_do_not_prolong_the_search(capfd):
     async def main():
         async with ingress_rig() as rig:
@@ -119,7 +120,11 @@ def test_many_refused_objects_of_one_namespace_do_not_prolong_the_search(capfd):
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("word", ["monitor-uri", "disable-l7-retry"], ids=["none", "all"])
+@pytest.mark.parametrize(
+    "word",
+    [pytest.param("monitor-uri", marks=pytest.mark.release), "disable-l7-retry"],
+    ids=["none", "all"],
+)
 def test_nothing_closes_for_a_line_that_no_object_or_all_objects_have(word, wrapper, capfd):
     async def main():
         async with ingress_rig() as rig:
