@@ -33,6 +33,7 @@ from wherry.proxy.policy.allow_chain import (
 from wherry.proxy.policy.isolation import EGRESS, INGRESS, AllowList, IsolatedGroup
 
 TABLE: Final = "inet wherry-policy"
+_HOOKS: Final = ("forward", "input")
 _POD: Final = {EGRESS: "saddr", INGRESS: "daddr"}
 _IPV6_RULES: Final = (
     "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld2-listener-report } accept",
@@ -47,7 +48,7 @@ class PolicyTable:
     """The content of the nftables table for NetworkPolicies.
 
     Attributes:
-        check: The rules of each direction's entry chain.
+        check: The rules of the entry chain of each direction in which a pod is isolated.
         objects: Bodies by ("chain" or "set", name), each after those that it uses.
         allow_chains: By direction and allow list, its chain and the objects that this needs.
     """
@@ -65,10 +66,8 @@ def render(groups: Sequence[IsolatedGroup], previous: PolicyTable | None = None)
     An allow list that `previous` has is not rendered again.
     """
     table = PolicyTable()
-    if not groups:
-        return table
     known = previous.allow_chains if previous else {}
-    for direction in (EGRESS, INGRESS):
+    for direction in sorted({group.direction for group in groups}):
         own = [group for group in groups if group.direction == direction]
         # By identity, since groups share their lists, and a hash reads a whole list.
         lists = {id(each): each for group in own for each in group.allow_lists}
@@ -109,11 +108,14 @@ def diff(desired: PolicyTable, actual: PolicyTable) -> str:
     ]
     for name, rules in desired.check.items():
         lines += [f"chain {name} {{", *rules, "}"]
-        for hook in () if actual.check else ("forward", "input"):
+        for hook in () if name in actual.check else _HOOKS:
             lines += [f"chain {hook}-{name} {{", f"type filter hook {hook} priority filter - 5"]
             lines += ["ct state established,related accept", f"goto {name}", "}"]
     lines.append("}")
-    unused = [key for key in reversed(actual.objects) if key not in desired.objects]
+    ended = [name for name in actual.check if name not in desired.check]
+    unused = [("chain", f"{hook}-{name}") for name in ended for hook in _HOOKS]
+    unused += [("chain", name) for name in ended]
+    unused += [key for key in reversed(actual.objects) if key not in desired.objects]
     lines += [f"flush chain {TABLE} {name}" for kind, name in unused if kind == "chain"]
     lines += [f"delete {kind} {TABLE} {name}" for kind, name in unused]
     return "\n".join([*lines, ""])
