@@ -41,7 +41,7 @@ def test_rendered_rules_match_iptables_save_output(tmp_path: Path, variant: str)
             assert await apply(iptables, rules, OWNED_CHAINS)
             saved = await iptables.save()
             assert {c: sorted(r) for c, r in saved.items()} == {
-                c: sorted(r) for c, r in expected.chains.items()
+                c: sorted(r) for c, r in (await expected.save()).items()
             }
             assert await apply(iptables, rules, OWNED_CHAINS) == []
             assert await iptables.read(saved) == saved

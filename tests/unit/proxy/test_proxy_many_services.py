@@ -61,7 +61,7 @@ def test_sampled_resyncs_repair_drift_in_any_chain(
         del iptables.chains[Chain("nat", chain)][0]
         for _ in range(resyncs):
             run(proxier.sync(PORTALS, FACTS))
-        assert iptables.chains == wanted
+        assert run(iptables.save()) == wanted
 
 
 def test_other_components_do_not_read_the_chains_of_services(iptables: FakeIptables) -> None:
