@@ -79,7 +79,8 @@ def test_each_fault_type_exposes_its_planted_operator_bug(swept, bug):
     fault, line = BUGS[bug]
     only = {"only": fault.split()[0]}
     chosen = sized({"replay": fault}, release=only) if bug in BY_DEFAULT else only
-    verdict = swept(bug, timeout_s=1, **chosen)
+    # A rebuild starts the operator again, which takes more than a second on a busy machine.
+    verdict = swept(bug, timeout_s=10 if fault == "rebuild" else 1, **chosen)
     found = [part for part in verdict.failure.split("\n\n") if line in part]
     assert found, verdict
     assert line in Path(re.search(r"report: (.*)", found[0])[1]).read_text()
