@@ -15,8 +15,10 @@ from wherry.addons.ingress.views import SecretData
 from wherry.pki.pem import normalize_chain, normalize_key
 from wherry.system.text_decoding import decode
 
+_USER_NAME: Final = r"[^\s:\x00]{1,255}"
 _USER: Final = re.compile(
-    r"([^\s:\x00]{1,255}):(\$(?:apr1|[156])\$[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}"
+    f"({_USER_NAME}):"
+    r"(\$(?:apr1|[156])\$[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}"
     r"|\$2[aby]\$0[4-8]\$[./0-9A-Za-z]{53}|\{SHA\}[+/0-9A-Za-z]{27}=)(?::.*)?"
 )
 """Matches an htpasswd line whose hash is fast to compute: HAProxy serves nobody else meanwhile."""
@@ -121,13 +123,26 @@ def parse_htpasswd(data: SecretData) -> Users:
         ValueError: there are none, or a line is not usable.
     """
     lines = (each.strip() for each in _decode_base64_text(data.auth).splitlines())
-    found = [_USER.fullmatch(each) for each in lines if each and not each.startswith("#")]
-    if not 0 < len(found) <= _MAX_USERS or not all(found):
-        raise ValueError(
-            f"the key auth needs 1 to {_MAX_USERS} lines of htpasswd, with its default hash or "
-            "that of -2, -5, -s, or -B up to cost 8"
-        )
-    return tuple({each[1]: each[2] for each in found if each}.items())
+    users = []
+    for number, line in enumerate(lines, 1):
+        if not line or line.startswith("#"):
+            continue
+        if not (found := _USER.fullmatch(line)):
+            raise ValueError(f"line {number} of the key auth {_describe_bad_line(line)}")
+        users.append((found[1], found[2]))
+    if not 0 < len(users) <= _MAX_USERS:
+        raise ValueError(f"the key auth needs 1 to {_MAX_USERS} lines of htpasswd")
+    return tuple(dict(users).items())
+
+
+def _describe_bad_line(line: str) -> str:
+    """Say what is wrong without quoting the line: Events have more readers than Secrets."""
+    name, colon, hashed = line.partition(":")
+    if not (colon and re.fullmatch(_USER_NAME, name)):
+        return "is not NAME:HASH with a name of 1 to 255 characters and no spaces"
+    if (bcrypt := re.match(r"\$2[aby]\$(\d\d)\$", hashed)) and int(bcrypt[1]) > 8:
+        return f"has the bcrypt cost {int(bcrypt[1])}, and the maximum is 8"
+    return "needs the default hash of htpasswd, or that of -2, -5, -s or -B"
 
 
 def estimate_hashing_ms(found: Users) -> int:

@@ -37,7 +37,11 @@ from wherry.proxy.policy import isolation
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
 _CONTROLLERS: Final = {CONTROLLER: WHERRY, "k8s.io/ingress-nginx": NGINX}
 _WARNINGS: Final = {
-    "InvalidAnnotation": ("Closed", "answers 503", "remove or correct that annotation"),
+    "InvalidAnnotation": (
+        "Closed",
+        "answers 503",
+        "correct that annotation, or the object that it names",
+    ),
     "TooManyPasswords": ("Closed", "answers 503", "shorten the file that auth-secret names"),
     "Fenced": (
         "NotAccepted",
