@@ -23,9 +23,12 @@ def test_export_is_private_and_import_restores_the_volumes_mode(tmp_path):
     export_folder.make_private(folder)
     writer = copy(TreeReader(volume), TreeWriter(folder, keep_top=True))
     assert folder.stat().st_mode & 0o777 == 0o700
+    assert "opens only for uid" in export_folder.describe_lost_volume_root(folder)
     if not export_folder.save_volume_root(folder, writer.top_metadata):
         pytest.skip("this file system has no extended attributes")
     copy(TreeReader(folder, export_folder.read_volume_root(folder)), TreeWriter(imported))
     assert imported.stat().st_mode & 0o777 == 0o777
-    folder.chmod(0o750)
+    assert not export_folder.describe_lost_volume_root(folder)
+    folder.chmod(0o777)
+    assert not export_folder.describe_lost_volume_root(folder)
     assert export_folder.read_volume_root(folder) is None

@@ -39,3 +39,17 @@ def read_volume_root(folder: Path) -> TreeEntry | None:
         if hasattr(os, "getxattr") and stat.S_IMODE(folder.stat().st_mode) == _PRIVATE:
             return msgspec.json.decode(os.getxattr(folder, _VOLUME_ROOT), type=TreeEntry)
     return None
+
+
+def describe_lost_volume_root(folder: Path) -> str:
+    """Return a warning if `folder` looks like an export whose copy has lost the note; else ""."""
+    with suppress(OSError):
+        status = folder.stat()
+        is_private = stat.S_IMODE(status.st_mode) == _PRIVATE and status.st_uid in (0, os.getuid())
+        if is_private and read_volume_root(folder) is None:
+            return (
+                f"{folder} has mode 700, so a volume that it fills opens only for uid "
+                f"{status.st_uid}. For a pod of another user, give the folder that owner or "
+                "mode 777, and import it with --replace"
+            )
+    return ""

@@ -208,6 +208,8 @@ async def import_folder(
     `existing` says how to treat files in the claim: "" refuses to overwrite, "overwrite" overwrites
     those of the same name, and "replace" sets all aside.
     """
+    if warning := export_folder.describe_lost_volume_root(folder):
+        print_status(f"warning: {warning}")
     reader = TreeReader(folder, export_folder.read_volume_root(folder))
     query = {"claim": claim, "existing": existing}
 
