@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from unittest.mock import AsyncMock
 
 import orjson
 import pytest
@@ -10,6 +11,7 @@ from support.apiserver.registry_world import in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.objects import fence
+from wherry.apiserver.admission.builtin import fence_totals
 
 POLICY, FENCED = kinds.NETWORK_POLICY, {fence.LABEL: "true"}
 BLOCKS = [f"10.0.{n // 100}.{n % 100}/32" for n in range(400)]
@@ -55,9 +57,21 @@ def test_sum_is_bounded_until_the_annotation_raises_it(kind, spec, fitting):
 def test_concurrent_writes_do_not_share_one_remainder():
     async def story(w):
         await change(w, kinds.NAMESPACE, "default", metadata={"labels": FENCED})
-        writes = (w.create(POLICY, "default", name=f"a{n}", spec=PORTS) for n in range(6))
+        for name in "abcdef":
+            await w.create(POLICY, "default", name=name, spec={})
+        writes = (change(w, POLICY, name, "default", spec=PORTS) for name in "abcdef")
         results = await asyncio.gather(*writes, return_exceptions=True)
         assert sum(isinstance(each, ForbiddenError) for each in results) == 4
+
+    in_world(story)
+
+
+def test_concurrent_creations_take_turns_instead_of_retrying(monkeypatch):
+    async def story(w):
+        await change(w, kinds.NAMESPACE, "default", metadata={"labels": FENCED})
+        monkeypatch.setattr(fence_totals, "refusals", AsyncMock(wraps=fence_totals.refusals))
+        await asyncio.gather(*(w.create(POLICY, "default", name=n, spec={}) for n in "abcdefgh"))
+        assert fence_totals.refusals.await_count == 8
 
     in_world(story)
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from wherry.api import Object, kinds
 from wherry.api.errors import AlreadyExistsError, BadRequestError
 from wherry.apiserver import status_errors
+from wherry.apiserver.admission.builtin.namespace_fence import is_summed_by_fence
 from wherry.apiserver.admission.builtin.quota import is_tracked_by_quota
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.bodies.patch import copy_json
@@ -97,9 +98,9 @@ async def create_schema_checked(
         raise BadRequestError("resourceVersion should not be set on objects to be created")
 
     plan = partial(_plan_create, parts, attempt, named.name)
-    if not is_tracked_by_quota(request, parts):
+    if not (is_tracked_by_quota(request, parts) or is_summed_by_fence(request, parts)):
         return to_write_result(await parts.writer.create(named, plan), created=True)
-    # Creations that a ResourceQuota counts take turns, because each one updates the quota.
+    # Creations that a ResourceQuota or a fence counts take turns, or all but one would be retried.
     if parts.list_cached(
         _WEBHOOKS
     ):  # called before the turn, so that a slow webhook delays no others

@@ -79,6 +79,7 @@ _BOUNDS: Final = {
         "wherry.io/fence-max-service-ports", 200, (_Total("Service ports", count_service_rules),)
     ),
 }
+KINDS: Final = frozenset(_BOUNDS)
 ANNOTATIONS: Final = tuple(each.annotation for each in _BOUNDS.values())
 
 

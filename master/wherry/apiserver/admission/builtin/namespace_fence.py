@@ -22,6 +22,7 @@ from wherry.apiserver.admission.builtin.external_ips import added_external_ips
 from wherry.apiserver.admission.builtin.object_size_limits import count_service_rules
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.object_reader import AdmissionView
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.priority_runtime_class import SYSTEM_CLASSES
 from wherry.kinds.quota_usage import in_scope
@@ -64,6 +65,11 @@ class NamespaceFence(AdmissionPlugin):
             *await fence_totals.refusals(attempt, view, annotations),
         ):
             raise attempt.forbidden_error(f"namespace {request.namespace} is fenced: {why}")
+
+
+def is_summed_by_fence(request: ApiRequest, view: AdmissionView) -> bool:
+    """Tell whether a fence bounds the sum of the request's kind in its namespace."""
+    return request.resource.kind in fence_totals.KINDS and _is_fenced(view, request.namespace)
 
 
 def _check_namespace(attempt: AdmissionAttempt) -> None:
