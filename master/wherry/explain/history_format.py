@@ -9,19 +9,12 @@ import orjson
 
 from wherry.api import yaml_text
 from wherry.api.history import Change, Gap
+from wherry.explain.observe.built_in_users import API_SERVER, is_built_in
 
 _VERBS: Final = {"ADDED": "created", "MODIFIED": "changed", "DELETED": "deleted"}
 _FOUND: Final = {"ADDED": "first seen", "MODIFIED": "found changed", "DELETED": "found deleted"}
 _HIDDEN: Final = ("managedFields", "resourceVersion", "generation")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-_COMPONENTS: Final = (
-    "system:apiserver",
-    "system:addon:",
-    "system:kube-",
-    "system:node:",
-    "system:hollow-",
-    "system:serviceaccount:kube-system:",
-)
 _CONTEXT_LINES: Final = 2
 
 
@@ -62,7 +55,7 @@ def is_routine(change: Change) -> bool:
     """
     if change.kind == "Event" or change.subresource in ("status", "binding") or change.found:
         return True
-    if not (change.impersonated or change.user or _COMPONENTS[0]).startswith(_COMPONENTS):
+    if not is_built_in(change.impersonated or change.user or API_SERVER):
         return False
     bookkeeping = bool(change.fields) and all(
         each.startswith("metadata.") for each in change.fields
@@ -71,7 +64,7 @@ def is_routine(change: Change) -> bool:
         bool(change.owner)
         or change.kind in ("Endpoints", "IPAddress")
         or bookkeeping
-        or change.user == _COMPONENTS[0]
+        or change.user == API_SERVER
     )
 
 

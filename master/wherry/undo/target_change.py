@@ -22,6 +22,7 @@ from wherry.api.history import Change, Span
 from wherry.api.times import format_micro_time
 from wherry.control.explanation import Ref
 from wherry.explain.history_format import format_moment
+from wherry.explain.observe.built_in_users import is_built_in
 from wherry.explain.observe.change_history import is_deletion
 from wherry.explain.observe.deleted_objects import last_deletion
 from wherry.undo.user_written_fields import mutable_fields
@@ -30,14 +31,6 @@ MANAGER: Final = "wherry-undo"
 MANAGER_WITH_TIME: Final = "wherry-undo-to"
 BURST_S: Final = 60.0
 """Deletions that are no further apart count as one mistake."""
-_CONTROLLERS: Final = (
-    "system:apiserver",
-    "system:addon:",
-    "system:kube-",
-    "system:node:",
-    "system:hollow-",
-    "system:serviceaccount:kube-system:",
-)
 _DEPLOYERS: Final = ("deploy", "helm")
 """The field managers of the manifests directory and the add-on `helm`, which write for a user."""
 
@@ -58,7 +51,7 @@ def is_by_user(change: Change) -> bool:
     if change.subresource in ("status", "binding") or change.manager == MANAGER:
         return False
     user = change.impersonated or change.user
-    return not user.startswith(_CONTROLLERS) or change.manager.lower() in _DEPLOYERS
+    return not is_built_in(user) or change.manager.lower() in _DEPLOYERS
 
 
 def change_to_undo(ref: Ref, changes: Sequence[Change]) -> Change | None:

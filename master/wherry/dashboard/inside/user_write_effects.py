@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from wherry.api import Json
 from wherry.api.history import Change
+from wherry.explain.observe.built_in_users import is_built_in
 
 Actor = Literal["user", "controller", "scheduler", "agent"]
 TOGETHER_S: Final = 2.0
@@ -25,7 +26,7 @@ def classify_author(change: Change) -> tuple[Actor, str]:
         return "scheduler", "scheduler"
     if who.startswith(("system:node:", "system:hollow-nodes")):
         return "agent", f"agent on {who[12:]}" if who.startswith("system:node:") else "agent"
-    if who.startswith(f"{_ACCOUNT}kube-system:"):
+    if who.startswith(_ACCOUNT) and is_built_in(who):
         return "controller", who.rpartition(":")[2]
     if not who or (who.startswith("system:") and not who.startswith((_ACCOUNT, "system:admin"))):
         return "controller", who.removeprefix("system:") or "API server"
