@@ -447,6 +447,7 @@ def _plan_node_processes(machine: MachineConfig) -> list[PlannedProcess]:
                 *(f"--cluster-dns={address}" for address in dns[:1]),
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
+                *(("--store-dir", directory / "store") if "master" in machine.roles else ()),
                 *_client_flags(machine, agent_identity(machine.host)),
             ],
         ),

@@ -163,6 +163,8 @@ def command(process: ProcessOptions, flags: AgentFlags) -> None:
                 port=flags.port,
                 tls=context,
                 rules=flags.hollow.rules(),
+                local_path_dir=flags.storage.local_path_dir,
+                keep_deleted_s=flags.storage.keep_deleted_volumes,
             ),
             client.connect(runtime.rng),
             runtime.clock,

@@ -13,6 +13,7 @@ import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any, Protocol
 
@@ -31,9 +32,13 @@ from wherry.agent.resources.machine_info import HollowMachine
 from wherry.agent.runtime.hollow.load import SharedLoad
 from wherry.agent.runtime.hollow.rules import HollowRule
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.server.kept_volumes import KeptVolumeHandler
 from wherry.agent.server.routes import create_server
 from wherry.agent.spec.views import Pod
-from wherry.agent.storage.drivers.local_path import Reclaimer
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories, Reclaimer
+from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S
+from wherry.agent.storage.kept.volumes import KeptVolumes
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Node
@@ -48,6 +53,8 @@ class FleetConfig:
 
     `quiet` drops the Normal events of pods; without `tls` no server starts.
     `gather_s`: how long a status waits for a newer one before it is written.
+    With `local_path_dir`, each node has a folder there. Its pods write nothing, but what somebody
+    puts at a volume's path is kept and erased as on a real node.
     """
 
     nodes: tuple[NodeIdentity, ...]
@@ -58,6 +65,8 @@ class FleetConfig:
     tls: ssl.SSLContext | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     rules: tuple[HollowRule, ...] = ()
+    local_path_dir: Path | None = None
+    keep_deleted_s: float = DEFAULT_KEEP_S
 
 
 class HollowFleet:
@@ -110,7 +119,8 @@ class HollowFleet:
         self.rules = config.rules
         self._references = ReferenceCache(api, NoCheckpoint(), rng, self._references_changed)
         host = RuleBasedPodHost(api, self._references, lambda: self.rules)
-        for number, identity in enumerate(config.nodes):
+        self._directories = _volume_directories(config, self._recorder.event, clock, rng)
+        for number, identity in enumerate(map(self._with_directory, config.nodes)):
             runtime = self.runtimes.setdefault(
                 identity.name,
                 HollowRuntime(
@@ -140,14 +150,22 @@ class HollowFleet:
         self._pods.add_index("node", lambda p: (p.spec.node_name,))
         self._pods.add_listener(self._pod_changed)
         self._nodes.add_listener(self._node_changed)
-        self._reclaimer = Reclaimer(api, self._nodes, names, None, rng)
+        self._reclaimer = Reclaimer(api, self._nodes, names, self._directories, rng)
         self._heartbeats = HeartbeatScheduler([a.heartbeat for a in self.agents.values()], rng)
         agents = list(self.agents.values())
+        kept = {n: KeptVolumeHandler(api, each, None) for n, each in self._directories.items()}
         self.server = (
-            create_server(agents, api, clock, host=config.host, port=config.port, tls=config.tls)
+            create_server(
+                agents, api, clock, host=config.host, port=config.port, tls=config.tls, kept=kept
+            )
             if config.tls is not None
             else None
         )
+
+    def _with_directory(self, node: NodeIdentity) -> NodeIdentity:
+        if (directories := self._directories.get(node.name)) is None:
+            return node
+        return replace(node, local_path_dir=str(directories.root), keeps_volumes=True)
 
     def set_rules(self, rules: Sequence[HollowRule]) -> None:
         """Replace the rules that say how simulated containers behave.
@@ -220,6 +238,7 @@ class HollowFleet:
                 self._recorder,
                 self._heartbeats,
                 self._reclaimer,
+                *(each.kept for each in self._directories.values()),
             )
             for component in shared:
                 tasks.create_task(component.run(), name=type(component).__name__)
@@ -248,6 +267,20 @@ class _PodsOfNode:
     def values(self) -> list[Pod]:
         """Return the node's pods."""
         return self._pods.by_index("node", self._node)
+
+
+def _volume_directories(
+    config: FleetConfig, event: Event, clock: Clock, rng: Random
+) -> dict[str, LocalPathDirectories]:
+    if config.local_path_dir is None:
+        return {}
+    root, keep_s, threads = config.local_path_dir.resolve(), config.keep_deleted_s, VolumeThreads()
+    return {
+        node.name: LocalPathDirectories(
+            KeptVolumes(node.name, root / node.name, keep_s, event, clock, rng, threads)
+        )
+        for node in config.nodes
+    }
 
 
 def _default_pod_cidr(first: str, number: int) -> str:

@@ -41,6 +41,7 @@ from wherry.agent.resources.machine_info import LinuxMachine, Machine
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
+from wherry.agent.server.kept_volumes import KeptVolumeHandler
 from wherry.agent.server.routes import create_server
 from wherry.agent.server.volume_transfer import VolumeFiles
 from wherry.agent.spec.environment import NodeFacts
@@ -167,7 +168,9 @@ class NodeAgent:
             rng=rng,
         )
         volumes = self.storage.volumes
-        identity = replace(identity, local_path_dir=str(self.storage.local_path_dir))
+        identity = replace(
+            identity, local_path_dir=str(self.storage.local_path_dir), keeps_volumes=True
+        )
         self._references = ReferenceCache(api, checkpoint, rng, self._references_changed)
         self._certificates = PodCertificates(
             api, identity.name, clock, rng, self._recorder, self._references_changed
@@ -290,6 +293,7 @@ class NodeAgent:
             api,
             config.masters.files,
         )
+        kept = KeptVolumeHandler(api, self.storage.directories, config.root / "pods")
         self.server = (
             create_server(
                 [self.agent],
@@ -301,6 +305,7 @@ class NodeAgent:
                 resources=self.resources,
                 files=self._files,
                 neighbours=config.neighbours,
+                kept={identity.name: kept},
             )
             if config.tls is not None
             else None

@@ -4,7 +4,8 @@ The provisioner runs in the controller manager and writes the PersistentVolumes.
 volume's directory at the first mount. It is asked to remove it through its Node, which it watches anyway:
 
     provisioner: annotation `reclaim.local-path.wherry.io/VOLUME: requested` on the Node
-    agent:       reads the volume, removes the directory, answers `done` or with the error
+    agent:       reads the volume, moves its directory aside (`volumes.kept`) or removes it, and
+                 answers `done` or with the error
     provisioner: deletes the volume, then the annotation
 
 See docs/adr/0091-storage.md.

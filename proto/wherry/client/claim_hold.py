@@ -168,12 +168,16 @@ class Hold:
                 raise self._hold_lost_error()
             if left := await self.stop_pods():
                 raise HoldError(f"pod {left[0]} has not stopped yet")
-            for pod in await self._list_pods():  # placed by a scheduler that saw the hold late
-                if pod.spec.node_name not in ("", place.node) and pod.metadata.controller:
-                    await self._delete_pod(pod, force=False)
+            await self.delete_misplaced_pods(place.node)
             await self._patch(PERSISTENT_VOLUME, volume.metadata, volume_move_patch(place))
         node = local_path.owner(volume.metadata.annotations)
         await provision(self.api, self.namespace, self.claim, node)
+
+    async def delete_misplaced_pods(self, node: str) -> None:
+        """Delete the pods that a scheduler, seeing the hold late, has not placed on `node`."""
+        for pod in await self._list_pods():
+            if pod.spec.node_name not in ("", node) and pod.metadata.controller:
+                await self._delete_pod(pod, force=False)
 
     async def release(self) -> None:
         """Remove the claim's hold annotation so that pods can start, unless it is another's."""

@@ -6,6 +6,7 @@ import stat
 import tracemalloc
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage import directory_tree
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError, VolumeFile
 from wherry.agent.storage.runtime_mounts import (
@@ -27,6 +29,7 @@ from wherry.agent.storage.runtime_mounts import (
     mount_statuses,
     resolve_runtime_mounts,
 )
+from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 from wherry.client.clock import SystemClock
@@ -442,7 +445,9 @@ def test_a_node_removes_only_its_own_released_volumes(tmp_path: Path, change: Js
         },
         "status": {"phase": said["phase"]},
     }
-    answer = LocalPathDirectories("n1", tmp_path).remove(msgspec.convert(volume, PersistentVolume))
+    kept = KeptVolumes("n1", tmp_path, 0, print, SystemClock(), Random(1), VolumeThreads())
+    removal = LocalPathDirectories(kept).remove(msgspec.convert(volume, PersistentVolume))
+    answer = asyncio.run(removal)
     left = {path.name for path in tmp_path.iterdir()}
     assert (answer == local_path.DONE, left) == (
         (False, {"pv", "other"}) if change else (True, {"other"})

@@ -23,6 +23,7 @@ from wherry.apiserver.tunnel.agent_dialer import (
 from wherry.apiserver.tunnel.agent_dialer import (
     request_agent as ask_agent,
 )
+from wherry.apiserver.tunnel.kept_volumes import KeptVolumeRequest
 from wherry.apiserver.tunnel.pod_stream_requests import (
     StreamPod,
     agent_url_path,
@@ -165,6 +166,12 @@ class PodStreams:
         """
         if not http.upgrade and (target := _network_target(request, query)):
             return await self._forward_network_query(request, target)
+        if request.name == ALL_PODS and request.subresource == "exec" and query.text("kept"):
+            if http.method != "POST":
+                raise BadRequestError("a request about kept volumes must be a POST")
+            return await KeptVolumeRequest(
+                self._verbs, self._dialer, self._gate, request.user, request.namespace, query
+            ).serve()
         translator, method = None, http.method
         if request.name == ALL_PODS and request.subresource == "exec" and query.text("claim"):
             if not http.upgrade:

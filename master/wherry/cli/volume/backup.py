@@ -22,13 +22,15 @@ from wherry.api.objects import Decoder, ObjectMeta
 from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, Action, BackupTask, Listed
+from wherry.api.volumes.kept import KEEP
 from wherry.cli.volume.import_export import check_empty, export_to_folder
+from wherry.cli.volume.kept import restore_claims
 from wherry.cli.volume.options import with_cluster
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.framework import controller_reference
 from wherry.explain.answer import printable_line
-from wherry.process.flags import Command, Directory, Flag, Word
+from wherry.process.flags import Argument, Command, Directory, Flag, Word
 from wherry.process.text_table import format_columns
 
 _POLL_S: Final = 0.3
@@ -52,7 +54,10 @@ async def run_task(
     except NotFoundError as error:
         if error.name:
             raise
-        raise ConfigError("the add-on is off: start the masters with --enable backup") from error
+        raise ConfigError(
+            "the add-on is off: start the masters with --enable backup. "
+            "'wherry volume list --kept' shows what the nodes have of deleted PVCs"
+        ) from error
     name, said, begun = task.metadata.name, "", clock.monotonic()
     try:
         while not task.ended:
@@ -171,7 +176,17 @@ async def restore(
     api: RestApi,
     namespace: str,
     *,
-    claim: Word,
+    claims: Annotated[tuple[str, ...], Argument(metavar="CLAIM...")],
+    kept: Annotated[bool, "Take the files that a node has kept of the deleted PVC."] = False,
+    ids: Annotated[
+        tuple[str, ...],
+        "With --kept: an ID of 'list --kept'; one for each PVC.",
+        Flag("--id", metavar="ID"),
+    ] = (),
+    replace: Annotated[bool, "With --kept: set the files of a PVC that exists aside."] = False,
+    other_namespace: Annotated[
+        bool, "With --kept, for administrators: allow files of another or an earlier namespace."
+    ] = False,
     at: _At = "",
     snapshot: Annotated[
         str, "A snapshot that 'backups' lists, of any PVC.", Flag(metavar="ID")
@@ -190,9 +205,20 @@ async def restore(
     """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.
 
     Its pods are stopped and started again. The claim's present files are kept on its node.
+    --kept needs no backup, and restores several claims in one stop.
     """
-    if not claim:
+    if not all(claims):
         raise click.UsageError("name a PVC")
+    if kept:
+        if at or snapshot or node or whole_set or accept_damage or empty:
+            raise click.UsageError("--kept takes only --id, --replace and --other-namespace")
+        await restore_claims(
+            api, namespace, claims, ids, replace=replace, other_namespace=other_namespace
+        )
+        return
+    claim, *more = claims
+    if more or ids or replace or other_namespace:
+        raise click.UsageError("several PVCs, --id, --replace and --other-namespace need --kept")
     if at and snapshot:
         raise click.UsageError("give --at or --snapshot, not both")
     if empty and (at or snapshot or whole_set or accept_damage):
@@ -247,7 +273,7 @@ async def _scratch_claim(api: RestApi, owner: ObjectMeta) -> AsyncIterator[str]:
     body = {
         "metadata": {
             "generateName": "wherry-dump-",
-            "annotations": {backup.INCLUDE: "false"},
+            "annotations": {backup.INCLUDE: "false", KEEP: "false"},
             "ownerReferences": [reference],
         },
         "spec": {

@@ -2,7 +2,7 @@
 
 import click
 
-from wherry.cli.volume import backup, file_subcommands
+from wherry.cli.volume import backup, file_subcommands, kept
 
 
 @click.group("volume")
@@ -10,5 +10,5 @@ def command() -> None:
     """List, copy, move, back up and restore the files of PersistentVolumeClaims."""
 
 
-for _each in (*file_subcommands.COMMANDS, *backup.COMMANDS):
+for _each in (*file_subcommands.COMMANDS, *backup.COMMANDS, kept.erase):
     command.add_command(_each)

@@ -12,8 +12,10 @@ import orjson
 
 from wherry.api.errors import AlreadyExistsError, ConfigError
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
+from wherry.api.volumes.kept import ALL_NAMESPACES
 from wherry.cli.volume import import_export
 from wherry.cli.volume.import_export import create_holds, format_tally, print_status, run_with_holds
+from wherry.cli.volume.kept import print_kept
 from wherry.cli.volume.listing import claim_rows, unused_directory_rows
 from wherry.cli.volume.move import VolumeMove
 from wherry.cli.volume.options import with_cluster
@@ -40,8 +42,14 @@ async def list_(
     *,
     everywhere: Annotated[bool, "List all namespaces.", Flag("-A", "--all-namespaces")] = False,
     old: Annotated[bool, "List instead the nodes' directories that no volume uses."] = False,
+    kept: Annotated[bool, "List instead the kept files of deleted and displaced volumes."] = False,
 ) -> None:
     """Show each claim's node, used space, pods and last backup."""
+    if old and kept:
+        raise click.UsageError("give --old or --kept, not both")
+    if kept:
+        await print_kept(api, ALL_NAMESPACES if everywhere else namespace)
+        return
     rows = await (
         unused_directory_rows(api) if old else claim_rows(api, "" if everywhere else namespace)
     )

@@ -22,7 +22,8 @@ from wherry.explain.answer import printable_line
 _AT_ONCE: Final = 8
 
 
-async def _list_volumes(api: RestApi) -> dict[str, PersistentVolume]:
+async def list_volumes(api: RestApi) -> dict[str, PersistentVolume]:
+    """Return all PersistentVolumes by name."""
     listed = (await api.list(PERSISTENT_VOLUME)).items
     volumes = (msgspec.json.decode(raw, type=PersistentVolume) for raw in listed)
     return {volume.metadata.name: volume for volume in volumes}
@@ -42,7 +43,7 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
     pods = [msgspec.json.decode(raw, type=Pod) for raw in (await api.list(POD, namespace)).items]
     volumes, room = {}, asyncio.Semaphore(_AT_ONCE)
     with suppress(ForbiddenError):
-        volumes = await _list_volumes(api)
+        volumes = await list_volumes(api)
 
     async def claim_row(claim: PersistentVolumeClaim) -> list[str]:
         meta, node, used = (
@@ -100,7 +101,7 @@ async def unused_directory_rows(api: RestApi) -> list[list[str]]:
                 found += [(name, path) for path in (await channel.done()).directories]
         except WherryError as error:
             print_status(f"the directories of node {name} are missing: {error}")
-    volumes = await _list_volumes(api)  # after the nodes, so that a new volume is not called old
+    volumes = await list_volumes(api)  # after the nodes, so that a new volume is not called old
     used = set()
     for volume in volumes.values():
         place = next_of(volume.metadata)

@@ -25,6 +25,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Meta, Node, Service
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.times import parse_time
+from wherry.api.volumes.kept import RESTORING
 from wherry.control.explanation import BROKEN, FINE, WAITING, Fix, Ref, Write
 from wherry.explain import fix, missing_leader
 from wherry.explain.answer import Answer, DetailTable
@@ -591,6 +592,11 @@ _NODE_LIMITS: Final = (
 )
 """The remedy for a limit of the node, which no change to the pod gets around."""
 _CLAIMS: Final = (
+    (
+        '" has an unfinished restore',
+        "repeat the 'wherry undo' or 'wherry volume restore --kept' that was interrupted; to start "
+        f"without those files, remove the PVC's annotation {RESTORING}",
+    ),
     (
         '" is held for ',
         "wait: the hold ends when that operation finishes, or a minute after it was killed",

@@ -9,6 +9,7 @@ import click
 from click.core import ParameterSource
 
 from wherry.agent.runtime.hollow.flags import HollowFlags
+from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S, KeepSeconds
 from wherry.apiserver.history.flags import HistoryFlags
 from wherry.machine import addons
 from wherry.machine.datastore.flags import Datastore
@@ -101,6 +102,7 @@ class MachineSettings:
     datastore: Datastore
     snapshots: SnapshotFlags
     history: HistoryFlags
+    keep_deleted_volumes: KeepSeconds = DEFAULT_KEEP_S
     enable: Annotated[
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "

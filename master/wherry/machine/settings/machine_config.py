@@ -52,7 +52,10 @@ def machine_of(flags: MachineSettings, directory: Path, address: str) -> Machine
             *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
         ),
         "apiserver": flags.history.to_arguments(),
-        "agent": flags.hollow.agent_arguments(has_hollow_nodes=is_hollow),
+        "agent": (
+            *flags.hollow.agent_arguments(has_hollow_nodes=is_hollow),
+            f"--keep-deleted-volumes={flags.keep_deleted_volumes}s",
+        ),
         "proxy": (f"--proxy-mode={flags.proxy_mode}",),
     }
     return MachineConfig(

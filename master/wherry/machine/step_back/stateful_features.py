@@ -65,7 +65,11 @@ RETIRED_CREDENTIALS: Final = StatefulFeature(
 )
 TOKEN_SETTINGS: Final = StatefulFeature("0.4.1", RestoreEffect.REVERTS)
 """Several issuers, audiences, further keys, and signing keys other than P-256: all after 0.4.0."""
+KEPT_VOLUMES: Final = StatefulFeature(
+    "0.4.1", RestoreEffect.REVERTS, settings="keep-deleted-volumes"
+)
 FEATURES: Final = (
+    KEPT_VOLUMES,
     ETCD,
     FENCES,
     RETIRED_CREDENTIALS,

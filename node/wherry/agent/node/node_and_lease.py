@@ -16,6 +16,7 @@ from wherry.api.conditions import transition_time
 from wherry.api.dialing import AGENT_IP
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
+from wherry.api.volumes import kept
 
 MAX_IMAGES: Final = 50
 LEASE_S: Final = 40
@@ -38,6 +39,7 @@ class NodeIdentity:
     additional_ips: tuple[str, ...] = ()
     agent_ip: str = ""
     """Where the agent listens, if `ip` is made up."""
+    keeps_volumes: bool = False
 
     @property
     def ips(self) -> tuple[str, ...]:
@@ -100,6 +102,7 @@ def node_annotations(identity: NodeIdentity) -> dict[str, str]:
     return {
         "volumes.kubernetes.io/controller-managed-attach-detach": "true",
         local_path.DIRECTORY: identity.local_path_dir,
+        **({kept.SUPPORTED: "true"} if identity.keeps_volumes else {}),
     }
 
 

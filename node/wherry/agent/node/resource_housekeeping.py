@@ -9,6 +9,7 @@ from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImageGcPolicy
+from wherry.agent.node.eviction.kept_volume_room import KeptVolumeRoom
 from wherry.agent.plugins.events import Event
 from wherry.agent.resources.allocatable import NodeCapacity, machine_capacity
 from wherry.agent.resources.cgroups.resource_conversion import NodeLimits
@@ -96,8 +97,18 @@ class NodeResources:
         )
         self._rotator = LogRotator(runtime, logs, clock, settings.log_bytes, settings.log_files)
         self._garbage = GarbageCollector(settings.images, agent, self.inspector, clock)
+        self._room = KeptVolumeRoom(
+            storage.kept, settings.eviction.thresholds, self._garbage, storage.store_dir
+        )
         self._evictor = Evictor(
-            settings.eviction, agent, self.inspector, self._garbage, event, clock, archive
+            settings.eviction,
+            agent,
+            self.inspector,
+            self._garbage,
+            event,
+            clock,
+            archive,
+            self._room,
         )
         sockets = storage.kubelet_dir / "device-plugins"
         self._devices = DeviceAllocator(sockets, root / "devices.json")
@@ -123,7 +134,8 @@ class NodeResources:
     async def run(self) -> None:
         """Run eviction, garbage collection, log upkeep and the device plugin registry."""
         async with asyncio.TaskGroup() as tasks:
-            for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
+            for_disk = (self._garbage, self._room, self._rotator)
+            for part in (self._evictor, *for_disk, self._devices.registry):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
             tasks.create_task(keep_running(self._run_log_archive), name="LogArchive")
 

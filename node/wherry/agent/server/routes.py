@@ -7,6 +7,7 @@
     POST /sockets/{namespace}/{pod}, /connect/{namespace}/{pod}  ?host port; for `wherry why`
     POST /images  ?bytes; becomes the upload of an image archive
     POST /volumes/{volume}  ?action; becomes a transfer of a local-path volume's files
+    POST /keptVolumes  ?action; the files of deleted local-path volumes
     GET  /logs/{path}  files below /var/log
     GET  /pods /runningpods /stats/summary /configz /healthz
     GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes /metrics/slis
@@ -40,6 +41,7 @@ from wherry.agent.server import pod_diagnostics
 from wherry.agent.server.access import RequestAuthorizer
 from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
+from wherry.agent.server.kept_volumes import KeptVolumeHandler
 from wherry.agent.server.log_search import LogSearchHandler
 from wherry.agent.server.node_logs import VAR_LOG, node_logs
 from wherry.agent.server.stats_pages import StatsPages
@@ -115,6 +117,7 @@ class AgentServer:
         resources: The resources of a real node; None for hollow nodes.
         files: The files of a real node's volumes.
         neighbours: The health ports of the node's other processes, for `/metrics`.
+        kept: The kept volumes, by node.
     """
 
     def __init__(
@@ -125,7 +128,9 @@ class AgentServer:
         resources: NodeResources | None,
         files: VolumeFiles | None = None,
         neighbours: Mapping[str, int] | None = None,
+        kept: Mapping[str, KeptVolumeHandler] | None = None,
     ) -> None:
+        self._kept = kept or {}
         self._neighbours = neighbours or {}
         self._files = files
         self._agents = agents
@@ -196,6 +201,9 @@ class AgentServer:
                 return self._volume_files().handle_action(
                     request.whole, volume, request.query_value
                 )
+            case ["keptVolumes"] if self._kept and request.method == "POST":
+                handler = self._kept[self._requested_agent(request).name]
+                return await handler.handle(request.query_value)
             case ["logs", *path] if self._has_var_log:
                 return await node_logs(VAR_LOG, path)
             case ["logSearch", *named] if len(named) <= 1:
@@ -377,9 +385,10 @@ def create_server(
     resources: NodeResources | None = None,
     files: VolumeFiles | None = None,
     neighbours: Mapping[str, int] | None = None,
+    kept: Mapping[str, KeptVolumeHandler] | None = None,
 ) -> HttpServer:
     """Create the HTTPS server for `agents`; the caller has to run it."""
-    handler = AgentServer(agents, api, clock, resources, files, neighbours).handle
+    handler = AgentServer(agents, api, clock, resources, files, neighbours, kept).handle
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
 
 

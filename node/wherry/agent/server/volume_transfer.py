@@ -27,7 +27,7 @@ import msgspec
 
 from wherry.agent.server.streaming import SWITCHED
 from wherry.agent.storage.directory_tree import measure_tree, remove_tree
-from wherry.agent.storage.interface import STATE
+from wherry.agent.storage.drivers.local import is_used_by_pod
 from wherry.agent.storage.volume_import import INCOMING, IncomingTree
 from wherry.agent.storage.volume_io_threads import NamedLocks
 from wherry.api import local_path
@@ -230,9 +230,8 @@ class VolumeFiles:
 
         `LocalDriver` writes these marks. A pod that was deleted by force runs on for a while.
         """
-        pattern = f"*/{STATE}/group-*/{transfer.volume}"
         for _ in range(int(SILENCE_S / 0.2)):
-            if not await transfer.run_in_thread(lambda: any(self._pods.glob(pattern))):
+            if not await transfer.run_in_thread(is_used_by_pod, self._pods, transfer.volume):
                 return
             await asyncio.sleep(0.2)
         raise CopyError("a pod still uses the volume")

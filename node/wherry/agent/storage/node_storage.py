@@ -21,6 +21,8 @@ from wherry.agent.storage.drivers.nfs import NFSDriver
 from wherry.agent.storage.drivers.projected import ProjectedDriver
 from wherry.agent.storage.expansion import VolumeExpander
 from wherry.agent.storage.interface import VolumeDriver
+from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S, KeepSeconds
+from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError
@@ -41,7 +43,12 @@ class StorageFlags:
         Path | None, "Where CSI and DRA drivers register, and backup agents find volumes."
     ] = Path("/var/lib/kubelet")
     local_path_dir: Annotated[
-        Path | None, "Volumes of the StorageClass local-path; default: ROOT-DIR/storage."
+        Path | None,
+        "Volumes of the StorageClass local-path; default: ROOT-DIR/storage, hollow: none.",
+    ] = None
+    keep_deleted_volumes: KeepSeconds = DEFAULT_KEEP_S
+    store_dir: Annotated[
+        Path | None, "The --data-dir of this machine's store, for which kept volumes leave room."
     ] = None
 
 
@@ -86,8 +93,12 @@ class NodeStorage(PodPlugin):
         self.kubelet_dir = (flags.kubelet_dir or root).absolute()
         self.local_path_dir = (flags.local_path_dir or root / "storage").resolve()
         self._event = event
-        directories = LocalPathDirectories(node, self.local_path_dir)
-        self._reclaimer = Reclaimer(api, nodes, [node], directories, rng, threads)
+        self.store_dir = flags.store_dir
+        self.kept = KeptVolumes(
+            node, self.local_path_dir, flags.keep_deleted_volumes, event, clock, rng, threads
+        )
+        self.directories = directories = LocalPathDirectories(self.kept)
+        self._reclaimer = Reclaimer(api, nodes, [node], {node: directories}, rng)
         self._expansion = expansion = VolumeExpander(api, node, clock, self._record_pod_event)
         self._csi = CSIVolumes(
             api,
@@ -113,7 +124,7 @@ class NodeStorage(PodPlugin):
             "nfs": NFSDriver(mounter, threads),
             "csi": self._csi,
         }
-        self.volumes = Volumes(root, self.kubelet_dir, mounter, api, drivers, threads)
+        self.volumes = Volumes(root, self.kubelet_dir, mounter, api, drivers, threads, directories)
 
     def _record_pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
         PodEvents(pod_ref(pod), self._event).record_pod_event(type_, reason, message)
@@ -135,7 +146,8 @@ class NodeStorage(PodPlugin):
         """Run plugin registration, CSI upkeep, volume expansion and local-path reclaiming."""
         watcher = PluginWatcher(self.kubelet_dir, self.plugin_handlers)
         async with asyncio.TaskGroup() as tasks:
-            for part in (self._reclaimer, self._csi, self._csi.plugins, self._expansion, watcher):
+            local = (self._reclaimer, self.kept)
+            for part in (*local, self._csi, self._csi.plugins, self._expansion, watcher):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
             tasks.create_task(
                 keep_running(self._csi.plugins.poll_volume_limits), name="volume limits"

@@ -27,6 +27,7 @@ from wherry.agent.spec.volume_views import Volume
 from wherry.agent.storage import kubelet_paths
 from wherry.agent.storage.directory_tree import remove_tree
 from wherry.agent.storage.drivers.base import unmount_and_remove
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories
 from wherry.agent.storage.drivers.projected import has_files, make_mount_point
 from wherry.agent.storage.env_file import read_env_file
 from wherry.agent.storage.interface import (
@@ -90,7 +91,9 @@ class Volumes:
         api: Api,
         drivers: Mapping[str, VolumeDriver],
         threads: VolumeThreads,
+        provisioned: LocalPathDirectories,
     ) -> None:
+        self._provisioned = provisioned
         self._root = root
         self._kubelet_dir = kubelet_dir
         self._apart = kubelet_dir.resolve() != root.resolve()
@@ -135,6 +138,8 @@ class Volumes:
             return
         try:
             request = await self._build_request(pod, volume)
+            if request.persistent is not None:  # kept files are newer than any backup
+                await self._provisioned.take_back(request.persistent)
             await refuse_lost_volume(self._api, self._threads, self._disks, request)
             self._reserve(request)
             driver = self._drivers[request.directory.parent.name]

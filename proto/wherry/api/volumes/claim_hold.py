@@ -27,6 +27,7 @@ import msgspec
 from wherry.api import local_path
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume
+from wherry.api.volumes.kept import RESTORING
 
 HOLD: Final = "volume.wherry.io/hold"
 NEXT: Final = "volume.wherry.io/next"
@@ -82,9 +83,11 @@ def next_of(volume: ObjectMeta) -> Next | None:
 
 
 def why_held(claim: ObjectMeta, volume: PersistentVolume | None) -> str:
-    """Return why a hold or a pending volume move keeps new pods off `claim`, else ""."""
+    """Return why a hold, a restore or a pending volume move keeps new pods off `claim`, else ""."""
     if (record := record_of(claim)) is not None:
         return f'persistentvolumeclaim "{claim.name}" is held for {record.reason}'
+    if RESTORING in claim.annotations:
+        return f'persistentvolumeclaim "{claim.name}" has an unfinished restore of kept files'
     if volume is not None and NEXT in volume.metadata.annotations:
         return f'persistentvolumeclaim "{claim.name}" is held for a change of its directory'
     return ""

@@ -122,6 +122,7 @@ _OWN_ROLES: Final = {
         [
             *_PROVISIONS,
             _policy_rule("get patch", "nodes"),
+            _policy_rule("get", "namespaces"),
             _policy_rule("list create", "storageclasses.storage.k8s.io"),
         ],
     ),

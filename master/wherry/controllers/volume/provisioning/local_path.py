@@ -17,6 +17,7 @@ from wherry.api.objects.storage import (
     default_class,
 )
 from wherry.api.products import LOCAL_PATH
+from wherry.api.volumes.kept import ORIGIN, Origin
 from wherry.control.framework import (
     NOTHING,
     Caches,
@@ -34,6 +35,10 @@ from wherry.controllers.volume.provisioning.backend import (
     ProvisionRequest,
     WrongNodeError,
 )
+from wherry.controllers.volume.provisioning.local_path_origin import (
+    OriginRecorder,
+    origin_annotation,
+)
 from wherry.controllers.volume.provisioning.volume_controllers import (
     RETRY_S,
     build_lifecycle_controllers,
@@ -50,6 +55,7 @@ def local_path_controllers() -> tuple[Controller, ...]:
         *build_lifecycle_controllers(NAME, LocalPathBackend()),
         ReclaimRequestCleaner(),
         StorageClassPublisher(),
+        OriginRecorder(NAME),
     )
 
 
@@ -97,11 +103,12 @@ class LocalPathBackend:
         directory = node.annotations.get(local_path.DIRECTORY, "")
         if not directory.startswith("/") or _HOSTNAME not in node.labels:
             raise WrongNodeError(f'the agent of node "{node.name}" offers no local-path volumes')
+        origin = await origin_annotation(order.claim.metadata, order.storage_class, Origin(), env)
         return ProvisionedVolume(
             {"local": {"path": f"{directory.rstrip('/')}/{order.name}"}},
             order.claim.requested_bytes,
             [{_HOSTNAME: node.labels[_HOSTNAME]}],
-            {local_path.OWNER: node.name, PROVISIONED_BY: self.name},
+            {local_path.OWNER: node.name, PROVISIONED_BY: self.name, ORIGIN: origin},
         )
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:

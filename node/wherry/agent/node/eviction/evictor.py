@@ -17,12 +17,14 @@ from wherry.agent.logs.archive import LogArchive
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction import victims
 from wherry.agent.node.eviction.garbage import GarbageCollector
+from wherry.agent.node.eviction.kept_volume_room import KeptVolumeRoom
 from wherry.agent.node.eviction.thresholds import (
     DEFAULTS,
     PODS_MEMORY,
     SIGNALS,
     PressureState,
     Threshold,
+    highest_level,
 )
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
@@ -77,12 +79,7 @@ class EvictionPolicy:
 
         def spare_amount(supply: ResourceSupply, suffix: str) -> int:
             size = supply.capacity
-            own = (t for t in self.thresholds if t.signal.endswith(suffix))
-            least = max(
-                (t.least.absolute_value(size) + t.reclaim.absolute_value(size) for t in own),
-                default=0,
-            )
-            return supply.available - least - size // 100
+            return supply.available - highest_level(self.thresholds, suffix, size) - size // 100
 
         if disk.inodes.capacity and spare_amount(disk.inodes, "fs.inodesFree") < 0:
             return -disk.bytes.capacity
@@ -101,7 +98,9 @@ class Evictor(PodPlugin):
         event: Event,
         clock: Clock,
         archive: LogArchive | None = None,
+        kept: KeptVolumeRoom | None = None,
     ) -> None:
+        self._kept = kept
         self._archive = archive
         self._policy = policy
         self._agent = agent
@@ -156,6 +155,22 @@ class Evictor(PodPlugin):
         return await self._relieve_pressure(threshold, supplies[threshold.signal])
 
     async def _observe_signals(self) -> dict[str, ResourceSupply]:
+        """Update `pressure`. Space that kept volumes can give up causes none."""
+        while True:
+            rounds = 0 if self._kept is None else self._kept.rounds
+            supplies = await self._measure_supplies()
+            now, transition_s = self._clock.monotonic(), self._policy.transition_s
+            state = self.pressure.next_state(self._thresholds, supplies, now, transition_s)
+            short = any(SIGNALS[t.signal].condition == "DiskPressure" for t in state.met_since)
+            if not short or self._kept is None:
+                break
+            await self._kept.make_room()
+            if self._kept.rounds == rounds:
+                break
+        self.pressure = state
+        return supplies
+
+    async def _measure_supplies(self) -> dict[str, ResourceSupply]:
         machine = self._agent.machine
         disk = machine.disk()
         supplies = {
@@ -171,8 +186,6 @@ class Evictor(PodPlugin):
             if pods := await self._inspector.kubepods_stats():
                 left = max(pods.limit_bytes - pods.working_set_bytes, 0)
                 supplies[PODS_MEMORY] = ResourceSupply(pods.limit_bytes, left)
-        now, transition_s = self._clock.monotonic(), self._policy.transition_s
-        self.pressure = self.pressure.next_state(self._thresholds, supplies, now, transition_s)
         return supplies
 
     async def _enforce_storage_limits(self) -> bool:

@@ -116,6 +116,12 @@ class GarbageCollector:
             log.warning("garbage collection: %s", error)
             return False
 
+    async def remove_pullable_images(self, device: int) -> bool:
+        """Remove the unused images that a pull brings back, if they are on the disk `device`."""
+        disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
+        everything = ImageGcPolicy(high_percent=0, low_percent=0, least_age_s=0)
+        return disk.device == device and await self._remove_images(everything)
+
     async def remove_containers(self, *, pressure: bool = False) -> bool:
         """Remove dead containers with their logs, and tell whether there were any.
 

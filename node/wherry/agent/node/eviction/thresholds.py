@@ -65,6 +65,15 @@ class Threshold:
     reclaim: ThresholdValue = ThresholdValue()
 
 
+def highest_level(thresholds: Iterable[Threshold], suffix: str, capacity: int) -> int:
+    """Return how much must be free to satisfy all thresholds whose signal ends in `suffix`."""
+    own = (t for t in thresholds if t.signal.endswith(suffix))
+    return max(
+        (t.least.absolute_value(capacity) + t.reclaim.absolute_value(capacity) for t in own),
+        default=0,
+    )
+
+
 DEFAULTS: Final = {
     "memory.available": ThresholdValue(100 << 20),
     "nodefs.available": ThresholdValue(1 << 30, 10),

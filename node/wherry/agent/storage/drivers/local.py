@@ -100,6 +100,11 @@ def _size_bytes(device: Path) -> int:
         raise MountError(f"{device}: {error.strerror}") from error
 
 
+def is_used_by_pod(pods: Path, volume: str) -> bool:
+    """Tell whether a pod in the directory `pods` has set `volume` up, and not yet torn it down."""
+    return any(pods.glob(f"*/{STATE}/group-*/{volume}"))
+
+
 def _apply_fs_group(request: VolumeRequest, path: Path) -> str:
     """Apply fsGroup unless a pod uses the volume already; return a warning if the groups differ.
 
@@ -112,7 +117,7 @@ def _apply_fs_group(request: VolumeRequest, path: Path) -> str:
     pod_dir = request.directory.parents[2]
     mark, warning = pod_dir / STATE / f"group-{'none' if group is None else group}" / name, ""
     if group is not None and not mark.exists():
-        if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{name}")):
+        if not is_used_by_pod(pod_dir.parent, name):
             apply_fs_group(path, group, security.fs_group_change_policy)
         elif (actual := path.stat().st_gid) != group:
             warning = (

@@ -1,7 +1,7 @@
 """The node's part of the local-path provisioner; `wherry.api.local_path` has the protocol."""
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -10,8 +10,8 @@ import msgspec
 import orjson
 
 from wherry.agent.storage.directory_tree import make_world_writable_dir, remove_tree
+from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api import local_path
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME
@@ -31,35 +31,40 @@ class LocalPathDirectories:
     It touches only `<root>/<volume>[.<suffix>]`, whatever path a PersistentVolume names.
     """
 
-    def __init__(self, node: str, root: Path) -> None:
-        self._node = node
-        self.root = root
+    def __init__(self, kept: KeptVolumes) -> None:
+        self.kept = kept
+        self.root = kept.root
 
-    def _owned_volume_path(self, volume: PersistentVolume) -> Path | None:
+    def owns(self, volume: PersistentVolume) -> bool:
+        """Tell whether `volume` is a local-path volume of this node, with its directory in `root`."""
         path, name = Path(local_path.path_of(volume)), volume.metadata.name
-        ours = local_path.owner(volume.metadata.annotations) == self._node
-        return (
-            path if ours and path.parent == self.root and name in (path.name, path.stem) else None
-        )
+        ours = local_path.owner(volume.metadata.annotations) == self.kept.node
+        return ours and path.parent == self.root and name in (path.name, path.stem)
 
     def make(self, volume: PersistentVolume) -> None:
         """Make the directory, if the volume is one of this node's local-path volumes."""
-        if (path := self._owned_volume_path(volume)) is not None:
+        if self.owns(volume):
             self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-            make_world_writable_dir(path, durable=True)
+            make_world_writable_dir(Path(local_path.path_of(volume)), durable=True)
 
-    def remove(self, volume: PersistentVolume) -> str:
-        """Delete a released local-path volume's directory; return `DONE`, or why it was not.
+    async def take_back(self, volume: PersistentVolume) -> None:
+        """Give a local-path volume its own kept files again, if its directory is missing."""
+        if self.owns(volume):
+            await self.kept.take_back(volume)
+
+    async def remove(self, volume: PersistentVolume) -> str:
+        """Keep or delete a released local-path volume's directory; return `DONE`, or why not.
 
         The text is the node's answer to the provisioner.
         """
-        path = self._owned_volume_path(volume)
-        if path is None:
+        if not self.owns(volume):
             return f"the volume is not one of those in {self.root}"
         if not volume.reclaimable:
             return "the volume is not released with the reclaim policy Delete"
+        path = Path(local_path.path_of(volume))
         try:
-            remove_tree(path)
+            await self.kept.keep(volume)
+            await self.kept.threads.call(path, remove_tree, path)
         except OSError as error:
             return f"cannot remove {path}: {error.strerror}"
         return local_path.DONE
@@ -72,9 +77,8 @@ class Reclaimer:
         api: The API server.
         nodes: An informer whose items include the nodes; the caller runs it.
         names: The nodes.
-        directories: None for hollow nodes, which have no files.
+        directories: By node; a hollow node may have no files.
         rng: Jitter of retries.
-        threads: Run the file system calls on volumes.
     """
 
     def __init__(
@@ -82,11 +86,9 @@ class Reclaimer:
         api: Api,
         nodes: Informer[Node],
         names: Collection[str],
-        directories: LocalPathDirectories | None,
+        directories: Mapping[str, LocalPathDirectories],
         rng: Random,
-        threads: VolumeThreads | None = None,
     ) -> None:
-        self._threads = threads or VolumeThreads()
         self._api = api
         self._nodes = nodes
         self._names = frozenset(names)
@@ -117,11 +119,10 @@ class Reclaimer:
         if name not in _requested_reclaims(self._nodes.get(node)):
             return
         answer = local_path.DONE
-        if self._directories is not None:
+        if node in self._directories:
             raw = await self._api.get(PERSISTENT_VOLUME, name)
             volume = msgspec.json.decode(raw, type=PersistentVolume)
-            path = Path(local_path.path_of(volume))
-            answer = await self._threads.call(path, self._directories.remove, volume)
+            answer = await self._directories[node].remove(volume)
         patch = {"metadata": {"annotations": {local_path.RECLAIM + name: answer}}}
         await self._api.patch(NODE, node, orjson.dumps(patch))
 

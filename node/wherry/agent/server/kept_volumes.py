@@ -1,0 +1,85 @@
+"""`POST /keptVolumes?action=`, the node's side of `wherry.api.volumes.kept`.
+
+    list
+    reserve, erase   &id
+    displace         &volume &claimUid &namespaceUid
+    restore          the same, and &id
+
+The API server has decided whose files they are; any other client needs `create` on `nodes/proxy`.
+"""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from wherry.agent.storage.drivers.local import is_used_by_pod
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.projection import MountError
+from wherry.api import local_path
+from wherry.api.errors import BadRequestError, ConflictError, ServiceUnavailableError
+from wherry.api.kinds import PERSISTENT_VOLUME
+from wherry.api.objects.storage import PersistentVolume
+from wherry.api.volumes.kept import KeptReply
+from wherry.client.api import Api
+from wherry.http import Response
+
+_ERASE_S: Final = 5.0
+
+
+class KeptVolumeHandler:
+    """Serves one node's kept volumes; `pods` is the directory of its pods, if it has one."""
+
+    def __init__(self, api: Api, directories: LocalPathDirectories, pods: Path | None) -> None:
+        self._api, self._directories, self._pods = api, directories, pods
+        self._kept = directories.kept
+
+    async def handle(self, parameter: Callable[[str], str]) -> Response:
+        """Perform the request's action, and return its `KeptReply`."""
+        try:
+            return Response(body=msgspec.json.encode(await self._perform(parameter)))
+        except (OSError, MountError) as error:
+            raise ServiceUnavailableError(str(error)) from error
+
+    async def _perform(self, parameter: Callable[[str], str]) -> KeptReply:
+        kept_id, namespace_uid = parameter("id"), parameter("namespaceUid")
+        match parameter("action"):
+            case "list":
+                return KeptReply(volumes=await self._kept.list_volumes())
+            case "reserve":
+                await self._kept.reserve(kept_id)
+                return KeptReply()
+            case "erase":
+                return await self._erase(kept_id)
+            case "displace":
+                volume = await self._unused_volume(parameter("volume"), parameter("claimUid"))
+                if not self._directories.owns(volume):
+                    return KeptReply(old_directory=local_path.path_of(volume))
+                return KeptReply(volumes=await self._kept.displace(volume, namespace_uid))
+            case "restore":
+                volume = await self._unused_volume(parameter("volume"), parameter("claimUid"))
+                if not self._directories.owns(volume):
+                    raise ConflictError(f"the volume is not one of those in {self._kept.root}")
+                return KeptReply(volumes=await self._kept.restore(kept_id, volume, namespace_uid))
+            case _:
+                raise BadRequestError("action must be list, reserve, erase, displace or restore")
+
+    async def _erase(self, kept_id: str) -> KeptReply:
+        await self._kept.discard(kept_id)
+        try:
+            async with asyncio.timeout(_ERASE_S):
+                await self._kept.remove_files(kept_id)
+        except TimeoutError:
+            return KeptReply(erasing=True)
+        return KeptReply()
+
+    async def _unused_volume(self, name: str, claim_uid: str) -> PersistentVolume:
+        raw = await self._api.get(PERSISTENT_VOLUME, name)
+        volume = msgspec.json.decode(raw, type=PersistentVolume)
+        if volume.spec.claim_ref is None or volume.spec.claim_ref.uid != claim_uid:
+            raise ConflictError(f"volume {name} is bound to another PVC")
+        if self._pods is not None and await asyncio.to_thread(is_used_by_pod, self._pods, name):
+            raise ConflictError(f"a pod on node {self._kept.node} still uses volume {name}")
+        return volume

@@ -1,0 +1,1 @@
+"""The files of deleted local-path volumes; `wherry.api.volumes.kept` has the protocol."""
