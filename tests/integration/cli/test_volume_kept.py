@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from support import ROOT
 from support.clusters.hollow import HollowCluster, hollow_cluster
 from support.clusters.kept import (
     claim,
@@ -28,7 +29,7 @@ from support.clusters.undo import Shop, new_shop
 from support.waiting import until
 from wherry.api.errors import ExpiredError, ForbiddenError, UnavailableError, WherryError
 from wherry.api.objects import fence
-from wherry.api.volumes.claim_hold import HOLD
+from wherry.api.volumes.claim_hold import HOLD, NEXT, Next, annotation_patch, volume_move_patch
 from wherry.api.volumes.kept import (
     DISPLACED,
     KEEP,
@@ -318,10 +319,11 @@ def restore_until(shop: Shop, kept: list[KeptVolume], dies: Callable[[str], bool
     return with_api(shop.kubeconfig, work)
 
 
-def test_a_restore_that_dies_before_any_write_can_be_repeated(shop: Shop) -> None:
-    for writes in itertools.count(2):
+@pytest.mark.parametrize("stride", [5, pytest.param(1, marks=pytest.mark.release)])
+def test_a_restore_that_dies_before_any_write_can_be_repeated(shop: Shop, stride: int) -> None:
+    for writes in itertools.count(stride, stride):
         kept = [lose(shop, name, f"old {name}") for name in (f"new{writes}", f"moved{writes}")]
-        fill(shop, kept[1].claim, B, f"empty {writes}")
+        fill(shop, kept[1].claim, B, f"{shop.name} {writes}")
         left = itertools.count(writes, -1)
         ended = restore_until(shop, kept, lambda _, left=left: not next(left))
         listed = {each.id for each in kept_volumes(shop)}
@@ -339,7 +341,7 @@ def test_a_restore_that_dies_before_any_write_can_be_repeated(shop: Shop) -> Non
         for each in kept:
             assert read_rows(shop, each.claim) == f"old {each.claim}"
             assert not {HOLD, RESTORING} & notes(shop, each.claim).keys()
-        assert copies(shop, f"empty {writes}") == 1
+        assert copies(shop, f"{shop.name} {writes}") == 1
         if ended:
             break
     assert writes > 10
@@ -356,3 +358,43 @@ def test_no_pod_starts_on_an_unfinished_restore_until_it_is_given_up(shop: Shop)
     until(lambda: running_on(shop), "the pod")
     volume(shop, "restore log --kept")  # its own PVC needs no --replace
     assert [each.id for each in kept_volumes(shop)] == [kept[0].id]
+
+
+@pytest.mark.parametrize("steps", [1, 2, 3])
+def test_a_swap_between_nodes_goes_on_after_each_step_of_the_server(shop, hollow, steps) -> None:
+    """The test takes the first steps, as an API server did before it or an agent died."""
+    kept = lose(shop, "data")
+    fill(shop, "data", B, shop.name)
+    assert not restore_until(shop, [kept], lambda path: "kept=restore" in path)
+    name = volume_of(shop, "data")["metadata"]["name"]
+    query = f"action=displace&node={B}&volume={name}&claimUid={name.removeprefix('pvc-')}"
+    assert hollow.ask(f"/api/v1/nodes/{B}/proxy/keptVolumes?{query}", method="POST")[0] == 200
+    place = Next(kept.id, A, A, f"{hollow.directory}/volumes/{A}/{name}.{kept.id}")
+    for patch in (annotation_patch(NEXT, place), volume_move_patch(place))[: steps - 1]:
+        shop.patch(f"pv/{name}", patch)
+    volume(shop, "restore data --kept")
+    assert (read_rows(shop, "data"), copies(shop, shop.name)) == ("old", 1)
+
+
+def test_the_pods_of_all_pvcs_stop_before_the_first_changes(shop: Shop) -> None:
+    def count_pods(path: str) -> bool:
+        if "kept=restore" in path:
+            placed.append(sum("nodeName" in pod["spec"] for pod in pods(shop)))
+        return False
+
+    kept, placed = [lose(shop, "primary"), lose(shop, "replica")], list[int]()
+    for each, node in zip(kept, (A, B), strict=True):
+        fill(shop, each.claim, node, "empty")
+        deploy(shop, each.claim)
+    until(lambda: len(running_on(shop)) == 2, "both pods")
+    assert restore_until(shop, kept, count_pods)
+    assert set(placed) == {0}
+    until(lambda: running_on(shop) == [A, A], "both pods")
+
+
+def test_the_manual_restores_a_deleted_pvc(shop: Shop) -> None:
+    lose(shop, "photos")
+    page = (ROOT / "docs/volumes.md").read_text().partition("## Deleted volumes")[2]
+    for words in re.findall(r"(?m)^wherry volume (.*)", page.partition("\n## ")[0]):
+        volume(shop, words)
+    assert read_rows(shop, "photos") == "old"

@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import orjson
 import pytest
 
@@ -12,7 +13,7 @@ from support.objects.agent import pod
 from wherry.agent.storage.lost_volumes import KnownMountPoints
 from wherry.agent.storage.projection import MountError
 from wherry.api import kinds, local_path
-from wherry.api.objects.storage import PROVISIONED_BY
+from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 from wherry.api.volumes import backup
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
@@ -150,3 +151,15 @@ def test_a_claim_with_only_dumps_is_guarded_and_reported(tmp_path: Path) -> None
     with pytest.raises(MountError, match=r"wherry volume dump db -n ns.*--empty"):
         node.mount()
     assert node.asks
+
+
+def test_a_volume_from_a_restored_store_gets_its_kept_files_before_a_backup(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.mount()
+    (node.path / "rows").write_text("1")
+    node.saved()
+    (volume,) = node.api.objects(kinds.PERSISTENT_VOLUME)
+    asyncio.run(node_storage(tmp_path).kept.keep(msgspec.convert(volume, PersistentVolume)))
+    assert not node.path.exists()
+    node.mount()
+    assert ((node.path / "rows").read_text(), node.asks) == ("1", False)

@@ -78,6 +78,7 @@ class PlanTopic(Enum):
     FENCE = auto()
     POD_SECURITY = auto()
     VOLUME = auto()
+    KEPT_VOLUME = auto()
     SETTING = auto()
     ADDON = auto()
     OBJECT = auto()
@@ -241,6 +242,8 @@ def _compare_volumes(present: ClusterState, result: ClusterState) -> Iterator[Co
             names[path] = f"{claim.get('namespace')}/{claim.get('name')}"
     for path in set(present.volumes) - set(result.volumes):
         yield Consequence(PlanEffect.LOST, PlanTopic.VOLUME, names.get(path, path))
+    erased = set(present.kept_volumes) - set(result.kept_volumes)
+    yield from _consequences_for(PlanEffect.LOST, PlanTopic.KEPT_VOLUME, erased)
 
 
 def _compare_credentials(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
@@ -292,6 +295,9 @@ def _find_missing_features(present: ClusterState, result: ClusterState) -> Itera
     ):
         missing = (name for name in used if name in table and table[name].is_missing_in(release))
         yield from _consequences_for(PlanEffect.UNSUPPORTED, topic, missing)
+    if stateful_features.KEPT_VOLUMES.is_missing_in(release):
+        kept = result.kept_volumes
+        yield from _consequences_for(PlanEffect.PROTECTION_ENDS, PlanTopic.KEPT_VOLUME, kept)
     if present.retired and stateful_features.RETIRED_CREDENTIALS.is_missing_in(release):
         yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.RETIRED_CREDENTIALS)
     if result.store and stateful_features.FENCES.is_missing_in(release):

@@ -48,7 +48,12 @@ _EXPLANATIONS: Final = {
     ): "new objects are encrypted with it again",
     (PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL): "the one from before a rotation works again",
     (PlanEffect.LOST, PlanTopic.CREDENTIAL): "the current one stops working",
-    (PlanEffect.UNDELETED, PlanTopic.VOLUME): "the PVC is restored, but not its deleted files",
+    (PlanEffect.UNDELETED, PlanTopic.VOLUME): (
+        "the PVC is restored, but its deleted files only while their node keeps them"
+    ),
+    (PlanEffect.PROTECTION_ENDS, PlanTopic.KEPT_VOLUME): (
+        "that release neither restores nor erases it, even if the disk fills"
+    ),
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
 _MESSAGES: Final = {

@@ -134,6 +134,7 @@ class ClusterState:
         credentials, retired: The name of each credential of `wherry rotate`, by fingerprint.
         static_tokens: The user of each token in `tokens.csv`, by the token's digest.
         volumes: The directories of local-path volumes on this machine.
+        kept_volumes: The deleted and displaced volumes whose files it keeps.
         release: The program; it is only given for a rollback.
         has_store: This machine has files of Wherry's own store.
         token_settings: What it uses of `stateful_features.TOKEN_SETTINGS`; only for a rollback.
@@ -146,6 +147,7 @@ class ClusterState:
     static_tokens: Mapping[bytes, str] | None = None
     encryption: Sequence[EncryptionRule] | None = None
     volumes: Sequence[str] = ()
+    kept_volumes: Sequence[str] = ()
     release: InstalledRelease | None = None
     has_store: bool = False
     token_settings: tuple[str, ...] = ()

@@ -6,6 +6,7 @@ from wherry.machine.datastore.startup_store_check import has_store
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.step_back.consequences import StepBackPlan, plan_step_back
 from wherry.machine.step_back.current_state import read_machine, read_objects
+from wherry.machine.step_back.kept_volumes import kept_volume_names
 from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
 
 
@@ -18,7 +19,8 @@ def plan_purge(directory: Path, *, has_other_masters: bool) -> StepBackPlan:
     present = ClusterState(
         store=store,
         credentials=machine.credentials if is_last else {},
-        volumes=[str(path) for path in directory.glob("agent/storage/*") if path.is_dir()],
+        volumes=[str(path) for path in directory.glob("agent/storage/[!.]*") if path.is_dir()],
+        kept_volumes=kept_volume_names(directory / "agent/storage"),
     )
     loses_objects = is_last and not read_masters(directory).datastore
     return plan_step_back(present, ClusterState(store=StoreState() if loses_objects else store))

@@ -34,6 +34,7 @@ from wherry.machine.step_back.consequences import (
     plan_step_back,
 )
 from wherry.machine.step_back.current_state import read_installed_flags, read_machine, read_objects
+from wherry.machine.step_back.kept_volumes import kept_volume_names
 from wherry.machine.step_back.plan_inputs import ClusterState, StoreState
 from wherry.pki.service_account_keys import DEFAULT_ALGORITHM
 
@@ -51,11 +52,14 @@ def plan_rollback(directory: Path, older: InstalledRelease) -> StepBackPlan:
     flags = read_installed_flags(directory) or machine.flags or {}
     is_master = has_store(directory)
     tokens = ServiceAccountArguments(as_list(flags.get("kube-apiserver-arg")), directory)
+    elsewhere = argument_values(as_list(flags.get("kubelet-arg")), "local-path-dir")
+    storage = directory / (elsewhere[-1] if elsewhere else "agent/storage")
     present = ClusterState(
         store=read_objects(directory, [key_file.encryption]) if is_master else StoreState(),
         # `cluster.yaml` still names etcd if the owner has removed the flags.
         flags={**flags, **read_masters(directory).datastore.flags},
         retired=machine.retired,
+        kept_volumes=kept_volume_names(storage),
         token_settings=tuple(_newer_token_settings(tokens)),
     )
     return plan_step_back(present, replace(present, release=older))

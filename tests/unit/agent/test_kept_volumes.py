@@ -1,0 +1,260 @@
+"""Which kept volumes a node erases, and that its death at any step loses no file."""
+
+import asyncio
+import errno
+import itertools
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import msgspec
+import orjson
+import pytest
+
+from support.file_trees import described
+from wherry.agent.node.eviction.evictor import EvictionPolicy
+from wherry.agent.node.eviction.kept_volume_room import shortage
+from wherry.agent.resources.machine_info import Filesystem, ResourceSupply
+from wherry.agent.server.kept_volumes import KeptVolumeHandler
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.interface import STATE
+from wherry.agent.storage.kept import retention
+from wherry.agent.storage.kept.volumes import KeptVolumes
+from wherry.agent.storage.volume_io_threads import VolumeThreads
+from wherry.api import local_path
+from wherry.api.errors import BadRequestError, ConflictError
+from wherry.api.kinds import PERSISTENT_VOLUME
+from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
+from wherry.api.volumes.kept import ORIGIN, KeptVolume
+from wherry.client.clock import SystemClock
+from wherry.client.fake import FakeApi
+from wherry.machine.install.facts import InstalledRelease
+from wherry.machine.step_back.consequences import PlanEffect, PlanTopic
+from wherry.machine.step_back.purge import plan_purge
+from wherry.machine.step_back.rollback import plan_rollback
+from wherry.store.quota.space import SpaceUsage, reserve_bytes
+
+DAY_S = 86400
+GIB = 1 << 30
+CALLS = ("open", "mkdir", "rename", "replace", "unlink", "rmdir", "fsync")
+
+
+class Node(SystemClock):
+    """An agent's kept volumes, and its clock."""
+
+    def __init__(self, root: Path, keep_s: float = DAY_S) -> None:
+        self.root, self.time, self.events = root, 1000.0, list[str]()
+        self.kept = KeptVolumes("n", root, keep_s, self.event, self, Random(), VolumeThreads())
+        self.directories = LocalPathDirectories(self.kept)
+
+    def now(self) -> float:
+        return self.time
+
+    def event(self, ref: Any, type_: str, _reason: str, _message: str) -> None:
+        self.events.append(f"{type_} {ref['name']}")
+
+    def manifest(self, name: str, origin_of: str = "") -> dict[str, Any]:
+        """The volume `name` is in the namespace of its first letter."""
+        origin = orjson.dumps({"claimUid": origin_of or name, "namespaceUid": "u"}).decode()
+        notes = {PROVISIONED_BY: local_path.PROVISIONER, local_path.OWNER: "n", ORIGIN: origin}
+        spec = {
+            "local": {"path": str(self.root / name)},
+            "persistentVolumeReclaimPolicy": "Delete",
+            "claimRef": {"namespace": name[0], "name": name, "uid": name},
+        }
+        meta = {"name": name, "annotations": notes}
+        return {"metadata": meta, "spec": spec, "status": {"phase": "Released"}}
+
+    def fill(self, name: str, blocks: int = 1, origin_of: str = "") -> PersistentVolume:
+        (self.root / name).mkdir(parents=True)
+        (self.root / name / "rows").write_text(name)
+        (self.root / name / "bulk").write_bytes(os.urandom(blocks << 16))
+        self.time += 1
+        return msgspec.convert(self.manifest(name, origin_of), PersistentVolume)
+
+    def delete(self, volume: PersistentVolume) -> None:
+        assert asyncio.run(self.directories.remove(volume)) == local_path.DONE
+
+    def listed(self) -> dict[str, KeptVolume]:
+        asyncio.run(self.kept.tidy())
+        return {each.claim: each for each in asyncio.run(self.kept.list_volumes())}
+
+    def on_disk(self) -> list[str]:
+        return sorted(file.read_text() for file in self.root.glob("**/rows"))
+
+
+def test_deleted_volumes_expire_unless_reserved_and_displaced_ones_never(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.delete(node.fill("a"))
+    node.delete(node.fill("b"))
+    asyncio.run(node.kept.displace(node.fill("c"), "u"))
+    node.time += DAY_S - 10
+    asyncio.run(node.kept.reserve(node.listed()["b"].id))
+    for passed_s, left in ((0, "abc"), (20, "bc"), (3600, "c"), (1000 * DAY_S, "c")):
+        node.time += passed_s
+        assert sorted(node.listed()) == node.on_disk() == list(left)
+    assert node.events == ["Normal a", "Normal b"]
+
+
+def test_switching_it_off_erases_new_and_kept_volumes(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.delete(node.fill("a"))
+    node = Node(tmp_path, keep_s=0)
+    node.delete(node.fill("b"))
+    assert node.on_disk() == ["a"]
+    assert (node.listed(), node.on_disk()) == ({}, [])
+
+
+def test_the_namespace_that_keeps_most_gives_up_space_first(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    asyncio.run(node.kept.displace(node.fill("d", 20), "u"))
+    for name, blocks in (("shop", 2), ("c1", 4), ("c2", 3), ("c3", 1)):
+        node.delete(node.fill(name, blocks))
+    assert asyncio.run(node.kept.free(5 << 16, 0))
+    assert (node.events, node.on_disk()) == (["Warning c1", "Warning c2"], ["c3", "d", "shop"])
+    assert asyncio.run(node.kept.free(0, 1000))
+    assert not asyncio.run(node.kept.free(GIB, 0))
+    assert node.on_disk() == ["d"]
+
+
+def test_the_numbers_of_kept_and_displaced_volumes_are_bounded(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(retention, "MAX_KEPT", 3)
+    monkeypatch.setattr(retention, "MAX_DISPLACED", 1)
+    node = Node(tmp_path)
+    asyncio.run(node.kept.displace(node.fill("d1"), "u"))
+    for name in ("shop", "c1", "c2", "c3"):
+        node.delete(node.fill(name))
+    assert (sorted(node.listed()), node.events) == (["c2", "c3", "d1", "shop"], ["Warning c1"])
+    with pytest.raises(BadRequestError, match="wherry volume erase"):
+        asyncio.run(node.kept.displace(node.fill("d2"), "u"))
+    assert (tmp_path / "d2/rows").exists()
+
+
+def test_the_origin_of_an_earlier_pvc_gives_no_namespace_the_files(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.delete(node.fill("a"))
+    node.delete(node.fill("b", origin_of="another"))
+    assert {k: v.namespace_uid for k, v in node.listed().items()} == {"a": "u", "b": ""}
+
+
+def test_files_with_a_damaged_record_stay(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.delete(node.fill("a"))
+    next(tmp_path.glob(".kept/*/record.json")).write_bytes(b"\0\xff")
+    node.time += 2 * DAY_S
+    assert (node.listed()[""].namespace_uid, node.on_disk()) == ("", ["a"])
+
+
+def test_a_disk_without_room_for_a_record_still_deletes(tmp_path, monkeypatch) -> None:
+    def full(*_: Any) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    node = Node(tmp_path)
+    node.delete(node.fill("a"))
+    volume = node.fill("b")
+    monkeypatch.setattr(os, "mkdir", full)
+    node.delete(volume)
+    assert (node.on_disk(), node.events) == ([], ["Warning a", "Warning b"])
+
+
+def test_no_files_are_swapped_under_a_pod_or_for_another_pvc(tmp_path: Path) -> None:
+    node, api = Node(tmp_path / "storage"), FakeApi(SystemClock())
+    node.delete(node.fill("a"))
+    node.fill("b")
+    asyncio.run(api.create(PERSISTENT_VOLUME, orjson.dumps(node.manifest("b"))))
+    (tmp_path / f"pods/uid/{STATE}/group-none/b").mkdir(parents=True)
+    handler = KeptVolumeHandler(api, node.directories, tmp_path / "pods")
+    query = {"action": "restore", "id": node.listed()["a"].id, "volume": "b", "namespaceUid": "u"}
+    for uid, why in (("other", "bound to another PVC"), ("b", "still uses")):
+        with pytest.raises(ConflictError, match=why):
+            asyncio.run(handler.handle((query | {"claimUid": uid}).__getitem__))
+
+
+@pytest.mark.parametrize("size_bytes", [GIB, 50 * GIB, 4000 * GIB])
+@pytest.mark.parametrize("store_bytes", [1 << 20, 8 * GIB])
+def test_kept_volumes_go_before_logs_pods_and_the_store(size_bytes: int, store_bytes: int) -> None:
+    def disk(free: int, free_inodes: int = 1000) -> Filesystem:
+        return Filesystem(ResourceSupply(size_bytes, free), ResourceSupply(1000, free_inodes))
+
+    policy = EvictionPolicy()
+    level = shortage(disk(0), policy.thresholds, store_bytes).size_bytes
+    assert not any(shortage(disk(level), policy.thresholds, store_bytes))
+    assert policy.spare_bytes(disk(level)) > 0
+    store = SpaceUsage(store_bytes, swept=True, segment_bytes=64 << 20, free_bytes=0, spare=False)
+    assert level > reserve_bytes(store) + size_bytes // 50
+    assert shortage(disk(level, 100), policy.thresholds, store_bytes) == (0, 50)
+
+
+def test_purge_and_rollback_plans_name_the_kept_volumes(tmp_path: Path) -> None:
+    node = Node(tmp_path / "agent/storage")
+    node.delete(node.fill("data"))
+    name = f"d/data in {node.root}/.kept/{node.listed()['data'].id}"
+    [lost] = plan_purge(tmp_path, has_other_masters=True).consequences
+    assert (lost.effect, lost.topic, lost.name) == (PlanEffect.LOST, PlanTopic.KEPT_VOLUME, name)
+    for version, names in (("0.4.0", [name]), ("0.5.0", [])):
+        plan = plan_rollback(tmp_path, InstalledRelease(version))
+        assert plan.affected_names(PlanEffect.PROTECTION_ENDS, PlanTopic.KEPT_VOLUME) == names
+
+
+class Killed(BaseException):
+    """The agent is dead, so every further system call fails too, those of cleanups included."""
+
+
+def survives(calls: int, work: Callable[..., Any], *arguments: Any) -> bool:
+    """Run `work`, and die after so many system calls; tell whether it ended before."""
+    left = itertools.count(calls, -1)
+
+    def mortal(call: Callable[..., Any]) -> Callable[..., Any]:
+        def counted(*args: Any, **options: Any) -> Any:
+            if next(left) <= 0:
+                raise Killed
+            return call(*args, **options)
+
+        return counted
+
+    with pytest.MonkeyPatch.context() as patch, suppress(Killed):
+        for name in CALLS:
+            patch.setattr(os, name, mortal(getattr(os, name)))
+        asyncio.run(work(*arguments))
+        return True
+    return False
+
+
+def test_an_agent_killed_at_any_step_of_keeping_or_restoring_loses_no_file(tmp_path: Path) -> None:
+    for calls in itertools.count():
+        node = Node(root := tmp_path / str(calls))
+        old, new = node.fill("old"), node.fill("new")
+        before = described(root / "old"), described(root / "new")
+        ended = survives(calls, node.directories.remove, old)
+        ended &= survives(calls, Node(root).kept.tidy)
+        node = Node(root)
+        assert ("old" in node.listed()) != (root / "old").exists()
+        node.delete(old)
+        kept_id = node.listed()["old"].id
+
+        ended &= survives(calls, node.kept.restore, kept_id, new, "u")
+        node = Node(root)
+        assert ("old" in node.listed(), node.on_disk()) == (True, ["new", "old"])
+        asyncio.run(node.kept.restore(kept_id, new, "u"))
+        displaced = node.listed()["new"]
+        aside = root / ".kept" / displaced.id / "files"
+        assert (described(root / "new"), described(aside)) == before
+        assert displaced.expires_at is None
+        if ended:
+            break
+    assert calls > 20
+
+
+def test_an_agent_killed_while_it_erases_never_lists_half_a_volume(tmp_path: Path) -> None:
+    for calls in itertools.count():
+        node = Node(root := tmp_path / str(calls))
+        node.delete(node.fill("a"))
+        ended = survives(calls, node.kept.free, GIB, 0)
+        whole = ["bulk", "rows"] if Node(root).listed() else []
+        assert sorted(file.name for file in root.glob(".kept/*/files/*")) == whole
+        if ended:
+            break
+    assert not whole
