@@ -5,6 +5,7 @@
     there     different            update
     missing   there                none: it is named, and stays
 
+`pvc_plan.py` has the steps for the data of PVCs.
 The order of the steps is that of `write_stage`.
 """
 
@@ -21,13 +22,12 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.api.objects.secret_copy import may_be_copy
-from wherry.api.times import format_time
 from wherry.control.explanation import Ref, Write
 from wherry.explain import fix
 from wherry.explain.observe.change_history import change_author
 from wherry.explain.reader import CachedReader
-from wherry.undo import pvc_data_source
-from wherry.undo.report import undo_command_line
+from wherry.undo import gitops, pvc_plan
+from wherry.undo.report import describe_changes, undo_command_line
 from wherry.undo.risky_steps import (
     BINDINGS,
     Consent,
@@ -39,16 +39,20 @@ from wherry.undo.risky_steps import (
 from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
 from wherry.undo.target_change import MANAGER
 from wherry.undo.user_written_fields import (
+    RESTART_PODS,
     TOKEN,
-    UNDONE,
+    annotations_of,
+    controller_of,
     has_finished,
+    is_being_replaced,
     is_generated,
     is_terminating,
+    may_hold_state,
     mutable_fields,
+    uid_of,
 )
 from wherry.undo.volume_deletion import describe_deleted_volumes
 
-_HELM_RELEASE: Final = "helm.sh/release.v1"
 _ORDER: Final[Sequence[Sequence[Kind]]] = (
     (k.SERVICE_ACCOUNT, k.ROLE, k.CLUSTER_ROLE),
     (k.SECRET, k.CONFIG_MAP),
@@ -102,17 +106,19 @@ def make_plan(situation: UndoState) -> UndoPlan:
     for ref in sorted(desired, key=lambda r: (write_stage(r), r.kind.kind, r.namespace, r.name)):
         if step := _plan_object(plan, ref):
             plan.steps.append(step)
-    lost = {s.ref: desired[s.ref] for s in plan.steps if s.data}
-    for index, step in enumerate(plan.steps if lost else ()):
-        needs = (
-            r
-            for r in lost
-            if pvc_data_source.would_recreate_claim(step.ref, step.desired, r, lost[r])
-        )
-        plan.steps[index] = replace(step, needs=tuple(needs))
     if situation.target.kind in (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION):
         since = ((ref, obj) for ref, obj in situation.actual.items() if ref not in desired)
         plan.newer = sorted((ref for ref, obj in since if not is_generated(ref, obj)), key=str)
+    pvc_plan.recreate_operator_objects(plan)
+    pvc_plan.order_after_data(plan)
+    returning = {uid_of(situation.claims[step.ref].claim) for step in plan.steps if step.data}
+    plan.other_copies = [each for each in situation.other_copies if each.uid not in returning]
+    for ref, command in situation.deleted_too.items():
+        plan.missing[ref] = f"it was deleted too, and takes an undo of its own: {command}"
+    for ref, error in situation.unreadable.items():
+        plan.missing[ref] = (
+            f"its objects cannot be read. Run this command again when they can: {error}"
+        )
     for home in situation.closed:
         plan.skipped[home] = (
             "it was deleted since; its objects are restored by an undo of the namespace"
@@ -120,7 +126,7 @@ def make_plan(situation: UndoState) -> UndoPlan:
     if situation.successor and plan.steps:
         plan.risk = Risk(
             Consent.ACCESS,
-            f"{situation.target} was recreated by {change_author(situation.successor)}: whoever has "
+            f"namespace/{situation.successor.name} was recreated by {change_author(situation.successor)}: whoever has "
             "rights in it now gets the former objects, Secrets and data",
         )
     return plan
@@ -131,15 +137,22 @@ def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     is_claim = ref.kind == k.PERSISTENT_VOLUME_CLAIM
     # A claim that waits for its pods to end still has its data.
-    if is_generated(ref, desired) or (is_terminating(desired) and not is_claim):
+    if is_terminating(desired) and not is_claim:
         return None
+    if is_generated(ref, desired) and ref != situation.target:
+        if ref.kind == k.CONFIG_MAP and may_hold_state(ref, desired) and _is_lost(desired, actual):
+            command = undo_command_line(ref, situation.time)
+            plan.skipped[ref] = f"its controller makes it again. If it held state: {command}"
+        return None
+    if changes := situation.by_controllers.get(ref):
+        plan.skipped[ref] = "; ".join(describe_changes(changes))
     if actual and version_key(actual) == version_key(desired) and ref != situation.target:
         return None
     if reason := _reason_to_skip(situation, ref):
         plan.skipped[ref] = reason
         return None
-    if reason := _blocking_reason(situation, ref):
-        plan.missing[ref] = reason
+    if actual and is_terminating(actual) and not is_being_replaced(actual):
+        plan.missing[ref] = "it is still being deleted: run this command again when it is gone"
         return None
     if ref.kind in BINDINGS and (removed := _removed_subjects(situation, desired, actual)):
         plan.skipped[ref] = f"user {subject_user_name(removed[0])} was removed, and is not restored"
@@ -149,66 +162,94 @@ def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     if (whole := _with_secret_values(situation, ref, desired)) is None:
         plan.missing[ref] = f"its values of that time were not found: {situation.no_secrets}"
         return None
-    if (step := _build_step(situation, ref, whole)) is None:
+    if is_claim:
+        return _plan_claim(plan, ref)
+    is_recreated = situation.cause and situation.rewritten.get(ref) == "created"
+    if actual and is_recreated and not (lacks_secret_values(desired) and _is_lost(whole, actual)):
+        plan.skipped[ref] = "it was created again, with the same values"
         return None
-    if is_claim and (actual is None or ref in situation.restoring):
-        return _with_data_source(situation, step)
+    if (step := _build_step(situation, ref, whole, actual)) is None:
+        return None
+    if ref.kind == k.SECRET:
+        step = _with_secret_details(situation, step)
     return _with_risk(situation, step)
+
+
+def _is_lost(desired: Json, actual: Json | None) -> bool:
+    """Tell whether a ConfigMap or Secret was deleted, and no later one has its data."""
+    if actual is None:
+        return True
+    differs = any(actual.get(name) != desired.get(name) for name in ("data", "binaryData"))
+    return differs and uid_of(actual) != uid_of(desired)
+
+
+def _plan_claim(plan: UndoPlan, ref: Ref) -> UndoStep | None:
+    situation = plan.situation
+    desired, actual = situation.desired[ref], situation.actual.get(ref)
+    data = pvc_plan.missing_data(situation, ref)
+    if data and (creation := _build_step(situation, ref, desired, None)):
+        return pvc_plan.plan_data(plan, creation, data)
+    if actual and ref in situation.claims and (situation.cause or controller_of(desired)):
+        # Its labels may say which instance is the primary now. Only an undo's last writes remain.
+        meta = desired["metadata"]
+        rest = {name: meta[name] for name in ("ownerReferences", "managedFields") if name in meta}
+        desired = actual | {"metadata": actual["metadata"] | rest}
+        if ref in situation.rewritten and actual["spec"].get("volumeName"):
+            plan.skipped[ref] = f"its data is in place, in volume {actual['spec']['volumeName']}"
+    if step := _build_step(situation, ref, desired, actual):
+        plan.skipped.pop(ref, None)
+    return step
+
+
+def _with_secret_details(situation: UndoState, step: UndoStep) -> UndoStep:
+    """Say where a Secret's values come from, and keep those that somebody has generated since."""
+    then, actual = situation.desired[step.ref], step.actual
+    if copy := situation.secrets.get(version_key(then)):
+        step = replace(step, notes=(f"with its values from {copy.place}", *step.notes))
+    if actual is None:
+        return step
+    has_values = lacks_secret_values(then) and then.get("type") != gitops.HELM_RECORD
+    displaces = has_values and _is_lost(step.desired, actual)
+    restarts = (displaces and step.ref != situation.target) or RESTART_PODS in annotations_of(
+        actual
+    )
+    return replace(step, displaces=displaces, restarts_pods=restarts)
+
+
+def _describe_rewrite(situation: UndoState, ref: Ref) -> str:
+    """Say why an object stays as others have made it since its deletion; "" if it does not stay.
+
+    What git or an operator has made again is left to them, except for the content that they
+    cannot make: the files of a PVC and the values of a Secret.
+    """
+    desired, verb = situation.desired[ref], situation.rewritten.get(ref)
+    if ref.kind == k.SECRET and desired.get("type") == gitops.HELM_RECORD:
+        release = ref.namespace, ref.name.rpartition(".v")[0]
+        created = (each for each, how in situation.rewritten.items() if how == "created")
+        if any((each.namespace, each.name.rpartition(".v")[0]) == release for each in created):
+            return "its Helm release was installed again"
+    if verb is None or (ref.kind == k.PERSISTENT_VOLUME_CLAIM and ref in situation.actual):
+        return ""
+    if verb == "created":
+        return "" if ref.kind == k.SECRET else "it was created again"
+    return f"it was {verb} after it had come back"
 
 
 def _reason_to_skip(situation: UndoState, ref: Ref) -> str:
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     if ref.namespace == fence.USERS and ref.kind in (k.SERVICE_ACCOUNT, k.SECRET) and not actual:
         return "a removed user or token is never restored; 'wherry user add' creates a new one"
-    if situation.cause and ref in situation.rewritten:
-        return (
-            f"it was {('changed' if actual else 'deleted')} since {situation.target} was restored"
-        )
+    if situation.cause and (reason := _describe_rewrite(situation, ref)):
+        return reason
     if not actual and has_finished(ref.kind, situation.last.get(ref, desired)):
         return "it had finished, and would run again"
-    if actual and ref.kind == k.SECRET and desired.get("type") == _HELM_RELEASE:
+    if actual and ref.kind == k.SECRET and desired.get("type") == gitops.HELM_RECORD:
         then, now = (each["metadata"].get("labels", {}) for each in (desired, actual))
         if then.get("status") != now.get("status"):
             revision = [then.get("name", ""), then.get("version", "")]
             rollback = shlex.join(["helm", "rollback", *revision, "-n", ref.namespace])
             return f"Helm has moved on from this revision. To return the release to it: {rollback}"
     return ""
-
-
-def _blocking_reason(situation: UndoState, ref: Ref) -> str:
-    desired, actual = situation.desired[ref], situation.actual.get(ref)
-    if actual is None:
-        return ""
-    if is_terminating(actual):
-        return "it is still being deleted: run this command again when it is gone"
-    if ref.kind != k.PERSISTENT_VOLUME_CLAIM or ref in situation.restoring:
-        return ""
-    meta, volume = actual["metadata"], desired["spec"].get("volumeName")
-    is_same = desired["metadata"]["uid"] in (meta["uid"], meta.get("annotations", {}).get(UNDONE))
-    if is_same or volume in (None, actual["spec"].get("volumeName")):
-        return ""
-    data = _claim_data_source(situation, ref)
-    if isinstance(data, pvc_data_source.RetainedVolume):
-        source = f"its retained volume {data.volume['metadata']['name']}"
-    elif isinstance(data, pvc_data_source.BackupSource):
-        source = f"its backup of {format_time(data.time)}"
-    else:
-        return (
-            f"it was recreated, and is kept. As for the former PVC, {data.reason}" if data else ""
-        )
-    return (
-        f"it was recreated, and the former data is in {source}. If you do not need what it has "
-        f"now, scale its pods to 0, delete it, and run: {undo_command_line(ref, situation.time)}"
-    )
-
-
-def _claim_data_source(
-    situation: UndoState, ref: Ref
-) -> (
-    pvc_data_source.RetainedVolume | pvc_data_source.BackupSource | pvc_data_source.LostData | None
-):
-    claim, volume = situation.last.get(ref, situation.desired[ref]), situation.volumes.get(ref, {})
-    return pvc_data_source.data_source(ref, claim, volume, has_backups=situation.has_backups)
 
 
 def _removed_subjects(situation: UndoState, desired: Json, actual: Json | None) -> list[Json]:
@@ -225,18 +266,24 @@ def _with_secret_values(situation: UndoState, ref: Ref, obj: Json) -> Json | Non
         return obj
     if (actual := situation.actual.get(ref)) and version_key(actual) == version_key(obj):
         return actual
-    if found := situation.secrets.get(version_key(obj)):
+    copy = situation.secrets.get(version_key(obj))
+    if copy and not copy.is_older:
+        found = copy.secret
         return found | {"metadata": found["metadata"] | {"resourceVersion": version_key(obj)[1]}}
-    if lacks_secret_values(obj):
+    if copy:
+        obj = obj | {"data": copy.secret["data"]}
+    elif lacks_secret_values(obj):
         return None
     notes = obj["metadata"].get("annotations", {})
     kept = {name: text for name, text in notes.items() if text and not may_be_copy(name, text)}
     return obj | {"metadata": obj["metadata"] | {"annotations": kept}}
 
 
-def _build_step(situation: UndoState, ref: Ref, desired: Json) -> UndoStep | None:
+def _build_step(
+    situation: UndoState, ref: Ref, desired: Json, actual: Json | None
+) -> UndoStep | None:
     """Return the step that makes the object as `desired`; None if it is so."""
-    actual, meta = situation.actual.get(ref), desired["metadata"]
+    meta, managers = desired["metadata"], pvc_plan.applied_managers(desired)
     references = [r for r in meta.get("ownerReferences", ()) if r["uid"] in situation.owners]
     owners = tuple((each, situation.owners[each["uid"]]) for each in references)
     present = actual["metadata"].get("ownerReferences", ()) if actual else ()
@@ -244,15 +291,14 @@ def _build_step(situation: UndoState, ref: Ref, desired: Json) -> UndoStep | Non
         _reference_names(references),
         _reference_names(meta.get("ownerReferences", ())),
     )
-    # Helm 4 and `kubectl apply --server-side` would conflict with the fields that an undo owns.
-    applied = any(each["operation"] == "Apply" for each in meta.get("managedFields", ()))
     step = UndoStep(
         ref=ref,
         verb="update" if actual else "create",
         desired=desired,
         actual=actual,
+        finalizers=tuple(situation.lost_finalizers) if ref == situation.target else (),
         owners=None if has_owners else owners,
-        managers=meta["managedFields"] if applied else None,
+        managers=managers,
     )
     if actual is None:
         is_plain = mutable_fields(ref.kind, desired).keys() == {"apiVersion", "kind", "metadata"}
@@ -261,13 +307,16 @@ def _build_step(situation: UndoState, ref: Ref, desired: Json) -> UndoStep | Non
             return None  # it comes with the namespace
         cause = situation.cause
         is_pruned = cause and ref == situation.target and not cause.manager.startswith("kubectl")
-        return replace(step, notes=_manager_notes(ref, desired)) if is_pruned else step
-    if mutable_fields(ref.kind, actual) != mutable_fields(ref.kind, desired):
-        return replace(step, notes=_manager_notes(ref, actual))
-    if lost_cluster_ip(step):
+        if is_pruned and not situation.pruned_by:  # which the plan names once
+            return replace(step, notes=_manager_notes(ref, desired))
         return step
-    lacks_managers = applied and _is_owned_by_undo(actual) and not _is_owned_by_undo(desired)
-    return step if lacks_managers or not has_owners or ref in situation.restoring else None
+    if mutable_fields(ref.kind, actual) != mutable_fields(ref.kind, desired):
+        is_adopted = ref.kind == k.SECRET and controller_of(actual) and ref != situation.target
+        return step if is_adopted else replace(step, notes=_manager_notes(ref, actual))
+    if lost_cluster_ip(step) or step.finalizers or RESTART_PODS in annotations_of(actual):
+        return step
+    lacks_managers = managers and is_written_by_undo(actual) and not is_written_by_undo(desired)
+    return step if lacks_managers or not has_owners else None
 
 
 def lost_cluster_ip(step: UndoStep) -> str:
@@ -282,20 +331,9 @@ def _reference_names(references: Sequence[Json]) -> set[tuple[str, str]]:
     return {(each["kind"], each["name"]) for each in references}
 
 
-def _is_owned_by_undo(obj: Json) -> bool:
+def is_written_by_undo(obj: Json) -> bool:
     entries = obj["metadata"].get("managedFields", ())
     return any(each.get("manager", "").startswith(MANAGER) for each in entries)
-
-
-def _with_data_source(situation: UndoState, step: UndoStep) -> UndoStep:
-    ref = step.ref
-    data = _claim_data_source(situation, ref)
-    if isinstance(data, pvc_data_source.LostData):
-        return replace(step, data=data, risk=Risk(Consent.EMPTY_VOLUMES, data.reason))
-    if isinstance(data, pvc_data_source.BackupSource) and situation.volumes.get(ref, {}) is None:
-        note = "if its volume was retained, an administrator's undo gets newer data from there"
-        return replace(step, data=data, notes=(*step.notes, note))
-    return replace(step, data=data)
 
 
 def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
@@ -305,16 +343,28 @@ def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
         return step
     if risk.consent == Consent.DELETE_VOLUMES:
         return replace(step, risk=risk)  # a fallback could delete them too
+    if former and ref.kind == k.SECRET and (step.displaces or _is_older_copy(situation, former)):
+        return replace(step, risk=risk)
     whole = former and _with_secret_values(situation, ref, former)
     if whole and ref.kind in BINDINGS and _removed_subjects(situation, whole, step.actual):
         whole = None
-    return replace(step, risk=risk, fallback=_build_step(situation, ref, whole) if whole else None)
+    return replace(
+        step, risk=risk, fallback=_build_step(situation, ref, whole, step.actual) if whole else None
+    )
 
 
 def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> Risk | None:
     ref, desired = step.ref, step.desired
     if reason := describe_deleted_volumes(situation, step):
         return Risk(Consent.DELETE_VOLUMES, reason)
+    has_new_values = ref.kind == k.SECRET and (step.actual or {}).get("data") != desired.get("data")
+    if has_new_values and _is_older_copy(situation, desired):
+        return Risk(
+            Consent.OLD_SECRETS,
+            "only an earlier version was found, whose values may have been replaced since",
+        )
+    if step.displaces:
+        return Risk(Consent.OLD_SECRETS, "it has got other values since its deletion")
     if ref.kind == k.SECRET and _restores_older_secret(situation, step):
         return Risk(Consent.OLD_SECRETS, "its values were replaced since, perhaps after a leak")
     if ref.kind == k.PERSISTENT_VOLUME and step.actual is None:
@@ -331,14 +381,20 @@ def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> R
 
 def _restores_older_secret(situation: UndoState, step: UndoStep) -> bool:
     """Tell whether a Secret gets other values than the last ones that it had."""
-    if not lacks_secret_values(step.desired) or step.desired.get("type") == _HELM_RELEASE:
+    if not lacks_secret_values(step.desired) or step.desired.get("type") == gitops.HELM_RECORD:
         return False
     if step.actual:
         return bool(step.actual.get("data") != step.desired["data"])
     last = situation.last.get(step.ref, step.desired)
     if version_key(last) == version_key(step.desired):
         return False
-    return bool(situation.secrets.get(version_key(last), {}).get("data") != step.desired["data"])
+    copy = situation.secrets.get(version_key(last))
+    return copy is None or copy.is_older or copy.secret.get("data") != step.desired["data"]
+
+
+def _is_older_copy(situation: UndoState, secret: Json) -> bool:
+    copy = situation.secrets.get(version_key(secret))
+    return copy is not None and copy.is_older
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,6 +414,8 @@ class _SingleObjectReader:
 
 
 def _manager_notes(ref: Ref, obj: Json) -> tuple[str, ...]:
-    """Return what `wherry why` says about the Helm release, stack or file that manages `obj`."""
+    """Say what manages `obj`, and would take a change back: git, Helm, a stack or a file."""
+    if gitops.deployer_of(obj):
+        return tuple(filter(None, [gitops.describe_drift_correction(obj)]))
     found = fix.make_fix(CachedReader(_SingleObjectReader(obj)), Write("patch", ref))
     return (found.undone_by,) if found and found.undone_by else ()

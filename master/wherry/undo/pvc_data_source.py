@@ -1,4 +1,10 @@
-"""Decides where a deleted claim's data comes from: its retained volume, or a backup. Pure.
+"""Decides where a deleted claim's data is now. Pure.
+
+The places are tried from the newest data to the oldest:
+
+    its PersistentVolume   with the policy Retain; if that object was deleted, the history has it
+    kept files             the node keeps a deleted local-path volume for a day
+    a backup
 
 The time of the backup is read from the claim's last annotations. Asking the repository would take a
 BackupTask, which is a write, in a namespace that may not exist yet.
@@ -7,19 +13,32 @@ BackupTask, which is a write, in a namespace that may not exist yet.
 import re
 from dataclasses import dataclass
 
+from wherry.api.volumes.kept import RESTORED_FROM, KeptVolume
+
 from wherry.api import Json
-from wherry.api import kinds as k
 from wherry.api.objects.storage import SELECTED_NODE
+from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.control.explanation import Ref
-from wherry.undo.user_written_fields import UNDONE_BACKUP, is_terminating
+from wherry.undo.user_written_fields import (
+    UNDONE,
+    UNDONE_BACKUP,
+    annotations_of,
+    is_terminating,
+    uid_of,
+)
 
 
 @dataclass(frozen=True, slots=True)
 class RetainedVolume:
-    """The PersistentVolume that still has the claim's data."""
+    """The PersistentVolume that still has the claim's data; its last version if it `is_deleted`."""
 
     volume: Json
+    is_deleted: bool = False
+
+    @property
+    def name(self) -> str:
+        return str(self.volume["metadata"]["name"])
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,63 +57,124 @@ class LostData:
     reason: str
 
 
+DataCopy = RetainedVolume | KeptVolume | BackupSource
+
+
+@dataclass(slots=True)
+class DeletedClaim:
+    """What was found of a deleted claim's data.
+
+    Attributes:
+        claim: The last version of the last claim that had the data.
+        volume: Its PersistentVolume, if that exists.
+        deleted_volume: Otherwise that volume's last version.
+        kept: The files that its node has kept.
+        unchecked: Which place could not be looked at, with the remedy.
+    """
+
+    claim: Json
+    volume: Json | None = None
+    deleted_volume: Json | None = None
+    kept: KeptVolume | None = None
+    unchecked: str = ""
+
+
 def restore_task_name(claim: Json) -> str:
     """Return the name of the BackupTask that restores a deleted claim; a second run finds it."""
-    return f"undo-{claim['metadata']['uid']}"
+    return f"undo-{uid_of(claim)}"
 
 
-def data_source(
-    ref: Ref, claim: Json, volume: Json | None, *, has_backups: bool
-) -> RetainedVolume | BackupSource | LostData | None:
-    """Return where a deleted claim's data is; None if it never had a volume.
+def had_volume(claim: Json) -> bool:
+    return claim.get("status", {}).get("phase") in ("Bound", "Lost")
 
-    Args:
-        ref: The claim.
-        claim: Its last version.
-        volume: Its PersistentVolume; {} if that is gone, None if the user may not read it.
-        has_backups: The add-on `backup` is on.
-    """
-    if claim.get("status", {}).get("phase") not in ("Bound", "Lost"):
+
+def data_source(ref: Ref, found: DeletedClaim, *, has_backups: bool) -> DataCopy | LostData | None:
+    """Return where a deleted claim's data is; None if it never had a volume."""
+    claim = found.claim
+    if not had_volume(claim):
         return None
-    if volume and _is_retained(volume, claim["metadata"]):
-        return RetainedVolume(volume)
-    meta = claim["metadata"]
-    notes = meta.get("annotations", {})
-    uid, _, time = notes.get(UNDONE_BACKUP, "").partition(" ")
-    if notes.get(backup.UID) == meta["uid"] and backup.LAST in notes:
-        uid, time = meta["uid"], notes[backup.LAST]
-    if not time:
-        gone = "the data is gone: its volume was deleted"
-        hidden = "an administrator may get its volume back, but you may not read PersistentVolumes"
-        return LostData(f"{hidden if volume is None else gone}, and it has no backup")
+    if found.volume and not is_terminating(found.volume) and _is_retained(found.volume, claim):
+        return RetainedVolume(found.volume)
+    if found.kept:
+        return found.kept
+    if found.deleted_volume and _is_retained(found.deleted_volume, claim):
+        return RetainedVolume(found.deleted_volume, is_deleted=True)
+    unusable = found.unchecked or _describe_unusable_volume(found.volume, claim)
+    if (saved := newest_backup(claim)) is None:
+        gone = "the data is gone: its volume was deleted, no node keeps its files"
+        return LostData(f"{unusable or gone}, and it has no backup")
+    besides = f"{unusable}; " if unusable else ""
     if not has_backups:
         return LostData(
-            "it has a backup, but the add-on is off: start the masters with --enable backup"
+            f"{besides}it has a backup, but the add-on is off: start the masters with --enable backup"
         )
-    if uid == meta["uid"] and notes.get(backup.COPY) == "dump":
+    if saved.uid == uid_of(claim) and annotations_of(claim).get(backup.COPY) == "dump":
         fetch = f"wherry volume dump {ref.name} -n {ref.namespace} FOLDER"
-        return LostData(f"its files are gone, and its backups are dumps, which '{fetch}' fetches")
-    return BackupSource(uid, backup.time_of(time), notes.get(SELECTED_NODE, ""))
+        return LostData(f"{besides}its backups are dumps, which '{fetch}' fetches")
+    return saved
+
+
+def newest_backup(claim: Json) -> BackupSource | None:
+    """Return the last backup of a claim, or else of the claim whose data it has got."""
+    notes = annotations_of(claim)
+    uid, _, time = notes.get(UNDONE_BACKUP, "").partition(" ")
+    if notes.get(backup.UID) == uid_of(claim) and backup.LAST in notes:
+        uid, time = uid_of(claim), notes[backup.LAST]
+    return BackupSource(uid, backup.time_of(time), notes.get(SELECTED_NODE, "")) if time else None
 
 
 def _is_retained(volume: Json, claim: Json) -> bool:
-    spec = volume["spec"]
-    if is_terminating(volume):
-        return False
+    spec, meta = volume["spec"], claim["metadata"]
     if not (holder := spec.get("claimRef")):
         return True
-    if (holder.get("namespace"), holder.get("name")) != (claim["namespace"], claim["name"]):
+    if (holder.get("namespace"), holder.get("name")) != (meta["namespace"], meta["name"]):
         return False
     keeps = spec.get("persistentVolumeReclaimPolicy") == "Retain"
-    return not holder.get("uid") or (keeps and holder["uid"] == claim["uid"])
+    has_failed = volume.get("status", {}).get("phase") == "Failed"  # nothing could delete it
+    return not holder.get("uid") or ((keeps or has_failed) and holder["uid"] == meta["uid"])
 
 
-def would_recreate_claim(ref: Ref, obj: Json, claim_ref: Ref, claim: Json) -> bool:
-    """Tell whether the object `ref` would make a missing claim anew, with an empty volume."""
-    owners = claim["metadata"].get("ownerReferences", ())
-    if any(each["uid"] == obj["metadata"]["uid"] for each in owners):
-        return True
-    if ref.kind != k.STATEFUL_SET or ref.namespace != claim_ref.namespace:
-        return False
-    names = (each["metadata"]["name"] for each in obj["spec"].get("volumeClaimTemplates", ()))
-    return any(re.fullmatch(rf"{re.escape(f'{n}-{ref.name}')}-\d+", claim_ref.name) for n in names)
+def _describe_unusable_volume(volume: Json | None, claim: Json) -> str:
+    if volume is None:
+        return ""
+    name, holder = volume["metadata"]["name"], volume["spec"].get("claimRef", {})
+    if holder.get("uid", "") == uid_of(claim) or is_terminating(volume):
+        return f"its volume {name} is still being deleted (run this command again when it is gone)"
+    return f"its volume {name} was given to PVC {holder.get('name')} in {holder.get('namespace')}"
+
+
+def describe_copy(copy: DataCopy) -> str:
+    """Name the place of a deleted claim's data, as in "the data is in ..."."""
+    if isinstance(copy, RetainedVolume):
+        return f"its retained volume {copy.name}"
+    if isinstance(copy, BackupSource):
+        return f"its backup of {format_time(copy.time)}"
+    until = f" until {format_time(copy.expires_at)}" if copy.expires_at else ""
+    return f"the files that node {copy.node} keeps{until}"
+
+
+def static_volume_name(claim: Json) -> str:
+    """Return a claim's volume if a person has made that, and "" if a provisioner has."""
+    name: str = claim["spec"].get("volumeName", "")
+    return "" if re.fullmatch(r"pvc-[-0-9a-f]{36}", name) else name
+
+
+def has_files_of(claim: Json, former: Json) -> bool:
+    """Tell whether a claim has got the volume or the kept files of a deleted one."""
+    volume = claim["spec"].get("volumeName")
+    is_restored = annotations_of(claim).get(RESTORED_FROM) == uid_of(former)
+    return is_restored or bool(volume and volume == former["spec"].get("volumeName"))
+
+
+def has_backup_of(claim: Json, former: Json) -> bool:
+    """Tell whether an undo has filled a claim with a deleted one's backup, or with newer data."""
+    notes = annotations_of(claim)
+    return notes.get(UNDONE) == uid_of(former) and UNDONE_BACKUP in notes
+
+
+def has_template_for(stateful_set: Json, claim: Ref) -> bool:
+    """Tell whether a StatefulSet makes a claim of this name from its `volumeClaimTemplates`."""
+    templates = stateful_set["spec"].get("volumeClaimTemplates", ())
+    prefixes = {f"{e['metadata']['name']}-{stateful_set['metadata']['name']}" for e in templates}
+    prefix, _, ordinal = claim.name.rpartition("-")
+    return prefix in prefixes and ordinal.isdecimal()

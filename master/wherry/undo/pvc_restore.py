@@ -1,6 +1,6 @@
 """Fills a deleted claim from its newest backup, by BackupTasks of the add-on `backup`.
 
-The add-on creates the claim, and keeps pods off it until the files are there. The task has a fixed
+The add-on creates a missing claim, and keeps pods off it until the files are there. The task has a fixed
 name, so a second run waits for the first run's task.
 """
 
@@ -17,8 +17,8 @@ from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, BackupTask
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
+from wherry.undo.object_reader import get_object
 from wherry.undo.pvc_data_source import BackupSource
-from wherry.undo.state_reader import get_object
 
 _POLL_S: Final = 0.3
 _SILENT_POLLS: Final = 400
@@ -37,21 +37,26 @@ class ClaimRestore:
     ) -> None:
         self._api, self._ref, self._post, self._say = api, ref, post, say
 
-    async def run(self, name: str, source: BackupSource) -> None:
-        """Run the BackupTask `name`, unless it has succeeded; raise `ConfigError` if it fails."""
+    async def run(self, name: str, source: BackupSource, *, exists: bool, is_resumed: bool) -> None:
+        """Run the BackupTask `name`; raise `ConfigError` if it fails.
+
+        `exists` says that the plan has seen the claim, and `is_resumed` that an earlier task of
+        this name was about that very claim.
+        """
         api, ref = self._api, self._ref
         if earlier := await get_object(api, Ref(BACKUP_TASK, name, ref.namespace)):
+            is_current = is_resumed or not msgspec.convert(earlier, BackupTask).ended
             task = await self._wait_for_task(earlier)
-            if task.status.phase == "Succeeded" and await get_object(api, ref):
+            if is_current and task.status.phase == "Succeeded" and await get_object(api, ref):
                 return
             await self._delete(name)
-        elif await get_object(api, ref):
+        if not exists and await get_object(api, ref):
             raise ConfigError(
                 "somebody has created it since the plan was made, and that one is kept"
             )
         snapshot = await self._newest_snapshot(source.uid)
         # Pods may be tied to the former node. If that is gone, the task fails before it writes.
-        task = await self._restore(name, snapshot, source.node)
+        task = await self._restore(name, snapshot, "" if exists else source.node)
         if task.status.phase == "Failed" and source.node and not await get_object(api, ref):
             await self._delete(name)
             task = await self._restore(name, snapshot, "")
@@ -92,5 +97,6 @@ class ClaimRestore:
             if task.status.message not in ("", said):
                 self._say(f"{self._ref}: {(said := task.status.message)}")
         for warning in task.status.warnings:
-            self._say(f"warning: {warning}")
+            if "forms a set with" not in warning:  # the plan knows which others are restored
+                self._say(f"warning: {warning}")
         return task

@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 import orjson
+from wherry.api.volumes.kept import KeptVolume
 
 from wherry.api import Json, yaml_text
 from wherry.api import kinds as k
@@ -16,7 +17,8 @@ from wherry.explain.history_format import diff_between_changes, format_moment
 from wherry.explain.observe.change_history import change_author, is_deletion
 from wherry.explain.observe.deleted_objects import undo_command
 from wherry.explain.workloads.dry_reconcile import format_duration
-from wherry.undo.pvc_data_source import BackupSource, RetainedVolume
+from wherry.undo.gitops import describe_prune
+from wherry.undo.pvc_data_source import BackupSource, DataCopy, RetainedVolume, describe_copy
 from wherry.undo.risky_steps import Consent
 from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
 from wherry.undo.target_change import time_just_before
@@ -27,6 +29,7 @@ RISKS: Final = {
     Consent.OLD_SECRETS: "Older values of Secrets are restored",
     Consent.EMPTY_VOLUMES: "Pods start on empty volumes",
     Consent.DELETE_VOLUMES: "A controller then deletes volumes",
+    Consent.REPLACE_VOLUMES: "Former data takes the place of what was written since",
 }
 _HIDDEN: Final = "(hidden)"
 MAX_WHOLE: Final = 3
@@ -56,6 +59,50 @@ def headline(situation: UndoState) -> str:
     return f"{target} was {verb} {age} ago ({format_moment(cause.time, None)}) by {change_author(cause)}."
 
 
+def headline_notes(situation: UndoState) -> Iterator[str]:
+    """Yield the later changes that are not taken back, and what git makes of the undo."""
+    for text in describe_changes(situation.passed_over):
+        yield f"Passed over, as the work of a controller: {text}."
+    if situation.pruned_by and situation.target not in situation.actual:
+        yield describe_prune(situation.pruned_by)
+
+
+def describe_changes(changes: Sequence[Change]) -> Iterator[str]:
+    """Yield for each author of an object's changes when they wrote, and which fields."""
+    for author in dict.fromkeys(map(change_author, changes)):
+        own = [each for each in changes if change_author(each) == author]
+        fields = ", ".join(dict.fromkeys(name for each in own for name in each.fields)) or "it"
+        often = f"{len(own)} times, last " if len(own) > 1 else ""
+        yield f"{author} changed {fields} {often}at {format_moment(own[-1].time, None)}"
+
+
+def describe_other_copies(plan: UndoPlan) -> Iterator[str]:
+    """Yield where the data of other deleted PVCs is, with the command that brings it back."""
+    for each in sorted(plan.other_copies, key=lambda each: (each.time, each.ref.name)):
+        name = display_name(each.ref, plan.situation.target)
+        yield (
+            f"{name}, deleted at {format_time(each.time)}, has its data in "
+            f"{describe_copy(each.copy)}: {each.command}"
+        )
+
+
+def describe_empty_plan(plan: UndoPlan) -> str:
+    """Say why an undo has written nothing, and where else to look."""
+    state = plan.situation
+    if plan.other_copies:
+        return "Nothing was changed. The data of deleted PVCs returns with the commands above."
+    if state.cause is None or is_deletion(state.cause):
+        return "Nothing to do."
+    history = undo_command_line(state.target).replace(" undo ", " history ", 1)
+    return f"Nothing to do. For an earlier change, give --to a time from '{history}'."
+
+
+def displaced_secret_name(secret: Json) -> str:
+    """Return the name of the Secret that saves the values which an undo replaces."""
+    meta = secret["metadata"]
+    return f"{meta['name'][:220].rstrip('.-')}-displaced-{meta['resourceVersion']}"
+
+
 def deletion_burst_hint(target: Ref, burst: Sequence[Change]) -> str:
     """Return the command that also brings back a run of deletions in the namespace `target`."""
     first = burst[0]
@@ -70,6 +117,7 @@ def format_plan(plan: UndoPlan) -> Iterator[str]:
     """Yield the plan's lines: the steps, those that need a consent, and what is left alone."""
     situation, target = plan.situation, plan.situation.target
     yield headline(situation)
+    yield from headline_notes(situation)
     whole = len(plan.steps) <= MAX_WHOLE
     for consent in (None, *Consent):
         steps = [s for s in plan.steps if (s.risk.consent if s.risk else None) == consent]
@@ -92,8 +140,19 @@ def format_plan(plan: UndoPlan) -> Iterator[str]:
         unless = ", unless a step above deletes them" if is_at_risk else ""
         yield from ("", f"Created since, and kept{unless}:")
         yield from (f"  {display_name(ref, target)}" for ref in plan.newer)
+    if plan.other_copies:
+        yield from ("", "Deleted data that this undo does not bring back:")
+        yield from (f"  {line}" for line in describe_other_copies(plan))
     if situation.burst:
         yield from ("", deletion_burst_hint(target, situation.burst))
+
+
+def format_set_aside(displaced: Sequence[str]) -> Iterator[str]:
+    """Yield the paragraph about what an undo has displaced; nothing if it has displaced nothing."""
+    if displaced:
+        yield "Set aside until you erase them ('wherry docs undo' says how):"
+        yield from (f"  {each}" for each in displaced)
+        yield ""
 
 
 def format_reasons(heading: str, reasons: Mapping[Ref, str], target: Ref) -> Iterator[str]:
@@ -112,17 +171,28 @@ def step_notes(step: UndoStep, now: float) -> Iterator[str]:
     if step.fallback:
         yield "without consent, it is restored as it was when the namespace was deleted"
     if isinstance(step.data, RetainedVolume):
-        yield f"with its retained volume {step.data.volume['metadata']['name']}"
+        again = (
+            ", which is created again; its files are not checked" if step.data.is_deleted else ""
+        )
+        yield f"with {describe_copy(step.data)}{again}"
+    elif isinstance(step.data, KeptVolume):
+        yield f"with {describe_copy(step.data)}"
     elif isinstance(step.data, BackupSource):
         age = format_duration(max(now - step.data.time, 0))
         yield f"from its backup of {format_time(step.data.time)}, {age} old; later writes are lost"
+    if step.displaces and step.actual:
+        yield f"its present values are saved in secret/{displaced_secret_name(step.actual)}"
+    if step.restarts_pods:
+        yield "the pods that use it are restarted"
+    if step.finalizers:
+        yield f"it gets back the finalizers {', '.join(step.finalizers)}"
     if step.needs:
         yield f"only after {', '.join(map(str, step.needs))}"
     if step.verb == "replace":
         yield "a field is immutable, so it is deleted and created again"
-    if step.owners and step.actual:
+    if step.owners and step.actual and not step.data:
         yield f"owned by {', '.join(str(owner) for _, owner in step.owners)}"
-    elif step.actual and not step.data and not step_diff(step):
+    elif step.verb == "update" and not (step.finalizers or step.restarts_pods or step_diff(step)):
         yield "only bookkeeping changes, such as its managedFields"
     yield from step.notes
 
@@ -159,7 +229,7 @@ def format_yaml(steps: Sequence[UndoStep], target: Ref) -> tuple[str, dict[Ref, 
     for step in steps:
         if step.ref.kind == k.SECRET:
             left[step.ref] = "the values of a Secret are never printed"
-        elif isinstance(step.data, RetainedVolume | BackupSource):
+        elif isinstance(step.data, DataCopy):
             left[step.ref] = "kubectl would not restore its data"
         elif claim := next((each for each in step.needs if each in left), None):
             left[step.ref] = f"it would start with an empty {display_name(claim, target)}"

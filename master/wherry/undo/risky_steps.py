@@ -34,6 +34,7 @@ class Consent(StrEnum):
     OLD_SECRETS = "old-secrets"
     EMPTY_VOLUMES = "empty-volumes"
     DELETE_VOLUMES = "delete-volumes"
+    REPLACE_VOLUMES = "replace-volumes"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Finds the values of past versions of Secrets on a master; the history has none.
 
 A version is known by its uid and its resourceVersion, which is the store's revision of that write.
-Only a copy with both counts: an older one may hold a password that was replaced. The places are
-tried in this order, until nothing is missing:
+An older copy may hold a password that was replaced, so the newest of those is only a last resort,
+which needs a consent. The places are tried in this order, until each very version is found:
 
     the running store         it keeps replaced revisions for five to ten minutes
     files given by --from
@@ -22,7 +22,6 @@ from random import SystemRandom
 import orjson
 
 from wherry.addons.backup.restic import Restic
-from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import ConfigError, ForbiddenError, WherryError
 from wherry.api.volumes import backup
@@ -47,7 +46,8 @@ from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools import offline_state_copy
 from wherry.store.tools.inspection import load_snapshot
 from wherry.store.tools.snapshot_file import open_parent_directory
-from wherry.undo.state_reader import get_object
+from wherry.undo.object_reader import get_object
+from wherry.undo.state_plan_types import SecretCopy
 
 Version = tuple[str, str]
 """A Secret's uid and resourceVersion."""
@@ -62,7 +62,8 @@ class SecretValueSearch:
         }
         self._warn = warn
         self._encryption = EncryptionPolicy()
-        self.found: dict[Version, Json] = {}
+        self._older_revisions: dict[Version, int] = {}
+        self.found: dict[Version, SecretCopy] = {}
 
     async def run(
         self, api: RestApi, directory: Path | None, files: Sequence[Path], time: float
@@ -115,11 +116,11 @@ class SecretValueSearch:
                         break
                     else:
                         self._decrypt_if_matching(
-                            version, next(iter(found.kvs), None), [self._encryption]
+                            version, next(iter(found.kvs), None), [self._encryption], "the store"
                         )
                         break
 
-    def _search_file(self, file: Path) -> None:
+    def _search_file(self, file: Path, place: str = "") -> None:
         if not self._keys:
             return
         encryptions = [self._encryption]
@@ -138,7 +139,7 @@ class SecretValueSearch:
                     offline_state_copy.replay(state, header.cluster, archive.store, LOG)
         for version, key in list(self._keys.items()):
             self._decrypt_if_matching(
-                version, state.peek_version(key, int(version[1])), encryptions
+                version, state.peek_version(key, int(version[1])), encryptions, place or str(file)
             )
 
     async def _search_backup_location(self, api: RestApi, directory: Path, time: float) -> None:
@@ -157,19 +158,26 @@ class SecretValueSearch:
             with tempfile.TemporaryFile(dir=directory) as file:
                 file.write(await restic.run("dump", "--no-lock", archive.id, archive.paths[0]))
                 file.flush()
-                self._search_file(Path(f"/proc/self/fd/{file.fileno()}"))
+                self._search_file(Path(f"/proc/self/fd/{file.fileno()}"), "the backup location")
 
     def _decrypt_if_matching(
-        self, version: Version, kv: KeyValue | None, encryptions: Sequence[EncryptionPolicy]
+        self,
+        version: Version,
+        kv: KeyValue | None,
+        encryptions: Sequence[EncryptionPolicy],
+        place: str,
     ) -> None:
-        if kv is None or kv.mod_revision != int(version[1]):
+        wanted = int(version[1])
+        if kv is None or not self._older_revisions.get(version, 0) < kv.mod_revision <= wanted:
             return
         for encryption in encryptions:
             with suppress(ConfigError, ValueError):
                 secret = orjson.loads(decode(encryption, kv).value)
-                if secret["metadata"]["uid"] == version[0]:
-                    self.found[version] = secret
-                    del self._keys[version]
+                if secret["metadata"]["uid"] == version[0] and secret.get("data"):
+                    self.found[version] = SecretCopy(secret, place, kv.mod_revision < wanted)
+                    self._older_revisions[version] = kv.mod_revision
+                    if kv.mod_revision == wanted:
+                        del self._keys[version]
                 return
 
 

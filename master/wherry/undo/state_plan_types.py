@@ -7,11 +7,40 @@ from typing import Literal
 from wherry.api import Json
 from wherry.api.history import Change
 from wherry.control.explanation import Ref
-from wherry.undo.pvc_data_source import BackupSource, LostData, RetainedVolume
+from wherry.undo.gitops import Deployer
+from wherry.undo.pvc_data_source import (
+    DataCopy,
+    DeletedClaim,
+    LostData,
+)
 from wherry.undo.risky_steps import Consent, Risk
+from wherry.undo.target_change import Rewrite
 
 Objects = dict[Ref, Json]
 """Whole objects, as the API serves them. The keys have no uid."""
+
+
+@dataclass(frozen=True, slots=True)
+class OtherCopy:
+    """The data of a PVC that was deleted at `time`, and the `command` that brings it back."""
+
+    ref: Ref
+    uid: str
+    time: float
+    copy: DataCopy
+    command: str
+
+
+@dataclass(frozen=True, slots=True)
+class SecretCopy:
+    """A past Secret with its values, and the `place` where they were found.
+
+    `is_older`: it is an earlier version of the wanted one, whose values may have differed.
+    """
+
+    secret: Json = field(repr=False)
+    place: str
+    is_older: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
@@ -23,20 +52,31 @@ class UndoState:
         time: The time to go back to, in epoch seconds.
         now: The server's time.
         cause: The change that is taken back; None with `--to`.
+        passed_over: The target's later changes by controllers and operators.
+        pruned_by: What has deleted the target because git no longer has it.
+        lost_finalizers: The finalizers that the cause has removed, and the target still lacks.
         desired: The objects of that time. The values of Secrets are empty.
         actual: The present objects.
-        last: The last version of each deleted Secret, claim, Job and pod, if it is a later one.
+        last: The last version of each deleted Secret, Job and pod, if it is a later one.
         deleted_with: What was deleted with the namespace, unless a user has written it since.
-        rewritten: What users have written since the namespace or definition came back.
+        rewritten: What others have made of the deleted objects since.
+        by_controllers: The objects that only built-in controllers have changed, with the changes.
+        makers: By a Secret, ConfigMap or claim, the past objects that would make it again.
+        operator_objects: By a deleted claim, the custom object that has its controller's name now.
+        were_ready: The past objects that were ready, among the desired ones and their users.
+        deleted_too: Namespaces and CRDs that went with the target, with the command for each.
+        unreadable: The CRDs whose objects could not be read, with the error.
         closed: The namespaces whose custom objects stay out, because they were deleted since.
-        successor: The creation of another namespace of the target's name.
+        successor: The creation of another namespace in the place of the target's.
         burst: Deletions in the namespace that this undo does not cover.
         secrets: Secrets with their values, by uid and resourceVersion.
         no_secrets: Why the values of other Secrets were not found, with the remedy.
-        volumes: Each deleted claim's PersistentVolume; {} if it is gone, None if it is forbidden.
+        claims: What was found of each deleted claim's data.
+        other_copies: The data of all deleted claims near the target, whenever they were deleted.
+        is_new_namespace: The target's namespace was deleted since that time.
         storage: The present PVCs and StatefulSets of the namespaces that the undo concerns.
         unread_storage: The namespaces whose PVCs the user may not list.
-        restoring: The claims whose restore from a backup has begun, and not succeeded.
+        restoring: The claims whose restore has begun, and not succeeded.
         has_backups: The add-on `backup` is on.
         owners: By the uid in an ownerReference, the owner; only if it exists or is desired.
         removed_users: The users in desired bindings who have been removed since.
@@ -46,20 +86,31 @@ class UndoState:
     time: float
     now: float
     cause: Change | None = None
+    passed_over: list[Change] = field(default_factory=list)
+    pruned_by: Deployer | None = None
+    lost_finalizers: list[str] = field(default_factory=list)
     desired: Objects = field(default_factory=dict)
     actual: Objects = field(default_factory=dict, repr=False)
     last: Objects = field(default_factory=dict)
     deleted_with: Objects = field(default_factory=dict)
-    rewritten: set[Ref] = field(default_factory=set)
+    rewritten: dict[Ref, Rewrite] = field(default_factory=dict)
+    by_controllers: dict[Ref, list[Change]] = field(default_factory=dict)
+    makers: dict[Ref, Objects] = field(default_factory=dict)
+    operator_objects: dict[Ref, tuple[Ref, Json]] = field(default_factory=dict)
+    were_ready: Objects = field(default_factory=dict)
+    deleted_too: dict[Ref, str] = field(default_factory=dict)
+    unreadable: dict[Ref, str] = field(default_factory=dict)
     closed: list[Ref] = field(default_factory=list)
     successor: Change | None = None
     burst: list[Change] = field(default_factory=list)
-    secrets: dict[tuple[str, str], Json] = field(default_factory=dict, repr=False)
+    secrets: dict[tuple[str, str], SecretCopy] = field(default_factory=dict, repr=False)
     no_secrets: str = (
         "the history has none, and no master's files were read. Run 'wherry undo' as root on a "
         "master, with --data-dir if its 'wherry up' has that flag"
     )
-    volumes: dict[Ref, Json | None] = field(default_factory=dict)
+    claims: dict[Ref, DeletedClaim] = field(default_factory=dict)
+    other_copies: list[OtherCopy] = field(default_factory=list)
+    is_new_namespace: bool = False
     storage: Objects = field(default_factory=dict, repr=False)
     unread_storage: set[str] = field(default_factory=set)
     restoring: set[Ref] = field(default_factory=set)
@@ -74,25 +125,33 @@ class UndoStep:
 
     Attributes:
         verb: `replace` deletes the object and creates it again, for immutable fields.
+            `refill` gives an existing claim the data of a deleted one. `recreate` deletes an
+            operator's object before its claims are restored, and creates it after them.
         desired: The whole object of that time; a Secret has its values.
         actual: The present object that the plan was made for.
         owners: The ownerReferences to set, each with its owner; None leaves them.
+        finalizers: Those to add to the present object.
         managers: The `managedFields` to set, if any.
         data: Of a claim, where its data comes from.
         needs: The claims that must be back first, or this object would make empty ones.
+        displaces: A Secret's present values are saved in another Secret.
+        restarts_pods: The pods that have read a Secret's present values are deleted.
         risk: Why the step needs a consent.
         fallback: What is done instead without that consent.
         notes: For the plan.
     """
 
     ref: Ref
-    verb: Literal["create", "update", "replace"]
+    verb: Literal["create", "update", "replace", "refill", "recreate"]
     desired: Json = field(repr=False)
     actual: Json | None = field(default=None, repr=False)
     owners: tuple[tuple[Json, Ref], ...] | None = None
+    finalizers: tuple[str, ...] = ()
     managers: list[Json] | None = None
-    data: RetainedVolume | BackupSource | LostData | None = None
+    data: DataCopy | LostData | None = None
     needs: tuple[Ref, ...] = ()
+    displaces: bool = False
+    restarts_pods: bool = False
     risk: Risk | None = None
     fallback: "UndoStep | None" = None
     notes: tuple[str, ...] = ()
@@ -106,6 +165,7 @@ class UndoPlan:
         missing: What cannot come back, each with the reason.
         skipped: What is left alone on purpose, each with the reason.
         newer: The objects that were created since, and stay.
+        other_copies: The data of deleted claims that no step brings back.
         risk: Why the whole plan needs a consent.
     """
 
@@ -114,6 +174,7 @@ class UndoPlan:
     missing: dict[Ref, str] = field(default_factory=dict)
     skipped: dict[Ref, str] = field(default_factory=dict)
     newer: list[Ref] = field(default_factory=list)
+    other_copies: list[OtherCopy] = field(default_factory=list)
     risk: Risk | None = None
 
     @property
@@ -138,4 +199,9 @@ class UndoPlan:
                 withheld[step.ref] = f"it would start with an empty {claim}"
             else:
                 steps.append(step)
-        return steps, withheld
+        # A running operator must not find former data among the PVCs that it has made since.
+        for step in self.steps:
+            if step.verb == "recreate" and step.ref in withheld:
+                waiting = (each.ref for each in steps if each.ref in step.needs)
+                withheld |= dict.fromkeys(waiting, f"{step.ref} must be recreated for it")
+        return [step for step in steps if not (step.data and step.ref in withheld)], withheld

@@ -1,23 +1,21 @@
 """Reads the history and the present objects for an undo, with the caller's own rights."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
-from urllib.parse import quote, urlencode
-
-import orjson
+from typing import Final
 
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import (
     ConfigError,
     ForbiddenError,
+    InternalError,
     MethodNotAllowedError,
     NotFoundError,
-    WherryError,
 )
-from wherry.api.history import FORMER, Change, Span, parse_moment
+from wherry.api.history import Change, Span, parse_moment
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.api.volumes.backup import BACKUP_TASK
@@ -28,66 +26,32 @@ from wherry.control.explanation import Ref
 from wherry.explain.history_format import format_moment
 from wherry.explain.observe.change_history import is_deletion
 from wherry.explain.observe.deleted_objects import last_deletion
-from wherry.undo import pvc_data_source, target_change, volume_deletion
+from wherry.undo import target_change, volume_deletion
+from wherry.undo.indirect_deletions import TERMINATING_S, IndirectDeletionReader
+from wherry.undo.object_reader import ObjectReader, run_concurrently
+from wherry.undo.pvc_reader import ClaimReader
+from wherry.undo.readiness import WORKLOADS, is_user_of, was_ready
 from wherry.undo.report import deletion_burst_hint, undo_command_line
 from wherry.undo.risky_steps import BINDINGS, restricts_namespace, subject_user_name
 from wherry.undo.state_plan_types import Objects, UndoState
 from wherry.undo.user_written_fields import (
     TRANSIENT,
-    UNDONE,
+    WITH_CONTENT,
     controller_of,
     crd_kind,
+    is_being_replaced,
     is_generated,
     is_terminating,
+    lasting_finalizers,
+    may_hold_state,
     mutable_fields,
     patch_between,
+    uid_of,
 )
 
-T = TypeVar("T")
-_AT_ONCE: Final = 8
-_TERMINATING_S: Final = 120
 _BURST_SEARCH_S: Final = 3600.0
-_WITH_CONTENT: Final = (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION)
-_DEPENDENTS: Final = (k.SECRET, k.CONFIG_MAP, k.PERSISTENT_VOLUME_CLAIM)
-_CHANGING: Final = (k.SECRET, k.PERSISTENT_VOLUME_CLAIM, k.JOB, k.POD)
-"""Kinds whose last version decides: was the password replaced, is there a backup, has it run?"""
-
-
-async def run_concurrently(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
-    """Run `work` for several items at a time, until the first `WherryError`, and raise that.
-
-    Requests that are under way then may end: the outcome of a cancelled write would be unknown.
-    """
-    waiting, errors = iter(items), list[WherryError]()
-
-    async def worker() -> None:
-        for item in waiting:
-            if errors:
-                return
-            try:
-                await work(item)
-            except WherryError as error:
-                errors.append(error)
-
-    async with asyncio.TaskGroup() as group:
-        for _ in range(_AT_ONCE):
-            group.create_task(worker())
-    if errors:
-        raise errors[0]
-
-
-def rest_path(ref: Ref) -> str:
-    """Return an object's REST path."""
-    return ref.kind.path(quote(ref.namespace, safe=""), quote(ref.name, safe=""))
-
-
-async def get_object(api: RestApi, ref: Ref, time: float | None = None) -> Json | None:
-    """Return an object as it is, or as it was at `time`; None if there is none."""
-    path = rest_path(ref) if time is None else history.past_path(rest_path(ref), time)
-    with suppress(NotFoundError):
-        obj: Json = orjson.loads(await api.request("GET", path))
-        return obj
-    return None
+_CHANGING: Final = (k.SECRET, k.JOB, k.POD)
+"""Kinds whose last version decides: was the password replaced, has it run?"""
 
 
 async def read_undo_state(
@@ -110,7 +74,7 @@ async def read_undo_state(
     try:
         return await _UndoStateReader(api, target, say).read(when)
     except ForbiddenError as error:
-        if target.kind not in _WITH_CONTENT:
+        if target.kind not in WITH_CONTENT:
             raise
         raise ConfigError(
             f"undoing a {target.kind.kind} needs permission to list every kind in the whole "
@@ -121,50 +85,120 @@ async def read_undo_state(
 class _UndoStateReader:
     def __init__(self, api: RestApi, target: Ref, say: Callable[[str], None]) -> None:
         self._api, self._target, self._say = api, target, say
-        self._former = target.kind == k.NAMESPACE
-        self._kinds: dict[str, Kind] = {}
+        self._reader = ObjectReader(api, say)
         self._situation = UndoState(target=target, time=0, now=0)
+        self._indirect = IndirectDeletionReader(self._reader, self._situation)
+        self._claims = ClaimReader(self._reader, self._situation)
 
     async def read(self, when: str) -> UndoState:
         api, target, situation = self._api, self._target, self._situation
         actual = await self._get_when_settled()
-        changes = await self._list_changes(target)
+        home_changes = await self._read_namespace_changes()
+        changes = home_changes if target.kind == k.NAMESPACE else await self._reader.changes(target)
         span = await history.required_span(api)
         target_change.check_history_current(span)
         situation.now = span.now
+        self._reader.kinds[target.kind.qualified] = target.kind
+        for each in await history.served(api):
+            self._reader.kinds.setdefault(each.kind.qualified, each.kind)
+        situation.has_backups = BACKUP_TASK.qualified in self._reader.kinds
+        pruned: list[Ref] = []
         if when:
             situation.time = parse_moment(when, span.now)
         else:
-            situation.cause = await self._find_change_to_undo(changes, span)
-            situation.time = target_change.time_just_before(situation.cause)
+            cause = situation.cause = await self._find_change_to_undo(changes, span)
+            situation.time = target_change.time_just_before(cause)
+            situation.passed_over = target_change.passed_over(target, changes, cause)
+            if is_deletion(cause):
+                pruned = await self._indirect.read_prune(cause)
+                situation.burst = [e for e in situation.burst if e.time < situation.time]
         situation.desired[target] = await self._get_desired(actual)
         if actual:
             situation.actual[target] = actual
-        for each in await history.served(api):
-            self._kinds.setdefault(each.kind.qualified, each.kind)
-        if situation.cause is None or is_deletion(situation.cause):
-            if target.kind == k.NAMESPACE:
-                await self._read_namespace(changes)
-            elif target.kind == k.CUSTOM_RESOURCE_DEFINITION:
-                await self._read_custom_objects(changes, span)
-        if target.kind not in _WITH_CONTENT and target.namespace:
-            await self._read_dependents(target.namespace)
-        if target.kind == k.NETWORK_POLICY:
-            situation.actual |= await self._list(target.kind, target.namespace)
+        self._note_successor(home_changes)
+        await self._read_scope(changes, span, pruned)
         await run_concurrently(list(situation.desired), self._read_details)
+        await self._claims.read_other_copies()
         objects = (situation.desired | situation.actual).items()
         namespaces = {volume_deletion.storage_namespace(*each) for each in objects} - {""}
         await run_concurrently(sorted(namespaces), self._read_storage)
         return situation
 
+    async def _read_namespace_changes(self) -> list[Change]:
+        """Return the changes of the target's namespace, and open the past of its predecessors.
+
+        A user who may not see that the namespace is a new one does not get their objects.
+        """
+        target = self._target
+        if target.kind == k.NAMESPACE:
+            self._reader.former = "yes"
+            return await self._reader.changes(target)
+        changes: list[Change] = []
+        if target.namespace:
+            with suppress(ForbiddenError):
+                changes = await self._reader.changes(Ref(k.NAMESPACE, target.namespace))
+        if last_deletion(changes):
+            self._reader.former = "if allowed"
+        return changes
+
+    def _note_successor(self, home_changes: Sequence[Change]) -> None:
+        situation = self._situation
+        later = [each for each in home_changes if each.time > situation.time]
+        situation.is_new_namespace = last_deletion(later) is not None
+        created = (each for each in later if each.type == "ADDED" and situation.is_new_namespace)
+        strangers = (each for each in created if not each.manager.startswith(target_change.MANAGER))
+        situation.successor = next(strangers, None)
+
+    async def _read_scope(self, changes: Sequence[Change], span: Span, pruned: list[Ref]) -> None:
+        """Add the other objects that the undo concerns, and note which of them were ready."""
+        target, situation = self._target, self._situation
+        if situation.cause is None or is_deletion(situation.cause):
+            if target.kind == k.NAMESPACE:
+                await self._read_namespace(changes)
+            elif target.kind == k.CUSTOM_RESOURCE_DEFINITION:
+                await self._read_custom_objects(changes, span)
+            await self._indirect.add(pruned)
+            await self._indirect.add(await self._indirect.read_finalized([target, *pruned]))
+        namespaces = {ref.namespace for ref in situation.desired if ref.namespace}
+        if target.kind == k.NAMESPACE:
+            namespaces.discard(target.name)
+        elif target.kind not in k.KINDS and not target.namespace:
+            namespaces.add("")
+        for namespace in sorted(namespaces):
+            await self._indirect.read_dependents(namespace)
+        if target.kind == k.NETWORK_POLICY:
+            situation.actual |= await self._reader.objects(target.kind, target.namespace)
+        past = situation.desired | await self._read_workloads()
+        past[target] = await self._reader.get(target, situation.time) or past[target]
+        for ref, obj in past.items():
+            # Pods and ReplicaSets come back under other names.
+            has_own_name = ref.kind in WORKLOADS or not is_generated(ref, obj)
+            if has_own_name and was_ready(ref.kind, obj):
+                situation.were_ready[ref] = obj
+
+    async def _read_workloads(self) -> Objects:
+        """Return the past workloads that the target has made, or that still use a desired object."""
+        situation, namespace, found = self._situation, self._target.namespace, Objects()
+        for kind in WORKLOADS if namespace else ():
+            with suppress(ForbiddenError):
+                listed = await self._reader.objects(kind, namespace, situation.time)
+                for ref, obj in listed.items():
+                    is_made = self._target in await self._indirect.makers(ref, obj)
+                    uses = any(is_user_of(ref, obj, each) for each in situation.desired)
+                    if is_made or (uses and await self._reader.get(ref)):
+                        found[ref] = obj
+        return found
+
     async def _read_storage(self, namespace: str) -> None:
         situation = self._situation
         try:
-            situation.storage.update(await self._list(k.PERSISTENT_VOLUME_CLAIM, namespace))
+            situation.storage.update(
+                await self._reader.objects(k.PERSISTENT_VOLUME_CLAIM, namespace)
+            )
         except ForbiddenError:
             situation.unread_storage.add(namespace)
         with suppress(ForbiddenError):
-            situation.storage.update(await self._list(k.STATEFUL_SET, namespace))
+            situation.storage.update(await self._reader.objects(k.STATEFUL_SET, namespace))
 
     async def _get_when_settled(self) -> Json | None:
         """Return the target; wait until a namespace or definition that is being deleted is gone."""
@@ -172,13 +206,15 @@ class _UndoStateReader:
         if target.namespace and target.kind.namespaced:
             with suppress(ForbiddenError):
                 home = Ref(k.NAMESPACE, target.namespace)
-                if (found := await get_object(self._api, home)) is None or is_terminating(found):
+                if (found := await self._reader.get(home)) is None or is_terminating(found):
                     raise ConfigError(
                         f"there is no {home}. If it was deleted: {undo_command_line(home)}"
                     )
         waited_s = 0
-        while (actual := await get_object(self._api, target)) and is_terminating(actual):
-            if target.kind not in _WITH_CONTENT or waited_s == _TERMINATING_S:
+        while (actual := await self._reader.get(target)) and is_terminating(actual):
+            if is_being_replaced(actual):
+                break
+            if target.kind not in WITH_CONTENT or waited_s == TERMINATING_S:
                 raise ConfigError(_terminating_message(target, actual))
             if not waited_s:
                 self._say(f"waiting until the deletion of {target} has finished")
@@ -194,8 +230,8 @@ class _UndoStateReader:
             end = target_change.time_just_before(cause) if cause and is_deleted else span.now
             begin = end - (5 * target_change.BURST_S if is_deleted else _BURST_SEARCH_S)
             namespace = "" if is_deleted else target.name  # a former one's list is closed
-            found = history.all_changes(self._api, namespace, since=max(begin, 0), until=end)
-            burst = target_change.last_deletion_burst([each async for each in found], target.name)
+            found = await self._reader.timeline(namespace, begin, end)
+            burst = target_change.last_deletion_burst(found, target.name)
             if burst and (not is_deleted or end - burst[-1].time < target_change.BURST_S):
                 situation.burst = burst
         if cause is not None:
@@ -216,7 +252,7 @@ class _UndoStateReader:
 
     async def _get_desired(self, actual: Json | None) -> Json:
         target, cause, time = self._target, self._situation.cause, self._situation.time
-        then = await get_object(self._api, target, time)
+        then = await self._reader.get(target, time)
         if then is None or (is_terminating(then) and target.kind != k.PERSISTENT_VOLUME_CLAIM):
             state = "was being deleted" if then else "did not exist"
             where = f" -n {target.namespace}" if target.namespace else ""
@@ -224,19 +260,27 @@ class _UndoStateReader:
                 f"{target} {state} at {format_moment(time, None)}: choose a time from "
                 f"'wherry history {target}{where}'"
             )
-        if is_generated(target, then):
+        is_lost = actual is None or uid_of(actual) != uid_of(then)
+        if is_generated(target, then) and not (is_lost and may_hold_state(target, then)):
             owner = controller_of(then)
             maker = f"{owner['kind'].lower()}/{owner['name']}" if owner else "a controller"
             raise ConfigError(f"{maker} manages {target}, so undo the change there")
         if target.kind == k.PERSISTENT_VOLUME and not actual:
             # Its owner may have saved the data by setting Retain while it was being deleted.
-            last = target_change.object_of_change((await self._list_changes(target))[-1])["spec"]
+            last = target_change.object_of_change((await self._reader.changes(target))[-1])["spec"]
             if last.get("persistentVolumeReclaimPolicy") == "Retain":
                 then["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
-        if not cause or not actual or is_deletion(cause) or target.kind == k.SECRET:
+        if not cause or not actual or is_deletion(cause):
+            return then
+        present = lasting_finalizers(actual)
+        left = lasting_finalizers(target_change.object_of_change(cause))
+        self._situation.lost_finalizers = [
+            each for each in lasting_finalizers(then) if each not in (*present, *left)
+        ]
+        if target.kind == k.SECRET:
             return then
         # Only that change is taken back: what controllers have written since, stays.
-        after = await get_object(self._api, target, cause.time) or actual
+        after = await self._reader.get(target, cause.time) or actual
         back = patch_between(mutable_fields(target.kind, after), mutable_fields(target.kind, then))
         kept = {
             name: then["metadata"].get(name, []) for name in ("managedFields", "ownerReferences")
@@ -246,29 +290,49 @@ class _UndoStateReader:
 
     async def _read_namespace(self, changes: Sequence[Change]) -> None:
         situation, name = self._situation, self._target.name
-        definitions = await self._list(k.CUSTOM_RESOURCE_DEFINITION, "", situation.time)
+        definitions = await self._reader.objects(k.CUSTOM_RESOURCE_DEFINITION, "", situation.time)
         deleted = {
-            crd_kind(crd): ref for ref, crd in definitions.items() if ref.name not in self._kinds
+            crd_kind(crd): ref
+            for ref, crd in definitions.items()
+            if ref.name not in self._reader.kinds
         }
-        self._kinds |= {kind.qualified: kind for kind in deleted}
-        kinds = [e for e in self._kinds.values() if e.namespaced and e.qualified not in TRANSIENT]
+        self._reader.kinds |= {kind.qualified: kind for kind in deleted}
+        kinds = [
+            e for e in self._reader.kinds.values() if e.namespaced and e.qualified not in TRANSIENT
+        ]
 
         async def read_kind(kind: Kind) -> None:
             with suppress(NotFoundError, MethodNotAllowedError):  # the history does not record it
-                found = await self._list(kind, name, situation.time)
-                situation.desired.update(found)
+                found = await self._reader.objects(kind, name, situation.time)
                 if kind not in deleted:
-                    situation.actual.update(await self._list(kind, name))
+                    situation.actual.update(await self._reader.objects(kind, name))
                 elif found:
                     situation.desired[deleted[kind]] = definitions[deleted[kind]]
+                situation.desired.update(found)
 
-        await run_concurrently(kinds, read_kind)
+        stored = {ref.name: (ref, crd_kind(crd)) for ref, crd in definitions.items()}
+
+        async def read_any_version(kind: Kind) -> None:
+            """A conversion webhook may be down, and the stored version needs none."""
+            if kind.qualified not in stored:
+                return await read_kind(kind)
+            definition, fallback = stored[kind.qualified]
+            for version in dict.fromkeys((kind, fallback)):
+                try:
+                    await read_kind(version)
+                except InternalError as error:
+                    situation.unreadable[definition] = str(error)
+                else:
+                    situation.unreadable.pop(definition, None)
+                    self._reader.kinds[kind.qualified] = version
+                    break
+            return None
+
+        await run_concurrently(kinds, read_any_version)
         later = [each for each in changes if each.time > situation.time]
         if (deletion := last_deletion(later)) is None:
             return
         created = [each for each in later if each.type == "ADDED"]
-        strangers = (each for each in created if not each.manager.startswith(target_change.MANAGER))
-        situation.successor = next(strangers, None)
         await self._read_rewritten_objects(
             name, [each for each in created if each.time > deletion.time]
         )
@@ -282,10 +346,10 @@ class _UndoStateReader:
 
         async def read_kind(kind: Kind) -> None:
             if restricts_namespace(Ref(kind, "")) or kind in (k.ROLE, k.ROLE_BINDING, k.SECRET):
-                found.update(await self._list(kind, target.name, time))
+                found.update(await self._reader.objects(kind, target.name, time))
 
         if situation.cause is None:
-            found[target] = await get_object(self._api, target, time) or situation.desired[target]
+            found[target] = await self._reader.get(target, time) or situation.desired[target]
             await run_concurrently(kinds, read_kind)
         for ref, obj in found.items():
             if ref not in situation.rewritten and not is_terminating(obj):
@@ -294,37 +358,30 @@ class _UndoStateReader:
                     situation.desired.setdefault(ref, obj)
         # The Namespace itself is not in its own list of changes.
         if actual := situation.actual.get(target):
-            changes = await self._list_changes(target)
+            changes = await self._reader.changes(target)
             own = [each for each in changes if each.uid == actual["metadata"]["uid"]]
             if any(each.type == "MODIFIED" and target_change.is_by_user(each) for each in own):
                 situation.deleted_with.pop(target, None)
 
     async def _read_custom_objects(self, changes: Sequence[Change], span: Span) -> None:
         situation, target = self._situation, self._target
-        kind = self._kinds.get(target.name) or crd_kind(situation.desired[target])
+        kind = self._reader.kinds.get(target.name) or crd_kind(situation.desired[target])
         for namespace, begins in span.trimmed.items():
             if kind.namespaced and begins > situation.time:
                 raise ConfigError(
                     f"the history of namespace {namespace} begins at {format_moment(begins, None)}, "
                     "so its objects of that time are unknown. Another master may have them"
                 )
-        found = await self._list(kind, "", situation.time)
-        if target.name in self._kinds:
-            situation.actual |= await self._list(kind, "")
-        self._kinds[target.name] = kind
+        found = await self._reader.objects(kind, "", situation.time)
+        if target.name in self._reader.kinds:
+            situation.actual |= await self._reader.objects(kind, "")
+        self._reader.kinds[target.name] = kind
         situation.desired |= found
         for namespace in sorted({ref.namespace for ref in found} - {""}):
-            home = Ref(k.NAMESPACE, namespace)
-            then, now = (
-                await get_object(self._api, home, situation.time),
-                await get_object(self._api, home),
-            )
-            if then and now and then["metadata"]["uid"] == now["metadata"]["uid"]:
-                await self._read_dependents(namespace)
-            else:  # its next owner must not get them
+            if not await self._indirect.is_same_namespace(namespace):  # it has another owner
                 for ref in (each for each in found if each.namespace == namespace):
                     del situation.desired[ref]
-                situation.closed.append(home)
+                situation.closed.append(Ref(k.NAMESPACE, namespace))
         await self._read_rewritten_objects(
             "", [each for each in changes if each.time > situation.time and each.type == "ADDED"]
         )
@@ -332,44 +389,24 @@ class _UndoStateReader:
     async def _read_rewritten_objects(self, namespace: str, creations: Sequence[Change]) -> None:
         if not creations:
             return
-        since = creations[-1].time + 1e-6
-        async for change in history.all_changes(self._api, namespace, since=since):
-            group = change.api_version.rpartition("/")[0]
-            kind = self._kinds.get(f"{change.resource}.{group}" if group else change.resource)
-            is_removal = change.type == "DELETED" and change.manager != target_change.MANAGER
-            if kind and (is_removal or target_change.is_by_user(change)):
-                self._situation.rewritten.add(Ref(kind, change.name, change.namespace))
-        self._situation.rewritten.discard(self._target)
-
-    async def _read_dependents(self, namespace: str) -> None:
-        """Add the Secrets, ConfigMaps and claims that have gone with the desired objects."""
-        situation = self._situation
-        owners = {r: obj for r, obj in situation.desired.items() if r.namespace == namespace}
-        for kind in _DEPENDENTS:
-            with suppress(ForbiddenError):
-                then = await self._list(kind, namespace, situation.time)
-                for ref, obj in then.items():
-                    if not any(
-                        pvc_data_source.would_recreate_claim(*owner, ref, obj)
-                        for owner in owners.items()
-                    ):
-                        continue
-                    actual = await get_object(self._api, ref)
-                    if actual is None or actual["metadata"]["uid"] != obj["metadata"]["uid"]:
-                        situation.desired[ref] = obj
-                        situation.actual |= {ref: actual} if actual else {}
+        by_object = defaultdict[Ref, list[Change]](list)
+        for change in await self._reader.timeline(namespace, creations[-1].time + 1e-6):
+            if (ref := self._reader.changed_ref(change)) and ref != self._target:
+                by_object[ref].append(change)
+        for ref, changes in by_object.items():
+            if verb := target_change.rewritten_how(changes):
+                self._situation.rewritten[ref] = verb
 
     async def _read_details(self, ref: Ref) -> None:
         situation = self._situation
         desired, actual = situation.desired[ref], situation.actual.get(ref)
-        if is_generated(ref, desired):
+        if is_generated(ref, desired) and ref != self._target:
             return
         if actual and ref != self._target and await self._is_changed_by_controllers(ref, actual):
             situation.desired[ref] = actual
             return
-        is_claim = ref.kind == k.PERSISTENT_VOLUME_CLAIM
-        if ref.kind in _CHANGING and (is_claim or not (actual or self._is_last_version(ref))):
-            changes = await self._list_changes(ref, since=situation.time)
+        if ref.kind in _CHANGING and not (actual or self._is_last_version(ref)):
+            changes = await self._reader.changes(ref, since=situation.time)
             own = [each for each in changes if each.uid == desired["metadata"]["uid"]]
             if ref.kind == k.SECRET:
                 own = [each for each in changes if not is_deletion(each)]
@@ -379,7 +416,7 @@ class _UndoStateReader:
                 ]
             if own:
                 situation.last[ref] = target_change.object_of_change(own[-1])
-        if is_claim:
+        if ref.kind == k.PERSISTENT_VOLUME_CLAIM:
             await self._read_claim(ref)
         for reference in desired["metadata"].get("ownerReferences", ()):
             await self._read_owner(ref, reference)
@@ -398,46 +435,35 @@ class _UndoStateReader:
             actual
         ):
             return False
-        later = (each for each in await self._list_changes(ref, since=time) if each.time > time)
-        return not any(
-            target_change.is_by_user(e) or e.manager == target_change.MANAGER for e in later
-        )
+        later = [each for each in await self._reader.changes(ref, since=time) if each.time > time]
+        if any(target_change.is_by_user(e) or e.manager == target_change.MANAGER for e in later):
+            return False
+        self._situation.by_controllers[ref] = [e for e in later if e.subresource != "status"]
+        return True
 
     def _is_last_version(self, ref: Ref) -> bool:
         """Tell whether the desired version is known to be the last, which saves a request."""
         return bool(self._situation.cause) and ref in self._situation.deleted_with
 
     async def _read_claim(self, ref: Ref) -> None:
-        situation = self._situation
-        situation.has_backups = BACKUP_TASK.qualified in self._kinds
-        claim, actual = situation.last.get(ref, situation.desired[ref]), situation.actual.get(ref)
-        is_gone = actual is None or actual["metadata"]["uid"] != claim["metadata"]["uid"]
-        if is_gone and (name := claim["spec"].get("volumeName")):
-            try:
-                situation.volumes[ref] = (
-                    await get_object(self._api, Ref(k.PERSISTENT_VOLUME, name)) or {}
-                )
-            except ForbiddenError:
-                situation.volumes[ref] = None
-        if actual and UNDONE not in actual["metadata"].get("annotations", {}):
-            with suppress(ForbiddenError):
-                if await get_object(
-                    self._api,
-                    Ref(BACKUP_TASK, pvc_data_source.restore_task_name(claim), ref.namespace),
-                ):
-                    situation.restoring.add(ref)
+        situation, desired = self._situation, self._situation.desired[ref]
+        situation.makers[ref] = await self._indirect.makers(ref, desired)
+        await self._claims.read(ref)
+        reference = controller_of(desired)
+        owner = self._reader.owner_ref(ref, reference) if reference else None
+        if reference and owner and owner.kind not in k.KINDS:
+            with suppress(ForbiddenError, InternalError):
+                if (now := await self._reader.get(owner)) and uid_of(now) != reference["uid"]:
+                    situation.operator_objects[ref] = owner, now
 
     async def _read_owner(self, ref: Ref, reference: Json) -> None:
-        situation = self._situation
-        address = reference["apiVersion"].rpartition("/")[0], reference["kind"]
-        kind = next((e for e in self._kinds.values() if (e.group, e.kind) == address), None)
-        if kind is None or reference["uid"] in situation.owners:
+        situation, owner = self._situation, self._reader.owner_ref(ref, reference)
+        if owner is None or reference["uid"] in situation.owners:
             return
-        owner = Ref(kind, reference["name"], ref.namespace if kind.namespaced else "")
         returns = owner in situation.desired and not is_generated(owner, situation.desired[owner])
-        with suppress(ForbiddenError):
-            found = situation.actual.get(owner) if returns else await get_object(self._api, owner)
-            if found and is_terminating(found):
+        with suppress(ForbiddenError, InternalError):
+            found = situation.actual.get(owner) if returns else await self._reader.get(owner)
+            if found and is_terminating(found) and not is_being_replaced(found):
                 return  # the garbage collector would delete the object with it
             if returns or found:
                 situation.owners[reference["uid"]] = owner
@@ -446,44 +472,11 @@ class _UndoStateReader:
         """Note a user as removed, unless the account of that time is known to exist still."""
         account = Ref(k.SERVICE_ACCOUNT, name, fence.USERS)
         with suppress(ForbiddenError):
-            now = await get_object(self._api, account)
-            then = await get_object(self._api, account, self._situation.time)
+            now = await self._reader.get(account)
+            then = await self._reader.get(account, self._situation.time)
             if now and then and now["metadata"]["uid"] == then["metadata"]["uid"]:
                 return
         self._situation.removed_users.add(name)
-
-    async def _list_changes(self, ref: Ref, since: float = 0.0) -> list[Change]:
-        found, token = list[Change](), ""
-        while True:
-            page = await history.changes(
-                self._api,
-                ref.kind,
-                ref.name,
-                ref.namespace,
-                since=since,
-                until=self._situation.now,
-                continue_token=token,
-                former=self._former,
-            )
-            found += page.items
-            if not (token := page.continue_token):
-                return found
-
-    async def _list(self, kind: Kind, namespace: str, time: float | None = None) -> Objects:
-        """List the present objects, or those of `time`."""
-        path = kind.path(quote(namespace, safe=""))
-        query = {"limit": "500"}
-        if time is not None:
-            path, query = history.past_path(path, time), {FORMER: str(self._former)}
-        found: Objects = {}
-        while True:
-            page = orjson.loads(await self._api.request("GET", f"{path}?{urlencode(query)}"))
-            for obj in page.get("items") or ():
-                ref = Ref(kind, obj["metadata"]["name"], obj["metadata"].get("namespace", ""))
-                found[ref] = {"apiVersion": kind.api_version, "kind": kind.kind} | obj
-            if not (token := page["metadata"].get("continue")):
-                return found
-            query["continue"] = token
 
 
 def _terminating_message(target: Ref, actual: Json) -> str:

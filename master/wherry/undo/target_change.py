@@ -10,8 +10,9 @@ chooses the same change as the first, and completes it:
 Writes with `--to` have another manager. They count as a user's change, which can be taken back.
 """
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Collection, Iterable, Sequence
+from itertools import dropwhile, pairwise
+from typing import Final, Literal
 
 import orjson
 
@@ -25,7 +26,7 @@ from wherry.explain.history_format import format_moment
 from wherry.explain.observe.built_in_users import is_built_in
 from wherry.explain.observe.change_history import is_deletion
 from wherry.explain.observe.deleted_objects import last_deletion
-from wherry.undo.user_written_fields import mutable_fields
+from wherry.undo.user_written_fields import lasting_finalizers, mutable_fields
 
 MANAGER: Final = "wherry-undo"
 MANAGER_WITH_TIME: Final = "wherry-undo-to"
@@ -33,6 +34,10 @@ BURST_S: Final = 60.0
 """Deletions that are no further apart count as one mistake."""
 _DEPLOYERS: Final = ("deploy", "helm")
 """The field managers of the manifests directory and the add-on `helm`, which write for a user."""
+_BY_HAND: Final = ("kubectl", "wherry", "k9s")
+_WITH_DATA: Final = (k.SECRET.kind, k.PERSISTENT_VOLUME_CLAIM.kind)
+_OF_A_REPLACEMENT: Final = ("metadata.ownerReferences", "metadata.finalizers", "metadata.deletion")
+Rewrite = Literal["created", "changed", "deleted"]
 
 
 def time_just_before(change: Change) -> float:
@@ -59,15 +64,42 @@ def change_to_undo(ref: Ref, changes: Sequence[Change]) -> Change | None:
 
     A creation is not taken back: if it follows a deletion, the deleted object returns in its place.
     """
+    operators = _operators(changes)
+    begun_by = {e.uid: e.manager for e in reversed(changes) if begins_deletion(e)}
     for index in reversed(range(len(changes))):
         change = changes[index]
         if change.manager == MANAGER or change.type == "ADDED":
             continue
         if is_deletion(change):
-            return last_deletion(changes[: index + 1])
-        if index and is_by_user(change) and _has_effect(ref, changes[index - 1], change):
-            return change
+            if begun_by.get(change.uid) != MANAGER:
+                return last_deletion(changes[: index + 1])
+        elif index and is_by_user(change) and not _is_bookkeeping(change, operators):
+            before = changes[index - 1]
+            if _has_effect(ref, before, change) or removed_finalizers(before, change):
+                return change
     return None
+
+
+def _operators(changes: Sequence[Change]) -> set[tuple[str, str]]:
+    """Return user and field manager of the programs that look after an object.
+
+    They write its status, add a finalizer, or have created it for an owner.
+    """
+    found = [e for e in changes if e.subresource == "status" or (e.type == "ADDED" and e.owner)]
+    for before, change in pairwise(changes):
+        if "metadata.finalizers" in change.fields and removed_finalizers(change, before):
+            found.append(change)
+    deployers = {(e.user, e.manager) for e in changes if e.type == "ADDED" and not e.owner}
+    return {(e.user, e.manager) for e in found if not e.manager.startswith(_BY_HAND)} - deployers
+
+
+def _is_bookkeeping(change: Change, operators: Collection[tuple[str, str]]) -> bool:
+    """Tell whether an operator has only noted something in an object's metadata."""
+    if change.kind == k.SECRET.kind or not change.fields:  # its values may have changed too
+        return False
+    if not all(each.startswith(("metadata.", "status")) for each in change.fields):
+        return False
+    return (change.user, change.manager) in operators or change.manager == "kopf"
 
 
 def _has_effect(ref: Ref, before: Change, change: Change) -> bool:
@@ -78,14 +110,90 @@ def _has_effect(ref: Ref, before: Change, change: Change) -> bool:
     )
 
 
+def removed_finalizers(before: Change, change: Change) -> list[str]:
+    """Return the finalizers that an object had after `before`, and lacks after `change`."""
+    left = lasting_finalizers(object_of_change(change))
+    return [each for each in lasting_finalizers(object_of_change(before)) if each not in left]
+
+
+def passed_over(ref: Ref, changes: Sequence[Change], cause: Change) -> list[Change]:
+    """Return the changes by controllers and operators that follow the one which is taken back."""
+    return [
+        change
+        for before, change in pairwise(changes)
+        if change.time > cause.time and change.type == "MODIFIED" and change.manager != MANAGER
+        if not is_deletion(change) and _has_effect(ref, before, change)
+    ]
+
+
+def rewritten_how(changes: Iterable[Change]) -> Rewrite | None:
+    """Tell from an object's changes since its deletion what others have made of it.
+
+    `created` means that git, an operator or a person was there before any undo.
+    """
+    state: Rewrite | Literal["restored"] | None = None
+    for change in dropwhile(lambda each: each.type != "ADDED", changes):
+        if change.manager == MANAGER:
+            if change.type == "DELETED":
+                state = None
+            elif not change.fields or not all(
+                each.startswith(_OF_A_REPLACEMENT) for each in change.fields
+            ):
+                state = "restored"
+        elif change.type == "ADDED" and state is None:
+            state = "created" if is_by_user(change) else None
+        elif change.type == "DELETED":
+            state = None if state == "created" and change.kind in _WITH_DATA else "deleted"
+        elif is_by_user(change) and state != "created" and not begins_deletion(change):
+            state = "changed"
+    return None if state == "restored" else state
+
+
+def begins_deletion(change: Change) -> bool:
+    """Tell whether a change deletes an object, or marks it for deletion; it needs no object."""
+    return change.type == "DELETED" or "metadata.deletionTimestamp" in change.fields
+
+
+def may_be_prune(change: Change) -> bool:
+    """Tell whether a program that is not Wherry's own has made a change."""
+    return is_by_user(change) and not change.manager.startswith(_BY_HAND)
+
+
+def deletions_around(deletion: Change, changes: Sequence[Change]) -> list[Change]:
+    """Return the requests in a list of all changes by which users began other deletions.
+
+    An object that was created again before `deletion` was replaced on purpose, and is left out.
+    """
+    first: dict[tuple[str, str, str], Change] = {}
+    for change in changes:
+        key = change.kind, change.namespace, change.name
+        if change.type == "ADDED" and change.time < deletion.time:
+            first.pop(key, None)
+        elif begins_deletion(change):
+            first.setdefault(key, change)
+    found = (each for each in first.values() if each.uid != deletion.uid and is_by_user(each))
+    return sorted(found, key=lambda each: each.time)
+
+
+def burst_around(deletion: Change, others: Sequence[Change]) -> list[Change]:
+    """Return `deletion` among those of `others` that no pause of `BURST_S` separates from it."""
+    burst: list[Change] = []
+    for change in sorted([deletion, *others], key=lambda each: each.time):
+        if burst and change.time - burst[-1].time > BURST_S:
+            if change.time > deletion.time:
+                break
+            burst = []
+        burst.append(change)
+    return burst
+
+
 def last_deletion_burst(changes: Sequence[Change], namespace: str) -> list[Change]:
     """Return the last run of deletions by one user in a namespace, from a list of all changes."""
     burst: list[Change] = []
     for change in reversed(changes):
-        deletes = change.type == "DELETED" or "metadata.deletionTimestamp" in change.fields
         if change.namespace != namespace or change.owner or change.kind == "Event":
             continue
-        if deletes and is_by_user(change):
+        if begins_deletion(change) and is_by_user(change):
             if burst and (change.user != burst[0].user or burst[0].time - change.time > BURST_S):
                 break
             burst.insert(0, change)

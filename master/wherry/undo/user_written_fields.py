@@ -4,6 +4,7 @@ import re
 from typing import Final
 
 import orjson
+from wherry.api.volumes.kept import DISPLACED
 
 from wherry.api import Json
 from wherry.api import kinds as k
@@ -14,7 +15,12 @@ from wherry.control.explanation import Ref
 UNDONE: Final = "wherry.io/undone-uid"
 """On a claim that was brought back: the uid of the deleted claim."""
 UNDONE_BACKUP: Final = "wherry.io/undone-backup"
-"""On a claim that was filled from a backup: `UID TIME` of that backup."""
+"""On a claim that got its data back: `UID TIME` of the newest backup of that data."""
+RESTART_PODS: Final = "wherry.io/undone-values"
+"""On a Secret that got other values, until the pods that had read it are restarted."""
+REPLACING: Final = "wherry.io/undo"
+"""The finalizer that keeps an operator's deleted object from being created before its PVCs."""
+WITH_CONTENT: Final = (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION)
 TOKEN: Final = "kubernetes.io/service-account-token"  # noqa: S105  # a type of Secret
 TRANSIENT: Final = frozenset(
     kind.qualified
@@ -30,12 +36,44 @@ _OF_CONTROLLERS: Final = re.compile(
     r"|volume(\.beta)?\.kubernetes\.io/(selected-node|storage-provisioner|storage-resizer)"
 )
 _JOB_LABELS: Final = ("controller-uid", "batch.kubernetes.io/controller-uid")
-_OF_A_DELETION: Final = ("orphan", "foregroundDeletion", "batch.kubernetes.io/job-tracking")
+_OF_A_DELETION: Final = (
+    "orphan",
+    "foregroundDeletion",
+    "batch.kubernetes.io/job-tracking",
+    REPLACING,
+)
 
 
 def is_terminating(obj: Json) -> bool:
     """Tell whether an object's deletion has begun."""
     return "deletionTimestamp" in obj["metadata"]
+
+
+def is_being_replaced(obj: Json) -> bool:
+    """Tell whether an interrupted undo has begun to replace an operator's object or a PVC."""
+    meta = obj["metadata"]
+    is_displaced = is_terminating(obj) and DISPLACED in meta.get("annotations", {})
+    return REPLACING in meta.get("finalizers", ()) or (
+        is_displaced and obj["kind"] == k.PERSISTENT_VOLUME_CLAIM.kind
+    )
+
+
+def uid_of(obj: Json) -> str:
+    return str(obj["metadata"]["uid"])
+
+
+def annotations_of(obj: Json) -> dict[str, str]:
+    return dict(obj["metadata"].get("annotations", {}))
+
+
+def lasting_finalizers(obj: Json) -> list[str]:
+    """Return an object's finalizers, without those that only steer its deletion."""
+    return [each for each in obj["metadata"].get("finalizers", ()) if each not in _OF_A_DELETION]
+
+
+def operator_finalizers(obj: Json) -> list[str]:
+    """Return the finalizers whose controllers may delete other objects."""
+    return [each for each in lasting_finalizers(obj) if not each.startswith("kubernetes.io/")]
 
 
 def controller_of(obj: Json) -> Json | None:
@@ -55,13 +93,20 @@ def crd_kind(crd: Json) -> Kind:
 def is_generated(ref: Ref, obj: Json) -> bool:
     """Tell whether a controller makes the object again, with the same content.
 
-    An operator would make its Secrets and claims again too, but with new passwords and no data.
+    An operator would make its Secrets and claims again too, but with new passwords and no data,
+    and a namespace or a definition without its objects.
     """
     if owner := controller_of(obj):
-        return owner["kind"] == "Pod" or ref.kind not in (k.SECRET, k.PERSISTENT_VOLUME_CLAIM)
+        has_content = ref.kind in (k.SECRET, k.PERSISTENT_VOLUME_CLAIM, *WITH_CONTENT)
+        return owner["kind"] == "Pod" or not has_content
     if ref.kind == k.ENDPOINTS:
         return "endpoints.kubernetes.io/managed-by" in obj["metadata"].get("labels", {})
     return (ref.kind, ref.name) == (k.CONFIG_MAP, "kube-root-ca.crt")
+
+
+def may_hold_state(ref: Ref, obj: Json) -> bool:
+    """Tell whether a generated object may have content that its controller cannot make again."""
+    return bool(controller_of(obj)) and (ref.kind == k.CONFIG_MAP or ref.kind not in k.KINDS)
 
 
 def has_finished(kind: Kind, obj: Json) -> bool:
@@ -88,7 +133,7 @@ def creation_manifest(kind: Kind, obj: Json) -> Json:
         "namespace": old.get("namespace"),
         "labels": old.get("labels"),
         "annotations": notes,
-        "finalizers": [each for each in old.get("finalizers", ()) if each not in _OF_A_DELETION],
+        "finalizers": lasting_finalizers(obj),
     }
     _drop_assigned_fields(kind, body)
     body["metadata"] = {name: value for name, value in meta.items() if value}

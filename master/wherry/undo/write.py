@@ -5,11 +5,9 @@ names the resourceVersion that was read, and is repeated after a conflict only i
 status or controllers' annotations have changed.
 """
 
-import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from itertools import groupby
 from typing import Final
 from urllib.parse import quote
@@ -24,36 +22,31 @@ from wherry.api.errors import (
     ConflictError,
     ForbiddenError,
     InvalidError,
-    NotFoundError,
     StatusError,
-    UnavailableError,
-    WherryError,
 )
-from wherry.api.exchange import PatchType
 from wherry.api.objects import fence
-from wherry.api.times import format_time
-from wherry.api.volumes import backup
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.undo import pvc_data_source, target_change
-from wherry.undo.plan import lost_cluster_ip, write_stage
-from wherry.undo.pvc_restore import ClaimRestore
+from wherry.undo import target_change
+from wherry.undo.displacement import Displacer, describe_held_object
+from wherry.undo.object_reader import get_object, rest_path, run_concurrently
+from wherry.undo.plan import is_written_by_undo, lost_cluster_ip, write_stage
+from wherry.undo.pvc_data_source import DataCopy
+from wherry.undo.pvc_writer import ClaimWriter
+from wherry.undo.request_sender import MEANWHILE, RequestSender
 from wherry.undo.risky_steps import BINDINGS, restricts_namespace
-from wherry.undo.state_plan_types import UndoPlan, UndoStep
-from wherry.undo.state_reader import get_object, rest_path, run_concurrently
+from wherry.undo.state_plan_types import Objects, UndoPlan, UndoState, UndoStep
 from wherry.undo.user_written_fields import (
-    UNDONE,
-    UNDONE_BACKUP,
+    RESTART_PODS,
+    controller_of,
     creation_manifest,
     is_terminating,
     mutable_fields,
     patch_between,
+    uid_of,
 )
 from wherry.undo.volume_deletion import owned_claims
 
-_PATIENCE_S: Final = 45.0
-"""Passing refusals are tried again until nothing has succeeded for this long."""
-_PAUSE_S: Final = 0.2
 _REPLACEABLE: Final = (
     *BINDINGS,
     *(k.CONFIG_MAP, k.SECRET, k.SERVICE, k.DEPLOYMENT, k.DAEMON_SET),
@@ -65,7 +58,6 @@ _MADE_WITH_NAMESPACE: Final = (
     (k.RESOURCE_QUOTA, fence.LIMITS),
     (k.LIMIT_RANGE, fence.LIMITS),
 )
-_MEANWHILE: Final = "somebody has changed it since the plan was made, and that change is kept"
 
 
 class PlanWriter:
@@ -78,11 +70,10 @@ class PlanWriter:
 
     def __init__(self, api: RestApi, plan: UndoPlan, say: Callable[[str], None]) -> None:
         self._api, self._plan, self._say = api, plan, say
-        self._manager = (
-            target_change.MANAGER if plan.situation.cause else target_change.MANAGER_WITH_TIME
-        )
-        self._failing_since: float | None = None
-        self._is_dry = False
+        self._sender = RequestSender(api, field_manager(plan.situation))
+        self._displacer = Displacer(self._sender, plan.situation, say)
+        self._claims = ClaimWriter(self._sender, self._displacer, plan.situation, say)
+        self._unowned: list[UndoStep] = []
         self.done: dict[Ref, Json] = {}
         self.failed: dict[Ref, str] = {}
 
@@ -97,23 +88,30 @@ class PlanWriter:
         async def check_step(step: UndoStep) -> None:
             try:
                 checked[step.ref] = await self._dry_run_step(step)
-            except StatusError as error:
+            except (StatusError, ConfigError) as error:
                 checked[step.ref] = None
                 plan.missing[step.ref] = str(error)
 
-        self._is_dry = True
+        self._sender.is_dry = True
         try:
             tried = (s for s in plan.steps if s.actual or s.ref == plan.situation.target)
             await run_concurrently(tried, check_step)
         finally:
-            self._is_dry = False
+            self._sender.is_dry = False
         reason = plan.missing.get(plan.situation.target)
         if reason and not checked.get(plan.situation.target):
             raise ConfigError(f"{plan.situation.target} cannot be restored: {reason}")
+        for step in plan.steps:
+            if step.verb == "recreate" and checked[step.ref] is None:
+                checked |= dict.fromkeys(step.needs)
+                plan.missing |= dict.fromkeys(step.needs, f"{step.ref} must be recreated for it")
         plan.steps = [kept for step in plan.steps if (kept := checked.get(step.ref, step))]
 
     async def _dry_run_step(self, step: UndoStep) -> UndoStep | None:
         kind = step.ref.kind
+        if step.verb in ("refill", "recreate"):
+            await self._displacer.check(step)
+            return step
         if step.actual is None:
             await self._post(step.ref, creation_manifest(kind, step.desired))
             return step
@@ -136,7 +134,7 @@ class PlanWriter:
             return await self._dry_run_replacement(step, step.actual)
         before = mutable_fields(kind, step.actual)
         has_no_effect = mutable_fields(kind, result) == before != mutable_fields(kind, step.desired)
-        return None if has_no_effect and not step.data else step
+        return None if has_no_effect and not step.finalizers else step
 
     async def _dry_run_replacement(self, step: UndoStep, actual: Json) -> UndoStep:
         if claim := next(iter(owned_claims(self._plan.situation, step.ref, actual)), None):
@@ -161,20 +159,84 @@ class PlanWriter:
         Raises:
             UnavailableError: the API server does not answer.
         """
+        stale_pods = Objects()
         for _, group in groupby(steps, key=lambda step: write_stage(step.ref)):
             stage = list(group)
-            async with self._inheriting_backups(stage):
-                await run_concurrently(stage, self._perform_step)
+            if write_stage(stage[0].ref) >= write_stage(Ref(k.SECRET, "")):
+                await self._stop_operators(steps)
+            stage = [step for step in stage if step.ref not in self.failed]
+            await self._restore_data([step for step in stage if isinstance(step.data, DataCopy)])
+            rest = (step for step in stage if not isinstance(step.data, DataCopy))
+            await run_concurrently(rest, self._perform_step)
+            secrets = [s.ref for s in stage if s.restarts_pods and s.ref in self.done]
+            stale_pods |= await self._displacer.pods_using(secrets)
             guards = (r for r in self.failed if r.kind == k.NAMESPACE or restricts_namespace(r))
             if guard := next(guards, None):
-                rest = (s.ref for s in steps if s.ref not in self.done and s.ref not in self.failed)
-                self.failed |= dict.fromkeys(list(rest), f"{guard} must be restored first")
+                left = (s.ref for s in steps if s.ref not in self.done and s.ref not in self.failed)
+                self.failed |= dict.fromkeys(list(left), f"{guard} must be restored first")
                 break
-        await run_concurrently((s for s in steps if s.ref in self.done), self._set_ownership)
+        written = [step for step in steps if self.done.get(step.ref)]
+        await self._displacer.restart_pods(
+            stale_pods, {step.ref: self.done[step.ref] for step in written if step.restarts_pods}
+        )
+        self._unowned = [step for step in written if self._adopter(step)]
+        await run_concurrently(
+            (replace(s, owners=None) if self._adopter(s) else s for s in written),
+            self._set_ownership,
+        )
+
+    @property
+    def set_aside(self) -> list[str]:
+        """What the undo has displaced, and kept."""
+        return self._displacer.set_aside
+
+    @property
+    def adopters(self) -> set[Ref]:
+        """The operators' objects whose restored PVCs are left without an owner, for adoption."""
+        return {owner for step in self._unowned if (owner := self._adopter(step))}
+
+    async def set_remaining_owners(self, adopters: Collection[Ref]) -> None:
+        """Give their owners to the PVCs that these operators have seen, and not adopted."""
+        for step in self._unowned:
+            if self._adopter(step) in adopters:
+                claim = await get_object(self._api, step.ref)
+                if claim and not claim["metadata"].get("ownerReferences"):
+                    await self._set_ownership(replace(step, managers=None))
+
+    def _adopter(self, step: UndoStep) -> Ref | None:
+        """Return a PVC's owner if that has lost its status, which its operator has to rebuild."""
+        makers = self._plan.situation.makers.get(step.ref, {})
+        owners = step.owners if step.ref.kind == k.PERSISTENT_VOLUME_CLAIM else None
+        for _, owner in owners or ():
+            if owner.kind not in k.KINDS and makers.get(owner, {}).get("status"):
+                return owner
+        return None
+
+    async def _stop_operators(self, steps: Sequence[UndoStep]) -> None:
+        async def stop(step: UndoStep) -> None:
+            try:
+                await self._displacer.stop_operator(step)
+            except (StatusError, ConfigError) as error:
+                self.failed[step.ref] = str(error)
+                owners = self._plan.situation.owners
+                for each in steps:
+                    owner = (controller_of(each.desired) or {}).get("uid", "")
+                    if each.ref in step.needs or owners.get(owner) == step.ref:
+                        self.failed[each.ref] = f"{step.ref} must be recreated for it"
+
+        due = (s for s in steps if s.verb == "recreate" and s.ref not in self.failed)
+        await run_concurrently((s for s in due if s.ref not in self._displacer.stopped), stop)
+
+    async def _restore_data(self, steps: Sequence[UndoStep]) -> None:
+        """Restore PVCs; those of one namespace together, since they may be one database's."""
+        for _, group in groupby(steps, key=lambda step: step.ref.namespace):
+            await self._claims.restore(list(group), self.done, self.failed)
 
     async def _perform_step(self, step: UndoStep) -> None:
         if claim := next((each for each in step.needs if each not in self.done), None):
             self.failed[step.ref] = f"it would start with an empty {claim}"
+            if step.verb == "recreate":
+                self.failed[step.ref] += f". {describe_held_object(step.ref)}"
             return
         try:
             self.done[step.ref] = await self._write(step)
@@ -182,33 +244,53 @@ class PlanWriter:
             self.failed[step.ref] = str(error)
 
     async def _write(self, step: UndoStep) -> Json:
-        if isinstance(step.data, pvc_data_source.BackupSource):
-            return await self._restore_claim(step, step.data)
+        """Perform a step, and return the object; {} if a controller is left to create it."""
+        if step.verb == "recreate":
+            return await self._recreate(step)
+        if step.data:
+            # An operator would take an empty PVC with the former labels for one that has data.
+            return {} if self._adopter(step) else await self._claims.create_empty(step)
+        if step.displaces and step.actual:
+            await self._displacer.save_secret(step.ref, step.actual)
         if step.actual and step.verb == "update":
             return await self._update(step, step.actual)
         if step.actual:
             await self._delete(step.ref, step.actual)
         return await self._create(step)
 
+    async def _recreate(self, step: UndoStep) -> Json:
+        await self._displacer.release(step.ref)
+        body = creation_manifest(step.ref.kind, step.desired)
+        if owners := (step.actual or {})["metadata"].get("ownerReferences"):
+            body["metadata"]["ownerReferences"] = owners
+        try:
+            created = await self._post(step.ref, body)
+        except AlreadyExistsError:  # git or its own controller was faster
+            if (found := await get_object(self._api, step.ref)) is None or is_terminating(found):
+                raise
+            created = found
+        await self._displacer.return_secrets(step.ref, created)
+        return created
+
     async def _create(self, step: UndoStep) -> Json:
         ref, body = step.ref, creation_manifest(step.ref.kind, step.desired)
-        if ref.kind == k.PERSISTENT_VOLUME_CLAIM:
-            body["metadata"].setdefault("annotations", {})[UNDONE] = step.desired["metadata"]["uid"]
-            if isinstance(step.data, pvc_data_source.RetainedVolume):
-                body["spec"]["volumeName"] = await self._reserve_volume(ref, step.data.volume)
-            elif step.data is None and (volume := step.desired["spec"].get("volumeName")):
-                body["spec"]["volumeName"] = volume  # it was waiting for that one
+        if ref.kind == k.PERSISTENT_VOLUME_CLAIM and "volumeName" in step.desired["spec"]:
+            body["spec"]["volumeName"] = step.desired["spec"]["volumeName"]  # it was waiting for it
+        if step.restarts_pods:
+            body["metadata"].setdefault("annotations", {})[RESTART_PODS] = "true"
         try:
             created = await self._post(ref, body)
         except AlreadyExistsError:
             actual = await get_object(self._api, ref)
             if actual and (ref.kind, ref.name) in _MADE_WITH_NAMESPACE:
                 return await self._update(step, actual)
+            if actual and ref.kind == k.NAMESPACE and not is_written_by_undo(actual):
+                raise ConfigError(MEANWHILE) from None  # its new owner needs a consent
             if actual and mutable_fields(ref.kind, actual) == mutable_fields(
                 ref.kind, step.desired
             ):
                 return actual  # an earlier try has succeeded without an answer
-            raise ConfigError(_MEANWHILE) from None
+            raise ConfigError(MEANWHILE) from None
         if ref.kind == k.SERVICE:
             await self._restore_pool_address(step)
         return created
@@ -217,88 +299,29 @@ class PlanWriter:
         ref = step.ref
         seen, desired = mutable_fields(ref.kind, actual), mutable_fields(ref.kind, step.desired)
         uid = actual["metadata"]["uid"]
-        while patch := patch_between(mutable_fields(ref.kind, actual), desired):
+        while patch := _update_patch(step, actual):
             pin = {"resourceVersion": actual["metadata"]["resourceVersion"]}
             patch["metadata"] = patch.get("metadata", {}) | pin
             with suppress(ConflictError):
                 return await self._send_with_free_addresses("PATCH", rest_path(ref), ref, patch)
             now = await get_object(self._api, ref)
             if not now or now["metadata"]["uid"] != uid or now["metadata"].items() >= pin.items():
-                raise ConflictError(_MEANWHILE)
+                raise ConflictError(MEANWHILE)
             if ref.kind == k.PERSISTENT_VOLUME and now.get("status") != actual.get("status"):
-                raise ConflictError(_MEANWHILE)  # it may be Released now, and would be erased
+                raise ConflictError(MEANWHILE)  # it may be Released now, and would be erased
             if mutable_fields(ref.kind, actual := now) not in (seen, desired):
-                raise ConflictError(_MEANWHILE)
+                raise ConflictError(MEANWHILE)
         return actual
 
     async def _delete(self, ref: Ref, actual: Json) -> None:
         now = await get_object(self._api, ref)
         if now is None or mutable_fields(ref.kind, now) != mutable_fields(ref.kind, actual):
-            raise ConflictError(_MEANWHILE)
+            raise ConflictError(MEANWHILE)
         if now["metadata"].get("finalizers") or is_terminating(now):
             raise ConflictError("a field is immutable, and finalizers would delay its replacement")
         pins = {name: now["metadata"][name] for name in ("uid", "resourceVersion")}
-        options = {"preconditions": pins, "dryRun": ["All"] if self._is_dry else []}
-        await self._send("DELETE", rest_path(ref), options)
-
-    async def _reserve_volume(self, claim: Ref, volume: Json) -> str:
-        """Reserve a retained volume for the next claim of this name, and return its name."""
-        meta = volume["metadata"]
-        ref = Ref(k.PERSISTENT_VOLUME, meta["name"])
-        now = await get_object(self._api, ref)
-        if now is None or now["spec"].get("claimRef") != volume["spec"].get("claimRef"):
-            raise ConflictError(f"somebody has changed {ref} since the plan was made")
-        holder = {"namespace": claim.namespace, "name": claim.name}
-        patch = {
-            "metadata": {"resourceVersion": now["metadata"]["resourceVersion"]},
-            "spec": {"claimRef": holder | {"uid": None, "resourceVersion": None}},
-        }
-        await self._send("PATCH", rest_path(ref), patch)
-        return ref.name
-
-    async def _restore_claim(self, step: UndoStep, source: pvc_data_source.BackupSource) -> Json:
-        ref = step.ref
-        post = partial(self._send, "POST", backup.BACKUP_TASK.path(ref.namespace))
-        await ClaimRestore(self._api, ref, post, self._say).run(
-            pvc_data_source.restore_task_name(step.desired), source
-        )
-        # The add-on has created the claim as it was at the backup.
-        if (made := await get_object(self._api, ref)) is None:
-            raise ConfigError(_MEANWHILE)
-        patch = patch_between(
-            mutable_fields(ref.kind, made), mutable_fields(ref.kind, step.desired)
-        )
-        patch.pop("spec", None)
-        patch.setdefault("metadata", {}).setdefault("annotations", {}).update(
-            {
-                UNDONE: step.desired["metadata"]["uid"],
-                UNDONE_BACKUP: f"{source.uid} {format_time(source.time)}",
-            }
-        )
-        return await self._send("PATCH", rest_path(ref), patch)
-
-    @asynccontextmanager
-    async def _inheriting_backups(self, stage: Sequence[UndoStep]) -> AsyncIterator[None]:
-        """Let a namespace that came back read its predecessors' backups, during the block."""
-        target = self._plan.situation.target
-        backups = [(s, s.data) for s in stage if isinstance(s.data, pvc_data_source.BackupSource)]
-        actual = (
-            await get_object(self._api, target) if backups and target.kind == k.NAMESPACE else None
-        )
-        then = self._plan.situation.desired[target]
-        are_own = all(source.uid == step.desired["metadata"]["uid"] for step, source in backups)
-        if actual is None or (are_own and actual["metadata"]["uid"] == then["metadata"]["uid"]):
-            yield
-            return
-        notes = actual["metadata"].get("annotations", {})
-
-        async def annotate(value: str | None) -> None:
-            patch = {"metadata": {"annotations": {backup.INHERIT: value}}}
-            await self._send("PATCH", rest_path(target), patch, manager=target_change.MANAGER)
-
-        await annotate("true")
-        yield  # after an interruption the tasks go on, and the next run removes the annotation
-        await annotate(notes.get(backup.INHERIT))
+        options = {"preconditions": pins, "dryRun": ["All"] if self._sender.is_dry else []}
+        await self._sender.send("DELETE", rest_path(ref), options)
 
     async def _restore_pool_address(self, step: UndoStep) -> None:
         """Give a LoadBalancer Service its former address; the controller keeps what a status has."""
@@ -316,7 +339,7 @@ class PlanWriter:
                     self._say(f"{step.ref} may get another address: {min(former)} is in use")
                     return
             patch = {"status": {"loadBalancer": status["loadBalancer"], "conditions": own}}
-            await self._send("PATCH", f"{rest_path(step.ref)}/status", patch)
+            await self._sender.send("PATCH", f"{rest_path(step.ref)}/status", patch)
         except ForbiddenError:
             self._say(f"{step.ref} may get another address: you may not ask for {min(former)}")
 
@@ -326,19 +349,22 @@ class PlanWriter:
         try:
             owners = step.owners
             if owners is None and step.verb == "replace" and step.actual:
-                meta["ownerReferences"] = step.actual["metadata"].get("ownerReferences")
+                present = step.actual["metadata"].get("ownerReferences", ())
+                gone = {uid_of(each) for each in self._displacer.stopped.values()}
+                meta["ownerReferences"] = [each for each in present if each["uid"] not in gone]
             elif owners is not None:
                 meta["ownerReferences"] = [
                     reference | {"uid": owner["metadata"]["uid"]}
                     for reference, ref in owners
                     if (owner := self.done.get(ref) or await get_object(self._api, ref))
+                    if not is_terminating(owner)  # the garbage collector would delete the object
                 ]
             if not meta:
                 return
             uid = {"uid": self.done[step.ref]["metadata"]["uid"]}
             # A patch that changes a field would be entered in the `managedFields` that it sets.
             for name in sorted(meta, reverse=True):
-                await self._send(
+                await self._sender.send(
                     "PATCH", rest_path(step.ref), {"metadata": uid | {name: meta[name]}}
                 )
         except StatusError as error:
@@ -352,50 +378,30 @@ class PlanWriter:
         """Send a write; a Service gives up each cluster IP and node port that is taken."""
         while True:
             try:
-                return await self._send(method, path, body, may_be_new=ref.kind not in k.KINDS)
+                return await self._sender.send(
+                    method, path, body, may_be_new=ref.kind not in k.KINDS
+                )
             except StatusError as error:
                 if ref.kind != k.SERVICE or not (field := _drop_refused_address(body, error)):
                     raise
-                if not self._is_dry:
+                if not self._sender.is_dry:
                     self._say(f"{ref} gets another {field}: its own is taken")
 
-    async def _send(
-        self, method: str, path: str, body: Json, *, may_be_new: bool = False, manager: str = ""
-    ) -> Json:
-        """Send one write, and repeat it while the server is busy or not ready for it.
 
-        `may_be_new` says that the kind may not be served yet.
-        """
-        headers = {"User-Agent": manager or self._manager}
-        if method == "PATCH":
-            headers["Content-Type"] = PatchType.MERGE
-        path += "?dryRun=All" if self._is_dry else ""
-        while True:
-            try:
-                raw = await self._api.request(method, path, orjson.dumps(body), headers=headers)
-            except (StatusError, UnavailableError) as error:
-                if self._is_dry or not _is_transient(
-                    error, may_be_new=may_be_new and method == "POST"
-                ):
-                    raise
-                now = asyncio.get_running_loop().time()
-                self._failing_since = self._failing_since or now
-                if now - self._failing_since > _PATIENCE_S:
-                    raise
-                await asyncio.sleep(_PAUSE_S)
-            else:
-                self._failing_since = None
-                answer: Json = orjson.loads(raw)
-                return answer
+def field_manager(state: UndoState) -> str:
+    """Return the field manager, and so the User-Agent, of an undo's writes."""
+    return target_change.MANAGER if state.cause else target_change.MANAGER_WITH_TIME
 
 
-def _is_transient(error: WherryError, *, may_be_new: bool) -> bool:
-    if not isinstance(error, StatusError):
-        return True
-    if isinstance(error, NotFoundError):
-        return may_be_new and not error.name
-    # A new ResourceQuota refuses everything until its controller has counted.
-    return error.code in (429, 500, 503, 504) or "status unknown for quota" in error.message
+def _update_patch(step: UndoStep, actual: Json) -> Json:
+    kind = step.ref.kind
+    patch = patch_between(mutable_fields(kind, actual), mutable_fields(kind, step.desired))
+    present = actual["metadata"].get("finalizers", [])
+    if lost := [each for each in step.finalizers if each not in present]:
+        patch.setdefault("metadata", {})["finalizers"] = [*present, *lost]
+    if patch and step.restarts_pods:
+        patch.setdefault("metadata", {}).setdefault("annotations", {})[RESTART_PODS] = "true"
+    return patch
 
 
 def _balancer_addresses(service: Json) -> set[str]:

@@ -393,14 +393,11 @@ def test_suggested_command_lets_a_restored_pvc_bind_its_retained_pv(shop):
 def test_pvc_recreated_by_a_stateful_set_can_be_replaced_by_the_old_one(shop):
     volume = database(shop)
     shop.patch(f"pv/{volume}", {"spec": {"persistentVolumeReclaimPolicy": "Retain"}})
-    for replicas in (1, 0):
-        shop.patch("sts/db", {"spec": {"replicas": 0}})
-        shop.delete("pvc/data-db-0")
-        shop.patch("sts/db", {"spec": {"replicas": replicas}})
-        if replicas:
-            assert bound_volume(shop) != volume
-            remedy = shop.undo("pvc/data-db-0", code=2)
-    type_hint(shop, remedy)
+    shop.patch("sts/db", {"spec": {"replicas": 0}})
+    shop.delete("pvc/data-db-0")
+    shop.patch("sts/db", {"spec": {"replicas": 1}})
+    assert bound_volume(shop) != volume
+    type_hint(shop, shop.undo("pvc/data-db-0", code=3))
     assert bound_volume(shop) == volume
 
 

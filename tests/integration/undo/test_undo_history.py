@@ -69,7 +69,7 @@ def test_undo_fails_without_changes_if_history_is_off_or_incomplete(tmp_path):
         assert shop.get("cm/b")["data"]
 
 
-def test_secret_is_restored_only_from_a_backup_with_that_exact_version(tmp_path):
+def test_secret_is_restored_from_a_backup_and_an_earlier_version_needs_consent(tmp_path):
     directory, key = tmp_path / "data", base64.b64encode(bytes(32)).decode()
     (keys := tmp_path / "keys.yaml").write_text(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"
@@ -105,7 +105,11 @@ def test_secret_is_restored_only_from_a_backup_with_that_exact_version(tmp_path)
         assert "damaged.snap" in shop.undo(code=3)
         assert values() == ["scheduled"]
         (tmp_path / "away.tar").rename(tmp_path / "backup.tar")
-        assert "secret/named, secret/replaced: its values" in shop.undo(code=3)
+        assert "secret/named: its values" in shop.undo(code=3)
         assert "was not written by" in shop.undo("", f"--from={keys}", code=2)
         shop.undo("", f"--from={tmp_path / 'elsewhere.snap'}", code=3)
         assert values() == ["backup", "named", "scheduled"]
+        assert "only an earlier version was found" in shop.undo(
+            "secret/replaced", "--allow=old-secrets"
+        )
+        assert values() == ["backup", "named", "older", "scheduled"]

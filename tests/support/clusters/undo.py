@@ -25,6 +25,7 @@ ALL_CONSENTS = (
     "--allow=old-secrets",
     "--allow=empty-volumes",
     "--allow=delete-volumes",
+    "--allow=replace-volumes",
 )
 KILLED_AFTER = """
 import os, signal, sys
@@ -36,7 +37,8 @@ left, request = int(sys.argv.pop(1)), RestApi.request
 async def counted(self, method, path, *more, **options):
     global left
     answer = await request(self, method, path, *more, **options)
-    if method != "GET" and "dryRun" not in path and not (left := left - 1):
+    is_write = method != "GET" and "dryRun" not in path and "kept=list" not in path
+    if is_write and not (left := left - 1):
         os.kill(os.getpid(), signal.SIGKILL)
     return answer
 
@@ -108,6 +110,8 @@ class Shop:
         """The arguments of a command in this namespace; an administrator undoes on the master."""
         on_master = words[0] == "undo" and self.directory and not kubeconfig
         master = [f"--data-dir={self.directory}"] if on_master else []
+        if words[0] == "undo":  # a test that wants the wait gives a later --timeout
+            words = ("undo", "--timeout=0", *words[1:])
         return [*words, f"-n{self.name}", f"--kubeconfig={kubeconfig or self.kubeconfig}", *master]
 
     def run(self, *words: str, kubeconfig: Path | None = None) -> Ran:

@@ -6,7 +6,13 @@ from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 from wherry.api.volumes import backup
 from wherry.control.explanation import Ref
-from wherry.undo.pvc_data_source import BackupSource, LostData, RetainedVolume, data_source
+from wherry.undo.pvc_data_source import (
+    BackupSource,
+    DeletedClaim,
+    LostData,
+    RetainedVolume,
+    data_source,
+)
 from wherry.undo.risky_steps import describe_widened_access
 
 MESH = Kind("security.istio.io", "v1", "AuthorizationPolicy", "authorizationpolicies")
@@ -86,7 +92,10 @@ def test_new_protection_needs_no_consent():
 
 def volume(policy="Retain", **holder):
     claim = {"namespace": "shop", "name": "data", "uid": "u1"} | holder
-    return {"metadata": {}, "spec": {"persistentVolumeReclaimPolicy": policy, "claimRef": claim}}
+    return {
+        "metadata": {"name": "v"},
+        "spec": {"persistentVolumeReclaimPolicy": policy, "claimRef": claim},
+    }
 
 
 SAVED = {backup.UID: "u1", backup.LAST: "2026-11-20T03:00:00Z"}
@@ -101,9 +110,9 @@ SAVED = {backup.UID: "u1", backup.LAST: "2026-11-20T03:00:00Z"}
         (SAVED, None, True, BackupSource),
         ({}, volume(uid="u2"), True, LostData),
         ({}, volume(namespace="other", uid=None), True, LostData),
-        (SAVED, {}, False, LostData),
-        (SAVED | {backup.UID: "copied"}, {}, True, LostData),
-        (SAVED | {backup.COPY: "dump"}, {}, True, LostData),
+        (SAVED, None, False, LostData),
+        (SAVED | {backup.UID: "copied"}, None, True, LostData),
+        (SAVED | {backup.COPY: "dump"}, None, True, LostData),
     ],
 )
 def test_pvc_data_comes_from_a_retained_pv_or_a_backup_or_is_lost(
@@ -112,4 +121,4 @@ def test_pvc_data_comes_from_a_retained_pv_or_a_backup_or_is_lost(
     meta = {"namespace": "shop", "name": "data", "uid": "u1", "annotations": notes}
     claim = {"metadata": meta, "status": {"phase": "Bound"}}
     ref = Ref(k.PERSISTENT_VOLUME_CLAIM, "data", "shop")
-    assert isinstance(data_source(ref, claim, found, has_backups=has_backups), source)
+    assert isinstance(data_source(ref, DeletedClaim(claim, found), has_backups=has_backups), source)

@@ -3,35 +3,43 @@
 import asyncio
 import os
 import sys
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
 import click
 
 from wherry.api import kinds as k
-from wherry.api.errors import ConfigError, UnavailableError
+from wherry.api.errors import ConfigError, NotFoundError, UnavailableError, WherryError
 from wherry.api.history import parse_moment
 from wherry.cli.cluster_access_flags import ClusterAccessFlags, DataDir, Namespace
 from wherry.cli.confirmation_flags import NOTHING_CHANGED
 from wherry.cli.history import find_recorded_kind, print_line
 from wherry.client import history
+from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
-from wherry.explain.dispatch import parse_object
+from wherry.explain.answer_format import format_text
+from wherry.explain.dispatch import explain_with_evidence, parse_object
+from wherry.explain.past_reader import reader_at
+from wherry.explain.reader import CachedReader
 from wherry.machine.default_directory import default_directory
 from wherry.process.flags import EXISTING_FILE, Argument, Command, Flag
 from wherry.undo import report
 from wherry.undo.plan import make_plan, wanted_secrets
+from wherry.undo.ready_wait import TIMEOUT_S, expected_ready, wait_until_ready
 from wherry.undo.risky_steps import Consent
-from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
+from wherry.undo.state_plan_types import UndoPlan, UndoState
 from wherry.undo.state_reader import read_undo_state
-from wherry.undo.write import PlanWriter
+from wherry.undo.write import PlanWriter, field_manager
 
 _INCOMPLETE: Final = 3
 """The exit code if something has not come back; 1 and 2 are a declined question and an error."""
+_NOT_READY: Final = 4
+_MAX_ANSWERS: Final = 5
 _COLORS: Final = {"    +": "green", "    -": "red", "    @": "cyan"}
 
 
@@ -52,6 +60,13 @@ class _UndoFlags:
         click.Choice([each.value for each in Consent]),
         "Approve the steps that the plan lists separately; may be repeated.",
     ] = ()
+    timeout_s: Annotated[
+        float,
+        click.FloatRange(min=0),
+        "How long to wait until what was ready is ready again; 0 skips the wait.",
+        Flag("--timeout", metavar="SECONDS"),
+    ] = TIMEOUT_S
+    wait: Annotated[bool, "Exit with 4 if something is not ready after --timeout."] = False
     output: Annotated[
         Literal["plan", "yaml"],
         "yaml: print the objects except Secrets, and change nothing.",
@@ -101,16 +116,18 @@ def command(
         return
     if plan.steps and not flags.yes:
         given |= _prompt_for_consents(plan, given)
-    steps, withheld = plan.filter_by_consents(given)
-    writer = flags.access.run_with_api(lambda api: _execute_plan(api, plan, steps))
-    left = plan.missing | withheld | writer.failed
-    if writer.done or left:
-        click.echo(f"{len(writer.done)} object(s) restored.")
-    else:
-        click.echo("Nothing to do.")
+    perform = partial(_perform_plan, flags, plan, given)
+    left, unready = flags.access.run_with_api(perform, user_agent=field_manager(plan.situation))
+    if unready:
+        _explain_unready(flags, unready, target)
     _print_plan_lines(report.format_reasons("Not restored:", left, target))
+    if not given.issuperset(plan.required_consents):
+        again = _command_line(flags, plan.situation, plan.required_consents)
+        print_line(f"To include the steps that need a consent, read them above, and run: {again}")
     if left:
         sys.exit(_INCOMPLETE)
+    if unready and flags.wait:
+        sys.exit(_NOT_READY)
 
 
 def _print_plan_lines(lines: Iterable[str], *, err: bool = False) -> None:
@@ -178,12 +195,62 @@ def _prompt_for_consents(plan: UndoPlan, given: set[Consent]) -> set[Consent]:
     return agreed
 
 
-async def _execute_plan(api: RestApi, plan: UndoPlan, steps: list[UndoStep]) -> PlanWriter:
-    writer, situation = PlanWriter(api, plan, _print_note), plan.situation
-    again = report.undo_command_line(situation.target, None if situation.cause else situation.time)
+def _command_line(flags: _UndoFlags, situation: UndoState, consents: Collection[Consent]) -> str:
+    """Return this command for another run: with a time that does not move, and `consents`."""
+    words = [f"--allow={each}" for each in Consent if each in consents]
+    words += [f"--from={each}" for each in flags.sources]
+    if flags.data_dir:
+        words.append(f"--data-dir={flags.data_dir}")
+    time = None if situation.cause else situation.time
+    return report.undo_command_line(situation.target, time, [*words, *_access_words(flags)])
+
+
+def _access_words(flags: _UndoFlags) -> list[str]:
+    given = {"kubeconfig": flags.access.kubeconfig, "context": flags.access.context}
+    return [f"--{name}={value}" for name, value in given.items() if value]
+
+
+async def _perform_plan(
+    flags: _UndoFlags, plan: UndoPlan, given: set[Consent], api: RestApi
+) -> tuple[dict[Ref, str], list[Ref]]:
+    """Write and wait; return what is not restored, with the reasons, and what is not ready."""
+    steps, withheld = plan.filter_by_consents(given)
+    writer = PlanWriter(api, plan, _print_note)
     try:
         await writer.perform(steps)
     except (UnavailableError, asyncio.CancelledError):
+        again = _command_line(flags, plan.situation, given)
         _print_note(f"interrupted after {len(writer.done)} object(s). To continue: {again}")
         raise
-    return writer
+    left = plan.missing | withheld | writer.failed
+    is_observed = flags.wait or (writer.done and flags.timeout_s)
+    expected = expected_ready(plan, left) if is_observed else []
+    unready = await wait_until_ready(api, writer, expected, flags.timeout_s, _print_note)
+    _print_plan_lines(report.format_set_aside(writer.set_aside))
+    if expected and not unready:
+        click.echo(f"{len(expected)} object(s) are ready again.")
+    if writer.done or left:
+        click.echo(
+            f"{len(writer.done)} object(s) restored{', but not all are ready' if unready else ''}."
+        )
+    elif not unready:
+        print_line(report.describe_empty_plan(plan))
+    return left | writer.failed, unready
+
+
+def _explain_unready(flags: _UndoFlags, unready: Sequence[Ref], target: Ref) -> None:
+    """Print the answers of `wherry why` for objects that were ready before the mistake."""
+    names = ", ".join(report.display_name(ref, target) for ref in unready)
+    _print_plan_lines(["", f"Not ready after {flags.timeout_s:g} s: {names}"])
+    with closing(reader_at(flags.access.load_config(), SystemClock(), None)) as server:
+        reader = CachedReader(server)
+        for ref in unready[:_MAX_ANSWERS]:
+            try:
+                answer = explain_with_evidence(ref.kind, ref.name, ref.namespace, reader)
+                text = format_text(answer, verbose=False, flags=_access_words(flags))
+            except NotFoundError:
+                text = f"{ref} does not exist: its controller has not made it again"
+            except WherryError as error:
+                text = f"{ref}: {error}"
+            for line in ("", *text.splitlines()):
+                print_line(line)

@@ -18,6 +18,7 @@ from wherry.dashboard.view_session import ViewSession
 from wherry.dashboard.widgets import button, diff_view, text, toast
 from wherry.undo import report
 from wherry.undo.plan import make_plan
+from wherry.undo.ready_wait import TIMEOUT_S, expected_ready, wait_until_ready
 from wherry.undo.risky_steps import Consent
 from wherry.undo.state_plan_types import UndoPlan
 from wherry.undo.state_reader import read_undo_state
@@ -86,20 +87,26 @@ async def _execute_undo(
     session: ViewSession, asking: ConfirmationDialog, plan: UndoPlan, given: set[Consent]
 ) -> None:
     steps, withheld = plan.filter_by_consents(given)
-    writer = PlanWriter(session.api, plan, partial(_add_dialog_line, asking))
+    say = partial(_add_dialog_line, asking)
+    writer = PlanWriter(session.api, plan, say)
     try:
         await writer.perform(steps)
+        expected = expected_ready(plan, plan.missing | withheld | writer.failed)
+        unready = await wait_until_ready(session.api, writer, expected, TIMEOUT_S, say)
     except WherryError as error:
         asking.show_error(error)
     else:
         left = plan.missing | withheld | writer.failed
-        toast(f"{len(writer.done)} object(s) restored.", "waiting" if left else "fine")
-        if not left:
+        toast(f"{len(writer.done)} object(s) restored.", "waiting" if left or unready else "fine")
+        if not (left or unready or writer.set_aside):
             return
         asking.body.clear()
-        for each in filter(
-            None, report.format_reasons("Not restored:", left, plan.situation.target)
-        ):
+        lines = [
+            *report.format_set_aside(writer.set_aside),
+            *report.format_reasons("Not restored:", left, plan.situation.target),
+            *(f"{ref} is not ready again: its page says why" for ref in unready),
+        ]
+        for each in filter(None, lines):
             text(each.strip(), tag="p")
     asking.disable_confirm()
     await asking.closed.wait()
@@ -108,6 +115,8 @@ async def _execute_undo(
 def _draw_plan(plan: UndoPlan) -> None:
     situation, target = plan.situation, plan.situation.target
     text(report.headline(situation), tag="p")
+    for line in (*report.headline_notes(situation), *report.describe_other_copies(plan)):
+        alert_box(line, broken=False)
     shown = sorted(plan.steps, key=lambda step: not step.risk)  # no risk is hidden by the limit
     limit = max(_MAX_STEPS, sum(bool(step.risk) for step in shown))
     for step in shown[:limit]:
@@ -120,8 +129,8 @@ def _draw_plan(plan: UndoPlan) -> None:
             diff_view(lines)
     if len(shown) > limit:
         text(f"and {len(shown) - limit:,} more, which --dry-run lists", "w-muted", "p")
-    if not plan.steps:
-        text("Nothing to do.", tag="p")
+    if not (plan.steps or plan.missing):
+        text(report.describe_empty_plan(plan), tag="p")
     if plan.risk:
         alert_box(plan.risk.reason)
     for ref, reason in list((plan.missing | plan.skipped).items())[:_MAX_STEPS]:

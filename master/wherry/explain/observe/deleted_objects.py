@@ -13,7 +13,12 @@ from wherry.explain.reader import CachedReader, UnavailableEvidence
 
 _SPANS_S: Final = (3600.0, float("inf"))
 """The last hour is read first: a week of status writes may be too much."""
-_NOT_REMADE: Final = (k.SECRET, k.PERSISTENT_VOLUME_CLAIM)
+_NOT_REMADE: Final = (
+    k.SECRET,
+    k.PERSISTENT_VOLUME_CLAIM,
+    k.NAMESPACE,
+    k.CUSTOM_RESOURCE_DEFINITION,
+)
 
 
 def undo_command(ref: Ref, *flags: str) -> str:
