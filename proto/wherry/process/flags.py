@@ -193,7 +193,7 @@ def _build_option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
     if any(isinstance(note, CommaList) for note in notes):
         details |= _comma_list_arguments(default)
     elif default is not MISSING:
-        details["default"] = default
+        details.setdefault("default", default)  # a `Flag` may have it as the text to parse
     elif "default" not in details:
         details["required"] = True
     if any(isinstance(note, Argument) for note in notes):
