@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import orjson
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -16,9 +17,11 @@ from support.agent.containerd_world import Json, Play, World, container
 from support.agent.device_plugin import RESOURCE, serving
 from support.objects.agent import phase, ready
 from support.waiting import eventually
+from wherry.agent.node.eviction import kept_volume_room
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.api.kinds import POD
+from wherry.api.objects.storage import PersistentVolume
 
 WAIT = "trap 'exit 0' TERM; echo up; sleep 1000 & wait"
 
@@ -79,6 +82,36 @@ def test_only_the_pod_that_overuses_resources_is_evicted(play: Play) -> None:
         )
         images = await world.agent.agent.runtime.list_images()
         assert {tag for image in images for tag in image.tags} >= {BUSYBOX, PAUSE}
+
+    play(scenario)
+
+
+def test_a_disk_that_fills_at_once_loses_kept_volumes_before_a_pod(play: Play, monkeypatch) -> None:
+    monkeypatch.setattr(kept_volume_room, "PERIOD_S", 3600)  # so the evictor sees it first
+
+    async def scenario(world: World) -> None:
+        async def kept() -> list[str]:
+            return [each.namespace for each in await world.agent.storage.kept.list_volumes()]
+
+        root = world.host.directory / "keeping"
+        root.mkdir()
+        mount(root, "size=64m")
+        await restart(world, ResourceFlags(eviction_hard="nodefs.available<50%"), root=root)
+        for name, mebibytes in (("small", 1), ("large", 20)):
+            (path := root / "storage" / name).mkdir(parents=True)
+            (path / "rows").write_bytes(bytes(mebibytes << 20))
+            spec = {"local": {"path": str(path)}, "claimRef": {"namespace": name}}
+            volume = {"metadata": {"name": name}, "spec": spec}
+            await world.agent.storage.kept.keep(msgspec.convert(volume, PersistentVolume))
+        writer = await world.run(write(14), **scratch())
+        await eventually(
+            lambda: any("erased the files of PVC large" in m for m in world.messages())
+        )
+        await world.until(writer, ready)
+        assert await kept() == ["small"]
+        assert not any("Attempting to reclaim" in each for each in world.messages())
+        await evicted(world, await world.run(write(30), **scratch()))
+        assert await kept() == []
 
     play(scenario)
 

@@ -174,7 +174,8 @@ def test_local_path_data_outlives_a_reboot_without_masters(play: Play) -> None:
         assert runs.exists()
         await m.delete(CLAIM, "data")
         await m.none(VOLUME)
-        assert list(runs.parents[2].iterdir()) == []
+        [kept] = runs.parents[2].glob(".kept/*/files/db/runs")
+        assert (kept.read_text(), runs.parents[1].exists()) == ("run\nrun\n", False)
 
     with_masters(play, story)
 
