@@ -10,19 +10,20 @@ The agent starts no pod on a volume that is missing, empty or half restored (`wh
 `ifMissing` stops no pod. Of a set, all files are fetched before the first volume changes.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import PurePosixPath
-from typing import Final
-
-import orjson
 
 from wherry.addons.backup.backup_runs import BackupRun, ResticSnapshot
+from wherry.addons.backup.claim_binding import create_or_mark_claim, origin_of, wait_until_bound
 from wherry.addons.backup.copy_pods import DAMAGED, ScriptReport
-from wherry.addons.backup.save import RECORD, claim_manifest
+from wherry.addons.backup.restore_target import (
+    BOUND_BY_TASK,
+    is_bound_by_chance,
+    is_provisioned_for,
+)
 from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import (
     BackupClusterView,
@@ -37,9 +38,8 @@ from wherry.api.objects import Decoder, ObjectMeta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
-from wherry.client.claim_hold import provision, read_claim
+from wherry.client.claim_hold import read_claim
 
-_BIND_S: Final = 90.0
 _decode = Decoder(PersistentVolume)
 
 
@@ -185,18 +185,41 @@ async def _prepare_claim(
     is_new = claim is None or not claim.bound
     if claim is None or is_new:
         node = choose_node(work.world(), None, asked)
-        if claim is None:
-            await _create_claim(work, name, run)
+        await create_or_mark_claim(work, name, claim, run)
         await stack.enter_async_context(work.hold_claims([name], "a restore"))
-        claim = await _bind_claim(work, name, node)
+        claim = await wait_until_bound(work, name, node)
     volume = _decode(await work.api.get(PERSISTENT_VOLUME, claim.spec.volume_name))
     if not volume.names(claim.metadata) or why_not_backed_up(volume):
         raise TaskError(f"volume {volume.metadata.name} is not a directory of PVC {name}")
+    was_awaited = _check_awaited_volume(work, claim.metadata, volume, run)
+    if was_awaited:  # only its own node can tell whether it has files
+        asked = local_path.owner(volume.metadata.annotations) or asked
     node = choose_node(work.world(), volume, asked)
     if volume.metadata.annotations.get(backup.SAVED) != claim.metadata.uid:
         notes = {backup.SAVED: claim.metadata.uid, backup.RESTORED: source.id}
         await work.annotate(PERSISTENT_VOLUME, volume.metadata, notes)
-    return _VolumeRestore(work, claim.metadata, volume, node, source, is_new)
+    return _VolumeRestore(work, claim.metadata, volume, node, source, is_new, was_awaited)
+
+
+def _check_awaited_volume(
+    work: TaskAttempt, claim: ObjectMeta, volume: PersistentVolume, run: BackupRun
+) -> bool:
+    """Tell whether the PVC got an existing volume only after the task was created.
+
+    Whoever created the task has then not asked to replace that volume's files.
+
+    Raises:
+        TaskError: it is an Available volume that the binder has picked meanwhile.
+    """
+    mark = claim.annotations.get(BOUND_BY_TASK, "")
+    is_younger = (claim.creation_timestamp or "") > (work.task.metadata.creation_timestamp or "")
+    if (mark or is_younger) and is_bound_by_chance(volume, claim, origin_of(run, claim.name)):
+        raise TaskError(
+            f"PVC {claim.name} was bound to volume {volume.metadata.name}, which may hold other "
+            "data, so nothing was written. To replace that volume's files, restore again"
+            + (f" after removing the PVC's annotation {BOUND_BY_TASK}" if mark else "")
+        )
+    return (is_younger or work.is_of_this_task(mark)) and not is_provisioned_for(volume, claim)
 
 
 async def _restore_copies(work: TaskAttempt, copies: Sequence["_VolumeRestore"]) -> None:
@@ -253,29 +276,6 @@ async def _give_empty_directory(work: TaskAttempt, claim: PersistentVolumeClaim 
     )
 
 
-async def _create_claim(work: TaskAttempt, name: str, run: BackupRun) -> None:
-    if run.record is None:
-        raise TaskError(f"that backup is incomplete and has no manifest: create PVC {name} first")
-    body = claim_manifest(
-        orjson.loads(await work.restic.run("dump", "--no-lock", run.record.id, RECORD))
-    )
-    body["metadata"]["name"] = name
-    # A pod that waits for the claim must not start on its empty volume.
-    body["metadata"]["annotations"] |= work.hold_annotation("a restore")
-    await work.api.create(PERSISTENT_VOLUME_CLAIM, orjson.dumps(body), work.namespace)
-
-
-async def _bind_claim(work: TaskAttempt, name: str, node: str) -> PersistentVolumeClaim:
-    until = work.clock.monotonic() + _BIND_S
-    await provision(work.api, work.namespace, name, node)
-    while not (claim := await read_claim(work.api, work.namespace, name)).bound:
-        if work.clock.monotonic() > until:
-            raise TaskError(f"PVC {name} gets no volume: see 'wherry why pvc/{name}'")
-        await work.renew_holds()
-        await asyncio.sleep(1)
-    return claim
-
-
 @dataclass
 class _VolumeRestore:
     """Copies a snapshot's files into a claim's volume: first `fetch_files`, then `move_into_place`.
@@ -283,6 +283,7 @@ class _VolumeRestore:
     Attributes:
         source: None for an empty directory.
         is_new: The claim had no volume before.
+        was_awaited: The claim got an existing volume during the task; files that it has stay.
         kept: Where the replaced files stay; "" if there were none, None if nothing has changed.
     """
 
@@ -292,6 +293,7 @@ class _VolumeRestore:
     node: str
     source: ResticSnapshot | None
     is_new: bool = False
+    was_awaited: bool = False
     kept: str | None = ""
 
     def __post_init__(self) -> None:
@@ -302,7 +304,8 @@ class _VolumeRestore:
         self._switched = bool(self.home) and work.is_of_this_task(self.path.rpartition(".")[2])
         self.new_path = ""
         """The directory that a local-path volume is switched to, if any."""
-        stays = work.task.spec.if_missing and self.home == self.node
+        self._only_if_empty = work.task.spec.if_missing or self.was_awaited
+        stays = self._only_if_empty and self.home == self.node
         if self.home and not (self._switched or stays):
             notes = work.world().nodes[self.node].metadata.annotations
             self.new_path = local_path.directory(notes, meta.name, work.id)
@@ -322,6 +325,12 @@ class _VolumeRestore:
             report = await self._run_script_step(self.path, "fetch", "", f"{inside}/fetched")
             listing = f"{inside}/damaged"
         self.kept = None if report.state == "present" else ""
+        if self.kept is None and self.was_awaited and not self.work.task.spec.if_missing:
+            self.work.warnings.append(
+                f"volume {self.volume.metadata.name} already has files, which may be newer than "
+                f"the backup, so PVC {self.claim.name} keeps them. To replace them: wherry volume "
+                f"restore {self.claim.name} -n {self.claim.namespace} --snapshot {self.source.id[:8]}"
+            )
         self.work.warn_of_attributes(self.claim.name, report)
         if report.damaged:
             self.work.warnings.append(
@@ -365,7 +374,7 @@ class _VolumeRestore:
             VOLUME=self.volume.metadata.name,
             SNAPSHOT=source.id,
             BELOW=source.restore_subdirectory,
-            IF_MISSING="yes" if work.task.spec.if_missing else "",
+            IF_MISSING="yes" if self._only_if_empty else "",
             ACCEPT="yes" if work.task.spec.accept_damage else "",
         )
         if outcome.code == DAMAGED:

@@ -12,12 +12,18 @@ import orjson
 
 from wherry.addons.backup.copy_pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restic import LIST_S
+from wherry.addons.backup.restore_target import STATIC_VOLUME
 from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import COMMAND, TaskError, why_not_backed_up
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import ObjectMeta, Pod
-from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.api.objects.storage import (
+    BOUND_BY_CONTROLLER,
+    PROVISIONED_BY,
+    PersistentVolume,
+    PersistentVolumeClaim,
+)
 from wherry.api.quantity import format_size, parse_whole_units
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
@@ -35,14 +41,19 @@ _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volu
 
 
 def claim_manifest(claim: dict[str, Any]) -> dict[str, Any]:
-    """Return a manifest that recreates a claim, without its binding and backup annotations."""
+    """Return a manifest that recreates a claim, without its binding and backup annotations.
+
+    A `volumeName` stays unless the binder wrote it.
+    """
     meta, spec = claim["metadata"], claim["spec"]
     annotations = {
         key: value
         for key, value in meta.get("annotations", {}).items()
         if key not in (backup.UID, *backup.NOTES) and not _OF_THE_BINDING.match(key)
     }
-    fields = ("accessModes", "resources", "selector", "storageClassName", "volumeMode")
+    fields = ["accessModes", "resources", "selector", "storageClassName", "volumeMode"]
+    if BOUND_BY_CONTROLLER not in meta.get("annotations", {}):
+        fields.append("volumeName")
     return {
         "apiVersion": "v1",
         "kind": PERSISTENT_VOLUME_CLAIM.kind,
@@ -130,12 +141,15 @@ async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
     if not (world.backs_up_files(claim) or dumping):
         why = why_not_backed_up(volume) if volume else "it has no volume yet"
         raise TaskError(f"nothing to save: {why or f'the PVC has {backup.INCLUDE}=false'}")
+    tags = [*await work.namespace_tags(), f"claim={name}", f"uid={meta.uid}", f"run={work.id}"]
+    if volume and PROVISIONED_BY not in volume.metadata.annotations:
+        tags.append(f"{STATIC_VOLUME}={volume.metadata.name}")
     return _ClaimBackup(
         claim=claim,
         volume=volume if volume and not why_not_backed_up(volume) else None,
         dumping=dumping,
         record=orjson.dumps(claim_manifest(orjson.loads(raw))),
-        tags=[*await work.namespace_tags(), f"claim={name}", f"uid={meta.uid}", f"run={work.id}"],
+        tags=tags,
         copy=copy if world.backs_up_files(claim) else "dump",
     )
 

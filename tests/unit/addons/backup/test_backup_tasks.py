@@ -2,144 +2,26 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
 
-import msgspec
 import orjson
 import pytest
 
-from support import virtual_loop
-from support.objects.claims import Json, claim, mounts, volume
+from support.backup_tasks import Cluster, play
+from support.objects.claims import claim, mounts, storage_class
 from wherry.addons.backup import save as saving
-from wherry.addons.backup.copy_pods import UNREADABLE, CopyStep, PodOutcome, ScriptReport
-from wherry.addons.backup.restic import Restic
+from wherry.addons.backup.copy_pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
-from wherry.addons.backup.task_attempt import TaskAttempt
-from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError
-from wherry.api import local_path
-from wherry.api.kinds import NAMESPACE, NODE, POD, Kind
+from wherry.addons.backup.views import COMMAND, TaskError
+from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.api.kinds import PERSISTENT_VOLUME as PV
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as PVC
-from wherry.api.objects import Node, Pod
-from wherry.api.objects.storage import BIND_COMPLETED, PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD
 from wherry.client.fake import FakeApi
-from wherry.client.kubeconfig import ClientConfig
-
-
-class Repository(Restic):
-    """Has one complete run of the claim; `saved` gets the content of each snapshot from stdin."""
-
-    def __init__(self) -> None:
-        super().__init__({})
-        self.saved: list[bytes] = []
-
-    async def run(self, *arguments: str, stdin: Any = None, **_: Any) -> bytes:
-        if stdin is not None:
-            self.saved.append(b"".join([piece async for piece in stdin]))
-        if arguments[0] == "dump":
-            return orjson.dumps(claim("db")[1])
-        return orjson.dumps(
-            [
-                {"id": kind, "time": "2026-09-01T03:00:00Z", "tags": ["run=1", f"kind={kind}"]}
-                for kind in ("files", "record")
-            ]
-        )
-
-
-class Cluster:
-    """Node n1. `steps` has each copying pod's step, and what guarded the claim while it ran."""
-
-    def __init__(self, api: type[FakeApi]) -> None:
-        self.clock = virtual_loop.VirtualClock()
-        self.api = api(self.clock)
-        self.repository = Repository()
-        self.exit_code = 0
-        self.report = ScriptReport()
-        self.steps: list[str] = []
-
-    async def create(self, kind: Kind, obj: Json) -> Json:
-        created: Json = orjson.loads(await self.api.create(kind, orjson.dumps(obj)))
-        return created
-
-    async def patch_claim(self, **body: Any) -> None:
-        part = "status" if "status" in body else ""
-        await self.api.patch(PVC, "db", orjson.dumps(body), "default", subresource=part)
-
-    async def bind(self) -> None:
-        [found] = self.api.objects(PVC)
-        await self.create(*volume("v", node="n1", claimRef=found["metadata"]))
-        notes = {"annotations": {BIND_COMPLETED: "yes"}}
-        await self.patch_claim(metadata=notes, spec={"volumeName": "v"})
-        await self.patch_claim(status={"phase": "Bound"})
-
-    async def application(self, pod_notes: Json | None = None) -> None:
-        """Create the bound claim `db`, and a pod of a ReplicaSet that uses it."""
-        await self.create(*claim("db"))
-        await self.bind()
-        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "controller": True}
-        meta = {"name": "p", "ownerReferences": [owner], "annotations": pod_notes or {}}
-        containers = [{"name": name, "image": "i"} for name in ("main", "sidecar")]
-        spec = {"nodeName": "n1", "containers": containers, "volumes": mounts("db")}
-        await self.create(POD, {"metadata": meta, "spec": spec, "status": {"phase": "Running"}})
-
-    def notes(self) -> Json:
-        [found] = self.api.objects(PVC)
-        return found["metadata"].get("annotations", {})
-
-    def world(self) -> BackupClusterView:
-        def cache(kind: Kind, view: type) -> dict[str, Any]:
-            found = (msgspec.convert(each, view) for each in self.api.objects(kind))
-            return {each.metadata.key: each for each in found}
-
-        claims, volumes = cache(PVC, PersistentVolumeClaim), cache(PV, PersistentVolume)
-        users = {"default/db": [*cache(POD, Pod).values()]}
-        return BackupClusterView(claims, volumes, cache(NODE, Node), users, {})
-
-    async def run(self, _name: str, step: CopyStep, *_: Any) -> PodOutcome:
-        held, used = HOLD in self.notes(), bool(self.api.objects(POD))
-        self.steps.append(step.variables["STEP"] + ", held" * held + ", in use" * used)
-        return PodOutcome(self.exit_code, "", self.report)
-
-    async def work(self, action: Any, **spec: Any) -> TaskAttempt:
-        task = await self.create(backup.BACKUP_TASK, backup.task_body(action, "db", **spec))
-        pods: Any = self
-        return TaskAttempt(
-            api=self.api,
-            rest=ClientConfig("http://unused.invalid"),
-            clock=self.clock,
-            restic=self.repository,
-            pods=pods,
-            world=self.world,
-            task=msgspec.convert(task, backup.BackupTask),
-            id="task0000try1",
-        )
-
-    async def end_pods(self) -> None:
-        """Play the node's agent."""
-        async for batch in self.api.watch(POD, revision=0):
-            if any(b"deletionTimestamp" in each.object for each in batch) and self.api.objects(POD):
-                await self.api.delete(POD, "p", "default", grace_s=0)
-
-
-def play(story: Callable[[Cluster], Awaitable[None]], api: type[FakeApi] = FakeApi) -> None:
-    async def main() -> None:
-        c = Cluster(api)
-        await c.create(NAMESPACE, {"metadata": {"name": "default"}})
-        meta = {"name": "n1", "labels": {"kubernetes.io/hostname": "n1"}}
-        meta["annotations"] = {local_path.DIRECTORY: "/storage"}
-        ready = {"conditions": [{"type": "Ready", "status": "True"}]}
-        await c.create(NODE, {"metadata": meta, "status": ready})
-        async with asyncio.TaskGroup() as tasks:
-            agent = tasks.create_task(c.end_pods())
-            await story(c)
-            agent.cancel()
-
-    virtual_loop.run(main())
 
 
 @pytest.mark.parametrize(
@@ -160,6 +42,7 @@ def test_a_restore_stops_the_pods_unless_it_only_fills_what_is_missing(
 
 def test_deleted_pvc_is_recreated_with_a_hold_until_its_files_are_restored() -> None:
     async def story(c: Cluster) -> None:
+        await c.create(*storage_class())
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(restore(await c.work("Restore")))
             [created, *_] = await anext(c.api.watch(PVC, revision=0))
