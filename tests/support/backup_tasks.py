@@ -89,11 +89,6 @@ class Cluster:
         spec = {"nodeName": "n1", "containers": containers, "volumes": mounts("db")}
         await self.create(POD, {"metadata": meta, "spec": spec, "status": {"phase": "Running"}})
 
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(300):
-            while not condition():  # virtual time
-                await asyncio.sleep(0.1)
-
     def notes(self) -> Json:
         [found] = self.api.objects(PVC)
         return found["metadata"].get("annotations", {})

@@ -18,6 +18,7 @@ import orjson
 from wherry.addons.backup import periodic_jobs, schedule, task_queue
 from wherry.addons.backup.backup_runs import snapshot_status_entries
 from wherry.addons.backup.copy_pods import BackupPodRunner
+from wherry.addons.backup.replica_turns import overruled_budgets
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
@@ -28,6 +29,7 @@ from wherry.addons.backup.views import (
     NO_API,
     BackupClusterView,
     DataObject,
+    DisruptionBudget,
     TaskError,
     pods_by_claim,
 )
@@ -190,6 +192,7 @@ class Controller:
         self._volumes = Informer(api, kinds.PERSISTENT_VOLUME, PersistentVolume, rng=rng)
         self._nodes = Informer(api, kinds.NODE, Node, rng=rng)
         self._all_pods = Informer(api, kinds.POD, Pod, rng=rng)
+        self._budgets = Informer(api, kinds.POD_DISRUPTION_BUDGET, DisruptionBudget, rng=rng)
         self._tasks = Informer(api, BACKUP_TASK, BackupTask, rng=rng)
         secret = _single_object_informer(api, rng, kinds.SECRET, VOLUMES_SECRET)
         self._waking: list[Informer[Any]] = [
@@ -212,21 +215,32 @@ class Controller:
         self._report.pods = self._all_pods.items
         informers = (*self._waking, self._all_pods)
         try:
-            await run_controllers(
-                self._api,
-                [self],
-                clock=self._clock,
-                rng=self._rng,
-                informers=informers,
-                most_delay_s=_PERIOD_S,
-            )
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._budgets.run())
+                # During an upgrade, the role of the earlier release forbids this list.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_PERIOD_S):
+                        await self._budgets.synced.wait()
+                await run_controllers(
+                    self._api,
+                    [self],
+                    clock=self._clock,
+                    rng=self._rng,
+                    informers=informers,
+                    most_delay_s=_PERIOD_S,
+                )
         finally:
             self._report.pods = {}
 
     def _cluster_snapshot(self) -> BackupClusterView:
         users = pods_by_claim(self._all_pods.values())
         return BackupClusterView(
-            self._claims.items, self._volumes.items, self._nodes.items, users, self._tasks.items
+            self._claims.items,
+            self._volumes.items,
+            self._nodes.items,
+            users,
+            self._tasks.items,
+            self._budgets.items,
         )
 
     async def reconcile(self, key: str, env: Environment) -> Result:  # noqa: ARG002
@@ -316,6 +330,7 @@ class Controller:
             world=self._cluster_snapshot,
             task=task,
             warnings=warnings,
+            final_actions=after,
             id=f"{task.metadata.uid[:8]}{self._rng.getrandbits(16):04x}",
         )
         claim = task.spec.claim
@@ -330,17 +345,14 @@ class Controller:
             return {"message": await verify_backup(work)}
         if self._report.rehearses:
             raise TaskError(_REHEARSAL)
-        return {
-            "message": await (
-                back_up_claim(work) if claim else self._back_up_everything(work, after)
-            )
-        }
+        return {"message": await (back_up_claim(work) if claim else self._back_up_everything(work))}
 
-    async def _back_up_everything(self, work: TaskAttempt, after: list[Action]) -> str:
+    async def _back_up_everything(self, work: TaskAttempt) -> str:
         if work.namespace != NAMESPACE:
             raise TaskError(f"only a task in {NAMESPACE} saves everything: name a PVC")
         keys, failed, world = [], [], self._cluster_snapshot()
-        claims = world.claims_to_back_up()
+        # A task may start before the next is created, so the queue's order is not enough.
+        claims = sorted(world.claims_to_back_up(), key=lambda c: bool(overruled_budgets(world, c)))
         for claim in world.one_of_each_set(claims):
             meta = claim.metadata
             name = f"all-{work.id[:8]}-{meta.uid[:8]}"
@@ -363,7 +375,7 @@ class Controller:
                 failed.append(f"PVC {namespace}/{task.spec.claim}: {task.status.message}")
         await work.report_progress("saving the masters' archive")
         failure, record = await self._run_job("archive")
-        after.append(record)
+        work.final_actions.append(record)
         if failure:
             failed.append(f"{periodic_jobs.JOBS['archive']}: {failure}")
         if failed:

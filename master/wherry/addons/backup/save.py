@@ -10,6 +10,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
+from wherry.addons.backup import replica_turns
 from wherry.addons.backup.copy_pods import UNREADABLE, ScriptReport
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.restore_target import STATIC_VOLUME
@@ -29,6 +30,7 @@ from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.interactive.pod_streams import terminal
 from wherry.client.rest import RestApi
+from wherry.control.guarded import warning
 
 RECORD: Final = "claim.json"
 _DUMP_S: Final = 6 * 3600.0
@@ -37,6 +39,8 @@ _DUMP_FACTOR: Final = 10
 _STOPPED_S: Final = 1800.0
 """The longest time for which a claim's pods are stopped, plus twice the time of the preceding
 copy."""
+_TURN_S: Final = 600.0
+"""How long a stop waits for other replicas to be Ready."""
 _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volume\.wherry\.io/")
 
 
@@ -309,11 +313,13 @@ async def _copy_with_pods_stopped(work: TaskAttempt, parts: Sequence[_ClaimBacku
     for part in parts:
         await _copy_files(work, part, "live", UNREADABLE)
     limit_s = _STOPPED_S + 2 * (work.clock.monotonic() - begun)
+    await _wait_for_other_replicas(work, parts[0].claim)
     try:
         async with (
             work.hold_claims([p.meta.name for p in parts], "a backup"),
             asyncio.timeout(limit_s),
         ):
+            await _announce_stop(work, parts[0].claim)
             await work.stop_pods()
             for part in parts:
                 await _copy_files(work, part, "stopped")
@@ -322,6 +328,33 @@ async def _copy_with_pods_stopped(work: TaskAttempt, parts: Sequence[_ClaimBacku
         raise TaskError(
             f"the copy did not finish within {limit_s:.0f} s of stopping the pods"
         ) from None
+
+
+async def _wait_for_other_replicas(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
+    until, reported = work.clock.monotonic() + _TURN_S, ""
+    while why := replica_turns.why_stop_must_wait(work.world(), claim):
+        if work.clock.monotonic() > until:
+            raise TaskError(f"its pods were not stopped, because {why}")
+        if why != reported:
+            await work.report_progress(f"waiting, because {(reported := why)}")
+        await asyncio.sleep(1)
+
+
+async def _announce_stop(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
+    """Note the stop on the PVC, for its replicas' backups, and warn of budgets that it overrules."""
+    world, meta = work.world(), claim.metadata
+    for budget in replica_turns.overruled_budgets(world, claim):
+        message = (
+            f"the backup of PVC {meta.key} stops its pod although PodDisruptionBudget {budget} "
+            f"never allows that; to keep it running, replace {backup.STOP}=true by a dump"
+        )
+        work.warnings.append(message)
+        work.final_actions.append(
+            warning(PERSISTENT_VOLUME_CLAIM, meta, "DisruptionBudgetOverruled", message)
+        )
+    if any(pod.ready for pod in replica_turns.pods_to_stop(world, claim)):
+        groups = " ".join(sorted(replica_turns.replica_groups(world, claim)))
+        await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, {backup.STOPPED: groups})
 
 
 async def _copy_files(work: TaskAttempt, part: _ClaimBackup, kind: str, *tolerated: int) -> None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from wherry.addons.backup.backup_runs import Retention
+from wherry.addons.backup.replica_turns import is_ready_again
 from wherry.addons.backup.views import COMMAND, BackupClusterView, TaskError, why_not_backed_up
 from wherry.api import Json, local_path
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, Kind
@@ -225,6 +226,9 @@ def housekeeping_actions(world: BackupClusterView, now: float) -> Iterator[Patch
             yield replace(patch, revision=meta.resource_version)
         elif changed:
             yield annotation_patch(PERSISTENT_VOLUME_CLAIM, meta, changed)
+        elif backup.STOPPED in meta.annotations and is_ready_again(world, meta):
+            patch = annotation_patch(PERSISTENT_VOLUME_CLAIM, meta, {backup.STOPPED: None})
+            yield replace(patch, revision=meta.resource_version)  # not the note of a later stop
         if backup.EMPTIED in meta.annotations and backup.SEEN in volume.metadata.annotations:
             # The owner knows that all files are new; that must not be found a second time.
             yield annotation_patch(PERSISTENT_VOLUME, volume.metadata, {backup.SEEN: None})

@@ -23,6 +23,7 @@ from wherry.api.volumes.claim_hold import EXPIRES_S, HOLD, Record, record_of
 from wherry.client.api import Api
 from wherry.client.claim_hold import Hold, HoldBusyError, pods_of
 from wherry.client.kubeconfig import ClientConfig
+from wherry.control.framework import Action
 
 _STOP_S: Final = 900.0
 _POLL_S: Final = 0.5
@@ -37,6 +38,7 @@ class TaskAttempt:
         id: Starts like the task's uid; names the run, the hold, the pods and new directories.
         world: Returns the caches as they are now.
         warnings: For the task's status.
+        final_actions: Performed when the task has ended, such as Events.
         holds: By claim, the holds that keep new pods from starting.
     """
 
@@ -49,6 +51,7 @@ class TaskAttempt:
     task: BackupTask
     id: str
     warnings: list[str] = field(default_factory=list)
+    final_actions: list[Action] = field(default_factory=list)
     holds: dict[str, Hold] = field(default_factory=dict)
     _steps: int = field(default=0, init=False)
 

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from wherry.addons.backup.replica_turns import overruled_budgets, replica_groups
 from wherry.addons.backup.views import BackupClusterView
 from wherry.api.volumes.backup import BackupTask
 
@@ -23,6 +24,7 @@ def schedule_tasks(
     `running` has the uids of the running tasks, and `blocked` the actions that may not start.
 
     Of the backups and restores of one claim or set, one runs at a time, and a restore goes first.
+    So it is with the backups that stop replicas (`replica_turns.py`).
     The task that saves everything only waits for others, so it takes no place.
     """
     taken: Counter[tuple[str, str]] = Counter()
@@ -30,29 +32,43 @@ def schedule_tasks(
     for task in _tasks_in_fair_order(world, running):
         action, namespace = task.spec.action, task.metadata.namespace
         needs, places, why = _exclusive_claims(world, task), AT_ONCE[action], ""
+        replicas = _stopped_groups(world, task)
         takes_place = bool(task.spec.claim) or action == "List"
         if task.metadata.uid not in running:
             if action in blocked:
                 why = "for the repository's prune or check"
             elif needs & busy:
                 why = "for another task of the PVC"
+            elif replicas & busy:
+                why = "for the backup of another replica"
             elif takes_place and taken[action, namespace] >= places - 1:
                 why = f"for a free slot: a namespace runs {places - 1} {action} task(s) at a time"
             elif takes_place and taken[action, ""] >= places:
                 why = f"for a free slot: the cluster runs {places} {action} tasks at a time"
             yield task, why and f"waiting {why}"
         if not why:
-            busy |= needs
+            busy |= needs | replicas
             taken.update([(action, namespace), (action, "")] if takes_place else [])
 
 
 def _tasks_in_fair_order(world: BackupClusterView, running: Collection[str]) -> list[BackupTask]:
-    """Return the unfinished tasks: running ones, restores, and then each namespace's next in turn."""
+    """Return the unfinished tasks: running ones, restores, and then each namespace's next in turn.
 
-    def priority_key(task: BackupTask) -> tuple[bool, bool, str, str]:
+    Within a namespace, a task that an earlier leader began is first, since its pods may be stopped,
+    and one that overrules a PodDisruptionBudget is last.
+    """
+
+    def priority_key(task: BackupTask) -> tuple[bool, bool, bool, bool, str, str]:
         meta = task.metadata
-        created = meta.creation_timestamp or ""
-        return meta.uid not in running, task.spec.action != "Restore", created, meta.name
+        claim = world.claims.get(f"{meta.namespace}/{task.spec.claim}")
+        return (
+            meta.uid not in running,
+            task.spec.action != "Restore",
+            task.status.phase != "Running",
+            bool(claim and overruled_budgets(world, claim)),
+            meta.creation_timestamp or "",
+            meta.name,
+        )
 
     tasks = sorted((each for each in world.tasks.values() if not each.ended), key=priority_key)
     counts: Counter[tuple[str, str]] = Counter()
@@ -71,3 +87,12 @@ def _exclusive_claims(world: BackupClusterView, task: BackupTask) -> set[tuple[s
     if claim := world.claims.get(f"{namespace}/{task.spec.claim}"):
         names += world.companion_claims(claim)
     return {(namespace, name, "files") for name in names}
+
+
+def _stopped_groups(world: BackupClusterView, task: BackupTask) -> set[tuple[str, str, str]]:
+    """Return the groups of replicas of which a backup stops one, as (namespace, uid, use)."""
+    namespace = task.metadata.namespace
+    claim = world.claims.get(f"{namespace}/{task.spec.claim}")
+    if claim is None or task.spec.action != "Backup":
+        return set()
+    return {(namespace, uid, "replicas") for uid in replica_groups(world, claim)}

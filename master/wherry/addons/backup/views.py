@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from wherry.api import local_path
@@ -12,7 +12,7 @@ from wherry.api.errors import (
     UnavailableError,
     WherryError,
 )
-from wherry.api.objects import Node, ObjectMeta, Pod, View
+from wherry.api.objects import LabelSelector, Node, ObjectMeta, Pod, View
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BackupTask
@@ -32,6 +32,41 @@ class DataObject(View, frozen=True, kw_only=True):
 
     metadata: ObjectMeta = ObjectMeta()
     data: dict[str, str] = {}
+
+
+class _BudgetSpec(View, frozen=True, kw_only=True):
+    selector: LabelSelector | None = None
+
+
+class _BudgetStatus(View, frozen=True, kw_only=True):
+    disruptions_allowed: int = 0
+    current_healthy: int = 0
+    desired_healthy: int = 0
+    expected_pods: int = 0
+
+
+class DisruptionBudget(View, frozen=True, kw_only=True):
+    """A PodDisruptionBudget, with the counts that its controller reports."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: _BudgetSpec = _BudgetSpec()
+    status: _BudgetStatus = _BudgetStatus()
+
+    def selects(self, pod: Pod) -> bool:
+        """Tell whether the budget applies to `pod`."""
+        if self.spec.selector is None or pod.metadata.namespace != self.metadata.namespace:
+            return False
+        return self.spec.selector.compiled().matches(pod.metadata.labels)
+
+    def never_allows(self, count: int) -> bool:
+        """Tell whether it forbids `count` disruptions even while all its pods are healthy."""
+        return self.status.expected_pods - count < self.status.desired_healthy
+
+    def is_time_to_stop(self, count: int) -> bool:
+        """Tell whether it allows `count` disruptions; if it never does, whether no pod is down."""
+        if self.never_allows(count):
+            return self.status.current_healthy >= self.status.expected_pods
+        return self.status.disruptions_allowed >= count
 
 
 def is_node_ready(node: Node | None) -> bool:
@@ -79,6 +114,7 @@ class BackupClusterView:
     nodes: Mapping[str, Node]
     users: Mapping[str, Sequence[Pod]]
     tasks: Mapping[str, BackupTask]
+    budgets: Mapping[str, DisruptionBudget] = field(default_factory=dict)
 
     def bound_volume(self, claim: PersistentVolumeClaim) -> PersistentVolume | None:
         """Return the PersistentVolume to which `claim` is bound, or None."""

@@ -61,9 +61,11 @@ REFILLED: Final = "backup.wherry.io/refilled"
 """On a claim, until its owner removes it: when a restore that nobody asked for began."""
 EMPTIED: Final = "backup.wherry.io/emptied"
 """On a claim that has only dumps, until its owner removes it: when its files were found lost."""
+STOPPED: Final = "backup.wherry.io/stopped"
+"""On a claim, from a backup's stop until its pod is Ready: the uids of its controller and budgets."""
 OF_THE_LOCATION: Final = (LAST, COPY, BYTES, FILES, VERIFIED, VERIFY_PROBLEM)
 """The annotations of a claim that describe what the backup location holds."""
-NOTES: Final = (*OF_THE_LOCATION, PROBLEM, UNCOVERED, SET, DATABASE, REFILLED, EMPTIED)
+NOTES: Final = (*OF_THE_LOCATION, PROBLEM, UNCOVERED, SET, DATABASE, REFILLED, EMPTIED, STOPPED)
 """The annotations that the controller writes on a claim, besides `UID`."""
 SAVED: Final = "backup.wherry.io/saved"
 """On a volume: the uid of its claim, once a backup holds its files or a dump of them."""

@@ -11,6 +11,7 @@ import pytest
 
 from support.backup_tasks import Cluster, play
 from support.objects.claims import Json, claim, storage_class, volume
+from support.waiting import eventually
 from wherry.addons.backup.restore import restore
 from wherry.addons.backup.save import back_up_claim
 from wherry.addons.backup.views import TaskError
@@ -31,7 +32,7 @@ async def create_volume(c: Cluster, name: str, **more: Any) -> None:
 
 async def create_claim(c: Cluster, spec: Json) -> None:
     await c.create(*claim("db", storageClassName="disks", **spec))
-    await c.until(lambda: c.world().claims["default/db"].bound)
+    await eventually(lambda: c.world().claims["default/db"].bound)
 
 
 @asynccontextmanager
@@ -127,7 +128,7 @@ def test_a_pvc_that_would_bind_a_foreign_volume_is_not_created(mode: str) -> Non
 def test_a_volume_that_the_binder_picks_during_the_task_is_not_written() -> None:
     async def story(c: Cluster) -> None:
         async def overtake_provisioner() -> None:
-            await c.until(lambda: "waiting for the volume" in str(c.api.objects(BACKUP_TASK)))
+            await eventually(lambda: "waiting for the volume" in str(c.api.objects(BACKUP_TASK)))
             await create_volume(c, "music")
 
         provisioned = {"annotations": {PROVISIONED_BY: "p"}}
