@@ -140,6 +140,8 @@ class HollowFleet:
         self._pods.add_index("node", lambda p: (p.spec.node_name,))
         self._pods.add_listener(self._pod_changed)
         self._nodes.add_listener(self._node_changed)
+        self._pods.add_relist_listener(self._statuses.pod_relisted)
+        self._nodes.add_relist_listener(self._node_relisted)
         self._reclaimer = Reclaimer(api, self._nodes, names, None, rng)
         self._heartbeats = HeartbeatScheduler([a.heartbeat for a in self.agents.values()], rng)
         agents = list(self.agents.values())
@@ -199,6 +201,10 @@ class HollowFleet:
     def _node_changed(self, _old: Node | None, new: Node | None) -> None:
         if new is not None and new.spec.pod_cidr and new.metadata.name in self.runtimes:
             self.runtimes[new.metadata.name].use_pod_cidr(new.spec.pod_cidr)
+
+    def _node_relisted(self, node: Node) -> None:
+        if agent := self.agents.get(node.metadata.name):
+            agent.heartbeat.node_relisted(node)
 
     def health_problem(self) -> str | None:
         """Return a health message with cause and remedy if a node's Node object was deleted.

@@ -244,6 +244,8 @@ class NodeAgent:
         )
         mirrors = MirrorPods(api, self._pods, self.agent, self._statuses)
         self._pods.add_listener(mirrors.pod_changed)
+        self._pods.add_relist_listener(self._statuses.pod_relisted)
+        self._nodes.add_relist_listener(self.agent.heartbeat.node_relisted)
         manifests = config.pod_manifest_path or config.root / "pod-manifests"
         self._static = StaticPods(manifests, self.agent, mirrors)
         self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())

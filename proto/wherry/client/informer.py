@@ -92,6 +92,7 @@ class Informer(Generic[T]):
         self._page = page
         self._backoff = Backoff(rng, first_s=0.2, most_s=5.0)
         self._listeners: list[Listener[T]] = []
+        self._relist_listeners: list[Callable[[T], None]] = []
         self._indices: dict[str, tuple[Callable[[T], Iterable[str]], dict[str, dict[str, T]]]] = {}
         self._failing = False
         self.items: dict[str, T] = {}
@@ -109,6 +110,14 @@ class Informer(Generic[T]):
     def add_listener(self, listener: Listener[T]) -> None:
         """Call `listener(old, new)` at every change; None means absent."""
         self._listeners.append(listener)
+
+    def add_relist_listener(self, listener: Callable[[T], None]) -> None:
+        """Call `listener` with each object of every list but the first.
+
+        A restore of the store makes all clients list again, and may have taken back their writes.
+        No change need tell of that: the watch may have ended before it showed the write.
+        """
+        self._relist_listeners.append(listener)
 
     def add_index(self, name: str, keys_of: Callable[[T], Iterable[str]]) -> None:
         """Add the index `name`, which files each object under the values `keys_of` returns."""
@@ -161,6 +170,8 @@ class Informer(Generic[T]):
             self._store_and_notify(key, None)
         for count, (key, obj) in enumerate(fresh.items(), 1):
             self._store_and_notify(key, obj)
+            for listener in self._relist_listeners if self.synced.is_set() else ():
+                listener(obj)
             if count % _OBJECTS_PER_TURN == 0:
                 await asyncio.sleep(0)
         self.revision = page.revision

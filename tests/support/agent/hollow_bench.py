@@ -28,9 +28,10 @@ class Bench:
         nodes: int = 1,
         start_latency_s: float = 0.0,
         runtime: type[HollowRuntime] = HollowRuntime,
+        api: type[FakeApi] = FakeApi,
     ) -> None:
         self.clock = virtual_loop.VirtualClock()
-        self.api = FakeApi(self.clock)
+        self.api = api(self.clock)
         names = [f"hollow-{i}" for i in range(nodes)]
         self.config = FleetConfig(
             nodes=tuple(NodeIdentity(n, "127.0.0.1") for n in names), quiet=False

@@ -92,6 +92,8 @@ class NodeHeartbeat:
         self._was_ready = False
         self._outdated = False
         self._deleted = False
+        self._labelled_revision = 0
+        self._labels_lost = False
         self.registered = asyncio.Event()
 
     async def send_heartbeat(self) -> None:
@@ -108,6 +110,8 @@ class NodeHeartbeat:
             watched = None
         try:
             await self._renew_lease()  # first: a status that is refused must not cost the Lease
+            if self._labels_lost:
+                self._remember_labelled_node(await self._patch_node_labels(state))
             await self._report_status(state, _newer_node(watched, self._node))
         except NotFoundError:  # the Node, or only its Lease
             self._outdated, self._leased = True, False
@@ -115,6 +119,25 @@ class NodeHeartbeat:
         except ConflictError:  # after a restore of the store, a higher resourceVersion is not newer
             self._outdated = True
             raise
+
+    def node_relisted(self, node: Node) -> None:
+        """Have the next heartbeat write again what a restore of the store may have taken back."""
+        meta = node.metadata
+        if self._node is None or meta.resource_version == self._node.metadata.resource_version:
+            return
+        self._written, self._leased, self._outdated = {}, False, True
+        own = node_annotations(self.identity) | owned_labels_annotation(self.identity)
+        # Not at every list, or a label that an administrator has changed would go back at random.
+        self._labels_lost |= int(meta.resource_version) < self._labelled_revision or any(
+            meta.annotations.get(key) != value for key, value in own.items()
+        )
+
+    def _remember_labelled_node(self, raw: bytes) -> None:
+        self._node = msgspec.json.decode(raw, type=Node)
+        self._labelled_revision, self._labels_lost = (
+            int(self._node.metadata.resource_version),
+            False,
+        )
 
     async def _read_node(self, uid: str) -> bool:
         """Read the Node from an API server; return whether it exists.
@@ -151,7 +174,7 @@ class NodeHeartbeat:
             log.info("registered node %s", name)
         except AlreadyExistsError:
             raw = await self._patch_node_labels(state)
-        self._node = msgspec.json.decode(raw, type=Node)
+        self._remember_labelled_node(raw)
         self._event("Normal", "Starting", "Starting kubelet.")
         self.registered.set()
 

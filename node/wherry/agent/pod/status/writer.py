@@ -29,6 +29,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import POD
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
+from wherry.client.informer import HasMetadata
 from wherry.client.workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
@@ -123,6 +124,20 @@ class StatusWriter:
             return
         ours = {c["type"]: c["status"] for c in entry.status["conditions"]}
         if any(ours.get(type_) != status for type_, status in conditions.items()):
+            entry.written = b""
+            entry.conflicted()
+
+    def pod_relisted(self, pod: HasMetadata) -> None:
+        """Write a pod's status again, unless the listed pod is the result of the last write.
+
+        After a restore of the store, the order of revisions does not tell whether a write has
+        lasted: the status of revision 100 is lost in the restored pod of revision 90, and also in
+        that of revision 1,000,000,091, which a controller has labelled since.
+        """
+        meta = pod.metadata
+        uid = next((own for own, mirror in self._mirrors.items() if mirror == meta.uid), meta.uid)
+        entry = self._entries.get(uid)
+        if entry is not None and entry.written and meta.resource_version != str(entry.at):
             entry.written = b""
             entry.conflicted()
 

@@ -75,6 +75,7 @@ class CSIPlugins:
         self._drivers_outdated = True
         self._outdated = asyncio.Event()
         nodes.add_listener(self._node_changed)
+        nodes.add_relist_listener(lambda _node: self._drivers_changed())
 
     async def register(self, plugin: PluginInfo) -> None:
         """Register a CSI driver, after checking its version and reading its node info.
