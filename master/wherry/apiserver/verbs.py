@@ -49,6 +49,9 @@ class User:
 
 
 ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
+OWN_MANAGER = "kube-apiserver"
+"""The field manager of the API server's own writes."""
+_SELF = User("system:apiserver", ("system:masters",))
 
 
 class RequestAttributes(msgspec.Struct, frozen=True):
@@ -390,3 +393,8 @@ def propagation_errors(policy: str, *, orphan: bool | None = None) -> list[Cause
 
 def _unknown_policy_cause(policy: str) -> Cause:
     return fields.unsupported("propagationPolicy", policy, (*_PROPAGATION, "nil"))
+
+
+def own_request(verb: str, resource: Resource, namespace: str = "", name: str = "") -> ApiRequest:
+    """Return a request that the API server makes itself, with its user and its field manager."""
+    return ApiRequest(verb, resource, namespace, name, user=_SELF, field_manager=OWN_MANAGER)

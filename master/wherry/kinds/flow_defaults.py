@@ -105,3 +105,6 @@ SCHEMAS: Final = {
     CATCH_ALL: _flow_schema_spec(10000, CATCH_ALL, "ByUser", _EVERYBODY),
 }
 """The specs of the default FlowSchemas, by name."""
+
+FIELD_MANAGER: Final = "api-priority-and-fairness-config-producer-v1"
+"""Under this name kube-apiserver writes the default objects."""

@@ -14,6 +14,7 @@ from wherry.apiserver.aggregation.front_proxy import CONFIG_MAP, merge_config_ma
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.webhook_https_client import API_SERVER
+from wherry.apiserver.verbs import OWN_MANAGER
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 
@@ -27,7 +28,7 @@ async def sync_authentication_config_map(
     registry: Registry, own: Mapping[str, str], clock: Clock
 ) -> None:
     """Keep the authentication ConfigMap current; retry quickly until the first success."""
-    api, published = LocalApi(registry, API_SERVER), False
+    api, published = LocalApi(registry, API_SERVER, OWN_MANAGER), False
     backoff = Backoff(None, first_s=_FIRST_S, most_s=_AGAIN_S)
     while True:
         pause_s = _AGAIN_S if published else backoff.next_s()

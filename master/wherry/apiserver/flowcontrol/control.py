@@ -183,8 +183,11 @@ class FlowControl(Collector):
         for name, spec in specs.items():
             if self._registry.caches[resource].get(resource.storage_key("", name)) is None:
                 obj = {"metadata": {"name": name}, "spec": deepcopy(spec)}
+                request = ApiRequest(
+                    "create", resource, user=_SELF, field_manager=defaults.FIELD_MANAGER
+                )
                 with suppress(AlreadyExistsError):
-                    await self._registry.create(ApiRequest("create", resource, user=_SELF), obj)
+                    await self._registry.create(request, obj)
         page = await self._registry.list(ApiRequest("list", resource, user=_SELF), ListOptions())
         return [orjson.loads(raw) for raw in page.items]
 

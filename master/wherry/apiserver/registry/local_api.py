@@ -25,9 +25,13 @@ from wherry.kinds.resource import Resource
 
 
 class LocalApi:
-    """An in-process `wherry.client.api.Api` that calls as `user`, without authorization."""
+    """An in-process `wherry.client.api.Api` that calls as `user`, without authorization.
 
-    def __init__(self, verbs: Registry, user: User) -> None:
+    `manager` is the field manager of its writes.
+    """
+
+    def __init__(self, verbs: Registry, user: User, manager: str = "") -> None:
+        self._manager = manager
         self._verbs: Verbs = verbs
         self._catalogue = verbs.catalogue
         self._user = user
@@ -43,7 +47,9 @@ class LocalApi:
         row = self._find_resource(kind)
         if row is None:
             raise status_errors.resource_not_served()
-        return ApiRequest(verb, row, namespace, name, subresource, self._user)
+        return ApiRequest(
+            verb, row, namespace, name, subresource, self._user, field_manager=self._manager
+        )
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""

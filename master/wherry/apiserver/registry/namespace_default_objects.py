@@ -12,6 +12,7 @@ from wherry.api.namespace_content import default_account, root_ca
 from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.registry.dependencies import RegistryDependencies
+from wherry.apiserver.registry.field_management import set_initial_managed_fields
 from wherry.apiserver.verbs import ApiRequest
 from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
@@ -43,6 +44,8 @@ async def default_object_writes(
             continue
         obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
         prepare.prepare_for_create(request, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
+        request.field_manager = "kube-controller-manager"  # which creates them upstream
+        set_initial_managed_fields(request, obj, None, None)
         key = request.resource.storage_key(namespace, request.name)
         guards.append(TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0)))
         ops.append(Put(key, encode(obj)))

@@ -38,8 +38,9 @@ from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.api.objects.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.apiserver.registry.allocator import kubernetes_service_ip
 from wherry.apiserver.rest.render import to_yaml
+from wherry.apiserver.serving.field_manager_repair import repair_field_managers
 from wherry.apiserver.serving.san_publisher import sync_certificate_names
-from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, Verbs
+from wherry.apiserver.verbs import DeleteOptions, ListOptions, Verbs, own_request
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.priority_runtime_class import SYSTEM_CLASSES
@@ -48,7 +49,6 @@ from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
 from wherry.system.text_decoding import decode
 
 _LOG = logging.getLogger(__name__)
-_SELF = User("system:apiserver", ("system:masters",))
 MASTER_PREFIX: Final = b"/registry/masterleases/"
 LEASE_S: Final = 15
 RENEW_S: Final = 5.0
@@ -264,6 +264,8 @@ class Bootstrap:
                     tasks.create_task(self._sync_cluster_info())
                 if ready is not None:
                     await ready.wait()
+                defaults = default_cluster_objects(self._config)
+                tasks.create_task(repair_field_managers(self._verbs, defaults))
                 while True:
                     await self._retry_with_backoff(self.reconcile)
                     await asyncio.sleep(RENEW_S)
@@ -287,9 +289,7 @@ class Bootstrap:
         for kind, namespace, obj in default_cluster_objects(self._config):
             try:
                 name = obj["metadata"]["name"]
-                await self._verbs.get(
-                    ApiRequest("get", BUILT_IN[kind], namespace, name, user=_SELF)
-                )
+                await self._verbs.get(own_request("get", BUILT_IN[kind], namespace, name))
             except NotFoundError:
                 await self._create(kind, namespace, obj)
 
@@ -314,20 +314,18 @@ class Bootstrap:
         if self._config.ca == self._published_ca:
             return
         row = BUILT_IN[kinds.CONFIG_MAP]
-        get = ApiRequest("get", row, "kube-public", CLUSTER_INFO, user=_SELF)
+        get = own_request("get", row, "kube-public", CLUSTER_INFO)
         there = orjson.loads(await self._verbs.get(get))
         data = there.get("data", {})
         kubeconfig = with_current_ca(data.get("kubeconfig", ""), self._config)
         if kubeconfig != data.get("kubeconfig"):
-            update = ApiRequest("update", row, "kube-public", CLUSTER_INFO, user=_SELF)
+            update = own_request("update", row, "kube-public", CLUSTER_INFO)
             await self._verbs.update(update, {**there, "data": {**data, "kubeconfig": kubeconfig}})
         self._published_ca = self._config.ca
 
     async def _create(self, kind: Kind, namespace: str, obj: Object) -> None:
         try:
-            await self._verbs.create(
-                ApiRequest("create", BUILT_IN[kind], namespace, user=_SELF), obj
-            )
+            await self._verbs.create(own_request("create", BUILT_IN[kind], namespace), obj)
         except AlreadyExistsError:
             return
 
@@ -362,9 +360,7 @@ class Bootstrap:
         names = {obj["metadata"]["name"] for obj in wanted}
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
         options = ListOptions(labels=f"{SERVICE_NAME_LABEL}=kubernetes")
-        for raw in (
-            await self._verbs.list(ApiRequest("list", row, "default", user=_SELF), options)
-        ).items:
+        for raw in (await self._verbs.list(own_request("list", row, "default"), options)).items:
             name = orjson.loads(raw)["metadata"]["name"]
             if name not in names:
                 await self._delete_slice(name)
@@ -372,9 +368,7 @@ class Bootstrap:
     async def _delete_slice(self, name: str) -> None:
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
         try:
-            await self._verbs.delete(
-                ApiRequest("delete", row, "default", name, user=_SELF), DeleteOptions()
-            )
+            await self._verbs.delete(own_request("delete", row, "default", name), DeleteOptions())
         except NotFoundError:
             return
 
@@ -382,7 +376,7 @@ class Bootstrap:
         """Create or replace an object in the namespace `default`; an equal one is not rewritten."""
         row, name = BUILT_IN[kind], obj["metadata"]["name"]
         try:
-            await self._verbs.update(ApiRequest("update", row, "default", name, user=_SELF), obj)
+            await self._verbs.update(own_request("update", row, "default", name), obj)
         except NotFoundError:
             await self._create(kind, "default", obj)
 

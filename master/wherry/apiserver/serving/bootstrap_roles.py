@@ -27,6 +27,8 @@ from wherry.apiserver.access.authorization.default_roles import (
 from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
 from wherry.apiserver.cache.entry_codec import CacheEntry, decode, encode
 from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.serving.own_fields import with_own_changes, with_own_manager
+from wherry.apiserver.verbs import OWN_MANAGER
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, CompareTarget, Put, Store
@@ -123,12 +125,17 @@ class BootstrapRoles:
         """Return the compare and put that reconcile a default role or binding; None if current."""
         kind, meta = _KINDS[desired["kind"]], desired["metadata"]
         where = meta.get("namespace", ""), meta["name"]
-        entry = self._get_cached(kind, *where)
+        entry, time = self._get_cached(kind, *where), format_time(self._clock.now())
         if entry is None:
-            made = {"uid": new_uid(self._rng), "creationTimestamp": format_time(self._clock.now())}
+            made = {"uid": new_uid(self._rng), "creationTimestamp": time}
             new = desired | {"metadata": meta | made}
-        elif (new := reconcile(desired, actual := decode(entry.stored_value))) == actual:
-            return None
+            new = with_own_manager(kind, new, desired, OWN_MANAGER, time)
+        else:
+            actual = decode(entry.stored_value)
+            owned = with_own_manager(kind, actual, desired, OWN_MANAGER, time)
+            if (new := reconcile(desired, owned)) == actual:
+                return None
+            new = with_own_changes(kind, owned, new, OWN_MANAGER, time)
         key = BUILT_IN[kind].storage_key(*where)
         revision = 0 if entry is None else entry.revision
         return Compare(key, CompareTarget.MOD, "=", revision), Put(key, encode(new))

@@ -34,12 +34,11 @@ class InProcessApi(LocalApi):
         aggregator: Aggregator,
         reviews: ReviewHandler,
     ) -> None:
-        super().__init__(registry, user)
+        super().__init__(registry, user, manager)
         self._verbs = Forwarder(registry, aggregator)
         self._usage = usage
         self._aggregator = aggregator
         self._reviews = reviews
-        self._manager = manager
 
     def _find_resource(self, kind: Kind) -> Resource | None:
         return super()._find_resource(kind) or self._aggregator.find_resource(
@@ -49,11 +48,9 @@ class InProcessApi(LocalApi):
     def _build_request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
     ) -> ApiRequest:
-        request = super()._build_request(
+        return super()._build_request(
             verb, kind, namespace if kind.namespaced else "", name, subresource
         )
-        request.field_manager = self._manager
-        return request
 
     async def _list_page(self, kind: Kind, namespace: str, options: ListOptions) -> ListPage:
         if self._catalogue.find_by_plural(kind.group, kind.version, kind.plural, by="metrics"):

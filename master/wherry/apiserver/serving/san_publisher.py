@@ -18,13 +18,12 @@ import orjson
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import CONFIG_MAP
-from wherry.apiserver.verbs import ApiRequest, User, Verbs
+from wherry.apiserver.verbs import Verbs, own_request
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.certificates import certificate_hosts
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
 log = logging.getLogger(__name__)
-_SELF: Final = User("system:apiserver", ("system:masters",))
 _ROW: Final = BUILT_IN[CONFIG_MAP]
 _CHECK_S: Final = 5.0
 _RETRY_S: Final = 1.0
@@ -74,12 +73,10 @@ def _config_map_key(address: str, port: int | str) -> str:
 async def _publish_names(verbs: Verbs, key: str, address: str, served: Collection[str]) -> None:
     text = "".join(f"{host}\n" for host in sorted({address, *served}))
     try:
-        raw = await verbs.get(
-            ApiRequest("get", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP, user=_SELF)
-        )
+        raw = await verbs.get(own_request("get", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP))
     except NotFoundError:
         obj = {"metadata": {"name": NAMES_CONFIG_MAP}, "data": {key: text}}
-        await verbs.create(ApiRequest("create", _ROW, NAMES_NAMESPACE, user=_SELF), obj)
+        await verbs.create(own_request("create", _ROW, NAMES_NAMESPACE), obj)
         return
     entries = orjson.loads(raw).get("data", {})
     if entries.get(key) != text:
@@ -88,5 +85,5 @@ async def _publish_names(verbs: Verbs, key: str, address: str, served: Collectio
             for k, lines in entries.items()
             if is_from_earlier_address(k, lines.split(), address, served)
         ]
-        request = ApiRequest("patch", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP, user=_SELF)
+        request = own_request("patch", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP)
         await verbs.patch(request, {"data": dict.fromkeys(former) | {key: text}}, PatchType.MERGE)
