@@ -159,7 +159,13 @@ class ControllerManager:
         api = self._api_as_account(_DEPLOYER)
         custom = partial(referenced_kind, caches)
         manifests = ManifestApplier(
-            directory, api, clock=self._clock, events=events, custom=custom, masters=self._masters
+            directory,
+            api,
+            clock=self._clock,
+            events=events,
+            custom=custom,
+            masters=self._masters,
+            is_cached=lambda kind, key: kind in caches and key in caches[kind].items,
         )
         async with asyncio.TaskGroup() as group:
             group.create_task(events.run())

@@ -6,7 +6,9 @@ from random import Random
 import orjson
 import pytest
 
+from support.apiserver.mesh_identity import running
 from support.apiserver.registry_world import World, in_world
+from support.waiting import eventually
 from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE, SERVICE_ACCOUNT
 from wherry.apiserver.access.access import AccessGate
@@ -120,3 +122,22 @@ def test_viewers_read_metrics_without_the_role_of_metrics_servers_manifest() -> 
         and "rbac.authorization.k8s.io/aggregate-to-view" in role["metadata"]["labels"]
         for rule in role["rules"]
     )
+
+
+def test_a_components_deleted_role_returns_and_a_grant_to_everybody_does_not() -> None:
+    async def run(w: World) -> None:
+        roles = BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1))
+        deleted = {"system:public-info-viewer", "system:kube-scheduler"}
+
+        async def returned() -> list[str]:
+            found = [*await w.objects(CLUSTER_ROLE), *await w.objects(CLUSTER_ROLE_BINDING)]
+            return [name for each in found if (name := each["metadata"]["name"]) in deleted]
+
+        await roles.run()
+        async with running(roles.recreate_deleted()):
+            for name in deleted:
+                await w.api.delete(CLUSTER_ROLE, name)
+                await w.api.delete(CLUSTER_ROLE_BINDING, name)
+            assert await eventually(returned, step_s=20) == ["system:kube-scheduler"] * 2
+
+    in_world(run)

@@ -206,15 +206,20 @@ class Controller:
         await self._bindings.synced.wait()
         if self._installed_cert_manager():
             self._defined = False  # its removal may take the definition along
-        elif not self._defined:
+        elif not (self._defined and await self._is_served(CLUSTER_ISSUER)):
             await self._install_issuer_crd()
             self._defined = True
         for informer in self._informers:
-            if not informer.synced.is_set():
-                with suppress(NotFoundError):
-                    await self._api.list(informer.kind, limit=1)
-                    return False
+            if not informer.synced.is_set() and await self._is_served(informer.kind):
+                return False
         return self._issuers.synced.is_set()
+
+    async def _is_served(self, kind: Kind) -> bool:
+        try:
+            await self._api.list(kind, limit=1)
+        except NotFoundError:
+            return False
+        return True
 
     async def _install_issuer_crd(self) -> None:
         """Install the ClusterIssuer CRD, unless cert-manager's own is installed.

@@ -31,7 +31,7 @@ from wherry.api.gateway import (
     Object,
     ReferenceGrant,
 )
-from wherry.api.objects import EndpointSlice, Service, View
+from wherry.api.objects import EndpointSlice, Meta, Service, View
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
@@ -113,6 +113,8 @@ class Controller:
             rng=rng,
         )
         self._settings.add_listener(lambda *_: self._serving.queue.add(_KEY))
+        self._definitions = Informer(api, kinds.CUSTOM_RESOURCE_DEFINITION, Meta, rng=rng)
+        self._definitions.add_listener(self._definition_changed)
         self._events = EventRecorder(api, clock, NAME, rng=rng)
         self._publisher = StatusPublisher()
         driver = partial(Driver, api=api, caches=caches, clock=clock, rng=rng, events=self._events)
@@ -125,6 +127,7 @@ class Controller:
             for run in (
                 self._caches.run,
                 self._settings.run,
+                self._definitions.run,
                 self._events.run,
                 self._run_table_delivery,
             ):
@@ -138,6 +141,10 @@ class Controller:
     def requeue(self) -> None:
         """Ask for a pass although no object has changed."""
         self._serving.queue.add(_KEY)
+
+    def _definition_changed(self, old: Meta | None, new: Meta | None) -> None:
+        if old is not None and new is None and old.metadata.name.endswith(f".{GROUP}"):
+            self._writing.queue.add(DEFINITIONS)
 
     async def _run_table_delivery(self) -> None:
         for kind in _VIEWS:

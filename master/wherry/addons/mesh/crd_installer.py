@@ -37,6 +37,11 @@ def _crd_change_keys(_caches: object, old: Meta | None, new: Meta | None) -> Ite
         yield KEY
 
 
+def _deleted_policy_keys(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
+    if old and not new and any(each.name == _OWNER for each in old.metadata.owner_references):
+        yield KEY
+
+
 async def _is_up_to_date(env: Environment, kind: Kind, body: Json) -> bool:
     """Tell whether the stored object already has all fields of `body`, so needs no write.
 
@@ -64,7 +69,11 @@ class MeshCrdController:
     """
 
     name = "wherry-mesh"
-    sources = (Source(CUSTOM_RESOURCE_DEFINITION, _crd_change_keys, delay_s=0.5),)
+    sources = (
+        Source(CUSTOM_RESOURCE_DEFINITION, _crd_change_keys, delay_s=0.5),
+        Source(kinds.VALIDATING_ADMISSION_POLICY, _deleted_policy_keys, delay_s=0.5),
+        Source(kinds.VALIDATING_ADMISSION_POLICY_BINDING, _deleted_policy_keys, delay_s=0.5),
+    )
     indices = ()
 
     async def reconcile(self, key: str, env: Environment) -> Result:

@@ -100,7 +100,12 @@ def build_access_gate(
         oidc=verifier,
     )
     roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
-    return AccessGate(who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, *tasks))
+    return AccessGate(
+        who,
+        registry.authorizer,
+        ready=roles.done.is_set,
+        tasks=(roles.run, roles.recreate_deleted, *tasks),
+    )
 
 
 def _reload_tokens(who: Authenticator, file: Path) -> None:

@@ -3,6 +3,9 @@
 Missing objects, rules and subjects are added; an administrator's additions stay. An object with
 the annotation `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone.
 
+Unlike in Kubernetes, a deleted one returns without a restart, since a prune by git may take a role
+without which no controller works. What is granted to everybody returns only at the next start.
+
 The objects are written to the store directly, each by a compare-and-swap. Through admission, a
 webhook that is down could refuse them, and without them no controller could start its pods.
 """
@@ -36,6 +39,10 @@ from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 _KINDS: Final = {kind.kind: kind for kind in RBAC_KINDS}
+_CHECK_S: Final = 15.0
+_EVERYBODY: Final = frozenset(
+    {"system:anonymous", "system:unauthenticated", "system:authenticated", "system:serviceaccounts"}
+)
 
 
 def reconcile(desired: Object, actual: Object) -> Object:
@@ -67,6 +74,18 @@ def _union_field(actual: Object, desired: Object, field: str) -> Object:
     return actual | {field: have + missing} if missing else actual
 
 
+def _defaults_of_components() -> list[Object]:
+    """Return the default roles and bindings, without those that grant something to everybody."""
+    defaults = list(default_roles_and_bindings())
+    public = {
+        name
+        for each in defaults
+        if any(subject["name"] in _EVERYBODY for subject in each.get("subjects", ()))
+        for name in (each["metadata"]["name"], each["roleRef"]["name"])
+    }
+    return [each for each in defaults if each["metadata"]["name"] not in public]
+
+
 class BootstrapRoles:
     """Writes the default roles. `done` is set once the watch caches hold all default objects."""
 
@@ -95,6 +114,21 @@ class BootstrapRoles:
                 "are upgraded, and your add-ons have roles of their own",
                 UPGRADE_BINDING,
             )
+
+    async def recreate_deleted(self) -> None:
+        """Create the components' roles and bindings again when they are deleted, until cancelled."""
+        await self.done.wait()
+        caches, checked = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS], None
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            if (changed := [cache.changed for cache in caches]) == checked:
+                continue
+            checked = changed
+            for desired in _defaults_of_components():
+                kind, meta = _KINDS[desired["kind"]], desired["metadata"]
+                if self._get_cached(kind, meta.get("namespace", ""), meta["name"]) is None:
+                    log.warning("%s %s was deleted, and is created again", kind.kind, meta["name"])
+                    await self._ensure_object(desired)
 
     def _predates_rbac(self) -> bool:
         """Tell whether the cluster is from a release without RBAC.

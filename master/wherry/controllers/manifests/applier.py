@@ -42,6 +42,7 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.warnings import collected
 from wherry.control.framework import reference
+from wherry.controllers.manifests import addon_objects
 from wherry.controllers.manifests.fingerprint_exchange import FingerprintExchange
 from wherry.controllers.manifests.listing import DirectoryListing, Stamp, list_files
 from wherry.controllers.manifests.parsing import (
@@ -96,6 +97,9 @@ class _FileProgress:
     done: bool = False
     held: bool = False
     """The file is held back, because it may be older than what another master has applied."""
+    addon_data: bytes = b""
+    """The content, if it is the file of an enabled add-on."""
+    is_record_outdated: bool = False
     retry_s: float = 0.0
     told: set[str] = field(default_factory=set)
 
@@ -119,6 +123,7 @@ class ManifestApplier:
         events: Records the outcomes as Events.
         custom: Finds the kinds of CustomResourceDefinitions.
         masters: Compares the files with those of the other masters; None if there are none.
+        is_cached: Tells which objects are known to exist.
     """
 
     def __init__(
@@ -130,7 +135,9 @@ class ManifestApplier:
         events: EventRecorder,
         custom: CustomKinds = no_custom_kinds,
         masters: FingerprintExchange | None = None,
+        is_cached: addon_objects.IsCached = lambda _kind, _key: False,
     ) -> None:
+        self._is_cached = is_cached
         self._masters = masters
         self._comparison = ALONE
         self._differ_since_s: float | None = None
@@ -175,8 +182,10 @@ class ManifestApplier:
         now_s = self._clock.monotonic()
         for name, file in sorted(known.items()):
             due = now_s >= file.retry_s or self._has_newly_served_kind(file)
-            if due and not file.done and name not in self._removed:
-                file.done = await self._deploy_file(name, file)
+            if due and name not in self._removed:
+                if file.addon_data and not file.held:
+                    await self._recreate_deleted_objects(name, file)
+                file.done = file.done or await self._deploy_file(name, file)
                 file.retry_s = now_s + RETRY_S
         if before == self._listing and self._records_listed:
             try:
@@ -273,6 +282,7 @@ class ManifestApplier:
                 self._warn(name, reason, str(error))
                 return not unreadable
             file.named = frozenset(each.identity for each in manifests)
+            file.addon_data = data if data.startswith(addon_objects.ADDON_HEADER) else b""
             next_step, version = await self._decide_file_action(name, data, record, file.named)
             file.held = next_step is ManifestAction.HOLD
             if file.held:
@@ -349,6 +359,28 @@ class ManifestApplier:
                         name, "ManifestWarning", f"line {each.line}: {of}: {'; '.join(warnings)}"
                     )
         return failures
+
+    async def _recreate_deleted_objects(self, name: str, file: _FileProgress) -> None:
+        """Create an add-on's deleted objects again, and record their uids for a later prune."""
+        api, wanted = self._api, [of for of in file.applied if of in (file.named or ())]
+        try:
+            if gone := await addon_objects.find_deleted(api, wanted, self._custom, self._is_cached):
+                uids, refusals = await addon_objects.recreate(
+                    api, gone, file.addon_data, self._custom, NAME
+                )
+                file.applied |= uids
+                file.is_record_outdated |= bool(uids)
+                for of in uids:
+                    why = f"{of} was deleted, and is created again while its add-on is enabled"
+                    self._warn(name, "ObjectRecreated", why)
+                for why in refusals:
+                    self._warn(name, "ApplyManifestFailed", why)
+            if file.is_record_outdated:
+                record = await self._get_or_create_record(name)
+                await self._write_record(name, file.applied, record.version)
+                file.is_record_outdated = False
+        except (ManifestError, StatusError, UnavailableError) as error:
+            log.warning("%s: %s", self._directory / name, error)
 
     async def _prune_dropped_objects(self) -> None:
         """Delete the objects that a manifest file has dropped, unless another file has them."""
