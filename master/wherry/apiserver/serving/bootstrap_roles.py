@@ -3,6 +3,9 @@
 Missing objects, rules and subjects are added; an administrator's additions stay. An object with
 the annotation `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone.
 
+Unlike in Kubernetes, a deleted one returns without a restart, since a prune by git may take a role
+without which no controller works. What is granted to everybody returns only at the next start.
+
 The objects are written to the store directly, each by a compare-and-swap. Through admission, a
 webhook that is down could refuse them, and without them no controller could start its pods.
 """
@@ -27,6 +30,8 @@ from wherry.apiserver.access.authorization.default_roles import (
 from wherry.apiserver.access.authorization.rule import parse_role_rules, uncovered_rules
 from wherry.apiserver.cache.entry_codec import CacheEntry, decode, encode
 from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.serving.own_fields import with_own_changes, with_own_manager
+from wherry.apiserver.verbs import OWN_MANAGER
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, CompareTarget, Put, Store
@@ -34,6 +39,10 @@ from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 _KINDS: Final = {kind.kind: kind for kind in RBAC_KINDS}
+_CHECK_S: Final = 15.0
+_EVERYBODY: Final = frozenset(
+    {"system:anonymous", "system:unauthenticated", "system:authenticated", "system:serviceaccounts"}
+)
 
 
 def reconcile(desired: Object, actual: Object) -> Object:
@@ -65,6 +74,18 @@ def _union_field(actual: Object, desired: Object, field: str) -> Object:
     return actual | {field: have + missing} if missing else actual
 
 
+def _defaults_of_components() -> list[Object]:
+    """Return the default roles and bindings, without those that grant something to everybody."""
+    defaults = list(default_roles_and_bindings())
+    public = {
+        name
+        for each in defaults
+        if any(subject["name"] in _EVERYBODY for subject in each.get("subjects", ()))
+        for name in (each["metadata"]["name"], each["roleRef"]["name"])
+    }
+    return [each for each in defaults if each["metadata"]["name"] not in public]
+
+
 class BootstrapRoles:
     """Writes the default roles. `done` is set once the watch caches hold all default objects."""
 
@@ -93,6 +114,21 @@ class BootstrapRoles:
                 "are upgraded, and your add-ons have roles of their own",
                 UPGRADE_BINDING,
             )
+
+    async def recreate_deleted(self) -> None:
+        """Create the components' roles and bindings again when they are deleted, until cancelled."""
+        await self.done.wait()
+        caches, checked = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS], None
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            if (changed := [cache.changed for cache in caches]) == checked:
+                continue
+            checked = changed
+            for desired in _defaults_of_components():
+                kind, meta = _KINDS[desired["kind"]], desired["metadata"]
+                if self._get_cached(kind, meta.get("namespace", ""), meta["name"]) is None:
+                    log.warning("%s %s was deleted, and is created again", kind.kind, meta["name"])
+                    await self._ensure_object(desired)
 
     def _predates_rbac(self) -> bool:
         """Tell whether the cluster is from a release without RBAC.
@@ -123,12 +159,17 @@ class BootstrapRoles:
         """Return the compare and put that reconcile a default role or binding; None if current."""
         kind, meta = _KINDS[desired["kind"]], desired["metadata"]
         where = meta.get("namespace", ""), meta["name"]
-        entry = self._get_cached(kind, *where)
+        entry, time = self._get_cached(kind, *where), format_time(self._clock.now())
         if entry is None:
-            made = {"uid": new_uid(self._rng), "creationTimestamp": format_time(self._clock.now())}
+            made = {"uid": new_uid(self._rng), "creationTimestamp": time}
             new = desired | {"metadata": meta | made}
-        elif (new := reconcile(desired, actual := decode(entry.stored_value))) == actual:
-            return None
+            new = with_own_manager(kind, new, desired, OWN_MANAGER, time)
+        else:
+            actual = decode(entry.stored_value)
+            owned = with_own_manager(kind, actual, desired, OWN_MANAGER, time)
+            if (new := reconcile(desired, owned)) == actual:
+                return None
+            new = with_own_changes(kind, owned, new, OWN_MANAGER, time)
         key = BUILT_IN[kind].storage_key(*where)
         revision = 0 if entry is None else entry.revision
         return Compare(key, CompareTarget.MOD, "=", revision), Put(key, encode(new))
