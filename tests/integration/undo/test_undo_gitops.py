@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from support.clients.kubectl_session import NEWEST, program
+from support.clients.manual import steps, text_of
 from support.clusters.gitops import (
     Repository,
     application,
@@ -82,13 +83,15 @@ def test_database_that_git_has_recreated_empty_gets_its_rows_and_password(shop, 
     assert re.search(r"refill \S+/pg-2\n.*\n +with the files that node \S+ keeps until", plan)
     assert "with its values from the store" in plan
     assert (read_rows(shop, "pg-1"), password_of(shop, "pg-app")) == ("written since", generated)
-    printed = run_printed(shop, plan, "need a consent", *WAIT)
+    (documented,) = steps(text_of("gitops.md#after-a-wrong-commit"))
+    printed = shop.undo(*documented.command.replace("shop", shop.name).split()[2:], *WAIT)
 
-    assert "2 object(s) are ready again" in printed
+    assert documented.fits(printed), printed
     assert_database_is_back(shop, database, password)
     assert not web & pod_uids(shop, "web")  # they had read the generated password
     assert password_of(shop, re.search(r"in secret/(\S+)", printed)[1]) == generated
     assert shop.get(f"pv/{volume}")["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+    assert shop.client.list("secrets", namespace=shop.name, labels="wherry.io/displaced")
     assert volume in shop.run("volume", "list", "--kept").text
     database.switch_over("pg-2", "pg-1")
     assert "Nothing to do" in shop.undo("", *ALL_CONSENTS)
