@@ -44,7 +44,6 @@ from wherry.undo.user_written_fields import (
     annotations_of,
     controller_of,
     has_finished,
-    is_being_replaced,
     is_generated,
     is_terminating,
     may_hold_state,
@@ -151,7 +150,7 @@ def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     if reason := _reason_to_skip(situation, ref):
         plan.skipped[ref] = reason
         return None
-    if actual and is_terminating(actual) and not is_being_replaced(actual):
+    if actual and is_terminating(actual) and not pvc_plan.is_deleted_by_undo(situation, ref):
         plan.missing[ref] = "it is still being deleted: run this command again when it is gone"
         return None
     if ref.kind in BINDINGS and (removed := _removed_subjects(situation, desired, actual)):

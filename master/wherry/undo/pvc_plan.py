@@ -7,6 +7,7 @@
 
 An operator that owns PVCs directly has noted in its object's status what they hold: which one is
 the primary, of which database. Other files under that status do not start, or are overwritten
+from wherry.api.objects.storage import BOUND_BY_CONTROLLER
 from a peer. Operators do know one way to take over data, the one of backup tools: PVCs without an
 owner, and then an object without a status. So if git has made the object again, it is recreated:
 
@@ -49,13 +50,21 @@ def missing_data(state: UndoState, ref: Ref) -> DataCopy | LostData | None:
             return LostData(
                 f"{found.unchecked or f'its volume {static} is not free for it'}, and no other "
                 f"volume is written to. For {describe_copy(source)}, create the PVC with a "
-                "volume, and run this command again"
+                "volumeName, and run this command again"
             )
         return source
     if pvc_data_source.has_files_of(actual, found.claim):
         return source if isinstance(source, pvc_data_source.RetainedVolume) else None
     if isinstance(source, BackupSource):
-        return None if pvc_data_source.has_backup_of(actual, found.claim) else source
+        if pvc_data_source.has_backup_of(actual, found.claim):
+            return None
+        static = pvc_data_source.static_volume_name(actual)
+        if static and BOUND_BY_CONTROLLER in annotations_of(actual):
+            return LostData(
+                f"{describe_copy(source)} is not written to volume {static}, which merely was "
+                "free and may hold other data. Create the PVC with a volumeName"
+            )
+        return source
     is_given_up = annotations_of(actual).get(UNDONE) == uid_of(found.claim)
     return None if is_given_up and isinstance(source, LostData) else source
 
@@ -68,7 +77,7 @@ def plan_data(plan: UndoPlan, step: UndoStep, data: DataCopy | LostData) -> Undo
     if isinstance(data, LostData):
         peers = (r for r, each in state.operator_objects.items() if each == operator)
         goes = any(isinstance(missing_data(state, each), DataCopy) for each in peers)
-        if actual and not (goes or is_being_replaced(actual)):
+        if actual and not (goes or is_deleted_by_undo(state, ref)):
             plan.missing[ref] = (
                 f"it was recreated, and is kept. As for the former PVC, {data.reason}"
             )
@@ -123,6 +132,12 @@ def recreate_operator_objects(plan: UndoPlan) -> None:
                 risk=Risk(Consent.REPLACE_VOLUMES, reason),
             )
         )
+
+
+def is_deleted_by_undo(state: UndoState, ref: Ref) -> bool:
+    """Tell whether an interrupted undo has deleted a present object, or the owner of that PVC."""
+    operator = state.operator_objects.get(ref)
+    return is_being_replaced(state.actual[ref]) or bool(operator and is_being_replaced(operator[1]))
 
 
 def applied_managers(obj: Json) -> list[Json] | None:

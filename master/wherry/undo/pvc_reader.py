@@ -6,15 +6,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from wherry.api.volumes.kept import DISPLACED, RESTORING, KeptVolume
-from wherry.client.kept_volumes import list_kept
-
 from wherry.api import Json, local_path
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError, WherryError
 from wherry.api.history import Change
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.volumes.backup import BACKUP_TASK
+from wherry.api.volumes.kept import DISPLACED, RESTORING, SUPPORTED, KeptVolume
+from wherry.client.kept_volumes import list_kept
 from wherry.control.explanation import Ref
 from wherry.explain.observe.deleted_objects import last_deletion
 from wherry.explain.references import find_references
@@ -170,7 +169,8 @@ class ClaimReader:
             names.update([each.claim for each in await self._list_kept(namespace, node)])
 
         nodes = (await self._reader.objects(k.NODE, "")).items()
-        await run_concurrently((ref.name for ref, obj in nodes if is_ready(ref.kind, obj)), ask)
+        keeping = ((ref, obj) for ref, obj in nodes if SUPPORTED in annotations_of(obj))
+        await run_concurrently((ref.name for ref, obj in keeping if is_ready(ref.kind, obj)), ask)
         return {Ref(k.PERSISTENT_VOLUME_CLAIM, name, namespace) for name in names}
 
     async def _read_other_copies(self, ref: Ref) -> None:
@@ -187,6 +187,8 @@ class ClaimReader:
             found = state.claims.get(ref)
             if found is None or uid_of(found.claim) != uid_of(claim):
                 found = await self._find_data(ref, claim)
+            if found.volume and DISPLACED in annotations_of(found.volume):
+                continue
             copy = pvc_data_source.data_source(ref, found, has_backups=True)
             if isinstance(copy, pvc_data_source.BackupSource) and any(
                 pvc_data_source.has_backup_of(each, claim) for each in later

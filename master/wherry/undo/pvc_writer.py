@@ -6,9 +6,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from wherry.api.volumes.kept import DISPLACED, KeptVolume
-from wherry.client.kept_volumes import restore_kept
-
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import (
@@ -20,6 +17,8 @@ from wherry.api.errors import (
 )
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
+from wherry.api.volumes.kept import DISPLACED, KeptVolume
+from wherry.client.kept_volumes import restore_kept
 from wherry.control.explanation import Ref
 from wherry.undo import pvc_data_source, target_change
 from wherry.undo.displacement import Displacer
@@ -33,6 +32,7 @@ from wherry.undo.user_written_fields import (
     UNDONE,
     UNDONE_BACKUP,
     annotations_of,
+    controller_of,
     creation_manifest,
     is_terminating,
     mutable_fields,
@@ -124,7 +124,9 @@ class ClaimWriter:
         patch = patch_between(
             mutable_fields(ref.kind, made), mutable_fields(ref.kind, step.desired)
         )
-        meta = patch.get("metadata", {})
+        # An operator's labels describe the files, and the add-on has set those of the backup.
+        is_as_saved = isinstance(step.data, BackupSource) and controller_of(step.desired)
+        meta = {} if is_as_saved else patch.get("metadata", {})
         meta["annotations"] = meta.get("annotations", {}) | self._marks(step)
         return await self._sender.patch_metadata(ref, made, **meta)
 

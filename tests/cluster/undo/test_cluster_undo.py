@@ -118,6 +118,13 @@ def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Pa
                 ["curl", "-fsm5", "--noproxy", "*", "-HHost: shop.test", url]
             ).stdout.split()
 
+        def delete_namespace_and_kept_files() -> None:
+            kubectl("delete", "namespace", "shop")
+            until(lambda: not kubectl.json("pv")["items"], "the end of the volume")
+            listed = call(shop.command("volume", "list", "--kept")).stdout
+            (kept,) = re.findall(r"\b[0-9a-f]{10}\b", listed)
+            assert call(shop.command("volume", "erase", kept, "--yes")).returncode == 0
+
         release(1)
         sql("create table orders (item text); insert into orders values ('tea'), ('jam')")
         until(lambda: answer() == ["tea", "jam"], "the application")
@@ -137,7 +144,7 @@ def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Pa
         sql("insert into orders values ('too-late')")
         address = kubectl.json("service", "db")["spec"]["clusterIP"]
 
-        kubectl("delete", "namespace", "shop")
+        delete_namespace_and_kept_files()
         other("create", "configmap", "meanwhile", "--from-literal=a=b")
         written = other("get", "configmaps,serviceaccounts", "-ojson")
         # Hours later, only the backup location has the Secrets.
@@ -167,7 +174,7 @@ def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Pa
         assert other("get", "configmaps,serviceaccounts", "-ojson") == written
 
         # Once more before the next backup, and killed while the volume is restored.
-        kubectl("delete", "namespace", "shop")
+        delete_namespace_and_kept_files()
         with subprocess.Popen(undo, env=os.environ | path) as running:
             until(lambda: kubectl.printed("get", "pvc"), "the start of the restore")
             running.kill()
@@ -176,3 +183,20 @@ def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Pa
         assert done.returncode == 0, done
         until(lambda: answer() == ["tea", "jam"], "the rows after a second undo")
         assert "inherit" not in kubectl("get", "namespace", "shop", "-ojson")
+
+        # Installed again before the undo: the backup displaces the empty database.
+        delete_namespace_and_kept_files()
+        kubectl("create", "namespace", "shop")
+        release(1)
+        assert call([*undo, "--allow=access"], env=path).returncode == 3
+        done = call([*undo, "--allow=access", "--allow=replace-volumes"], env=path, timeout_s=600)
+        assert done.returncode == 0, done
+        until(lambda: answer() == ["tea", "jam"], "the rows in a re-created PVC")
+        assert "pvc-" in call(shop.command("volume", "list", "--old")).stdout
+
+        # The node's kept files have what no backup has.
+        sql("insert into orders values ('cake')")
+        kubectl("delete", "namespace", "shop")
+        done = call(undo, env=path, timeout_s=600)
+        assert done.returncode == 0, done
+        until(lambda: answer() == ["tea", "jam", "cake"], "the rows of the kept files")

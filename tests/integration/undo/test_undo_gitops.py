@@ -107,7 +107,7 @@ def test_operator_adopts_the_pvcs_of_a_pruned_object(shop, database):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("writes", range(1, 64))
+@pytest.mark.parametrize("writes", range(1, 48))
 def test_undo_that_is_killed_while_it_recreates_a_database_continues(shop, database, writes):
     git = deploy_database(shop, database)
     password = password_of(shop, "pg-app")

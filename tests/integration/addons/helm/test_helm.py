@@ -14,7 +14,7 @@ import pytest
 from support import ROOT, forks
 from support.clusters import helm
 from support.clusters.helm import apply, inline, wait_for
-from support.clusters.hollow import hollow_cluster
+from support.clusters.hollow import first_port, hollow_cluster, lasting_cluster
 from support.clusters.lab import Kubectl, call
 from support.waiting import until
 from wherry.api.times import parse_time
@@ -422,3 +422,27 @@ def test_with_the_add_on_off_a_helm_chart_gets_a_warning(cluster, system):
     until(lambda: "--enable helm" in warning(), "the warning")
     file.write_text(text)
     until(lambda: not warning(), "the warning's end")
+
+
+@pytest.mark.release
+def test_undo_of_a_deleted_helm_chart_keeps_its_generated_password(tmp_path):
+    generated = "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: a{{ randAlphaNum 9 }} } }"
+    content = inline({**APP, "templates/secret.yaml": f"# a\n{generated}"})
+    environment = {**os.environ, "PATH": f"{helm.program('helm').parent}:{os.environ['PATH']}"}
+    with lasting_cluster(
+        tmp_path / "data", first_port(), "--enable=helm", environment=environment
+    ) as running:
+        system = Kubectl(helm.program("kubectl"), str(running.kubeconfig), "kube-system")
+        until(
+            lambda: system.printed("get", "clusterrolebinding", "wherry:helm:kube-system"),
+            "the add-on",
+        )
+        system("apply", "-f-", stdin=json.dumps(helm.helm_chart("db", chartContent=content)))
+        system("wait", "--for=condition=Ready", "helmchart/db", "--timeout=240s")
+        password = system.json("secret", "db")["data"]
+        system("delete", "helmchart", "db")
+        flags = [f"--kubeconfig={running.kubeconfig}", f"--data-dir={running.directory}", "--wait"]
+        done = forks.run([*forks.WHERRY, "undo", "helmchart/db", "-nkube-system", "--yes", *flags])
+        assert done.returncode == 0, done
+        assert "1 object(s) are ready again" in done.stdout
+        assert system.json("secret", "db")["data"] == password
