@@ -7,7 +7,6 @@
 
 An operator that owns PVCs directly has noted in its object's status what they hold: which one is
 the primary, of which database. Other files under that status do not start, or are overwritten
-from wherry.api.objects.storage import BOUND_BY_CONTROLLER
 from a peer. Operators do know one way to take over data, the one of backup tools: PVCs without an
 owner, and then an object without a status. So if git has made the object again, it is recreated:
 
@@ -21,6 +20,7 @@ from dataclasses import replace
 
 from wherry.api import Json
 from wherry.api import kinds as k
+from wherry.api.objects.storage import BOUND_BY_CONTROLLER
 from wherry.api.volumes import backup
 from wherry.control.explanation import Ref
 from wherry.undo import pvc_data_source

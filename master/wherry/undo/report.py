@@ -5,13 +5,13 @@ from typing import Final
 
 import msgspec
 import orjson
-from wherry.api.volumes.kept import KeptVolume
 
 from wherry.api import Json, yaml_text
 from wherry.api import kinds as k
 from wherry.api.history import Change
 from wherry.api.objects.secret_copy import may_be_copy
 from wherry.api.times import format_micro_time, format_time
+from wherry.api.volumes.kept import KeptVolume
 from wherry.control.explanation import Ref
 from wherry.explain.history_format import diff_between_changes, format_moment
 from wherry.explain.observe.change_history import change_author, is_deletion
@@ -127,11 +127,11 @@ def format_plan(plan: UndoPlan) -> Iterator[str]:
             if consent:
                 yield f"{RISKS[consent]}. Only with --allow {consent}:"
             if overall:
-                yield f"  everything above: {overall.reason}"
+                yield f"  all steps: {overall.reason}"
         for step in steps:
             yield f"  {step.verb} {display_name(step.ref, target)}"
             yield from (f"      {note}" for note in step_notes(step, situation.now))
-            if whole or step.actual:
+            if whole or (step.actual and not (step.displaces or step.data)):
                 yield from (f"    {line}" for line in step_diff(step))
     yield from format_reasons("Cannot be restored:", plan.missing, target)
     yield from format_reasons("Left alone:", plan.skipped, target)
