@@ -12,8 +12,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from wherry.api.volumes.kept import DISPLACED
-
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.errors import (
@@ -21,10 +19,12 @@ from wherry.api.errors import (
     ConfigError,
     ConflictError,
     ForbiddenError,
+    InvalidError,
     NotFoundError,
     StatusError,
 )
 from wherry.api.times import format_time
+from wherry.api.volumes.kept import DISPLACED
 from wherry.control.explanation import Ref
 from wherry.explain.fix import kubectl_target
 from wherry.undo.object_reader import get_object, list_objects, poll, rest_path
@@ -46,6 +46,8 @@ from wherry.undo.user_written_fields import (
 from wherry.undo.volume_deletion import owned_claims
 
 DISPLACED_SECRET: Final = "wherry.io/displaced"  # noqa: S105  # a label
+_QUIET_S: Final = 2.0
+_MAX_ROUNDS: Final = 5
 _STOP_S: Final = 600.0
 """How long pods may take to end; PostgreSQL waits three minutes for its clients."""
 
@@ -142,16 +144,29 @@ class Displacer:
             for claim in (claims := await self._new_claims(step)).values():
                 await self._retain_volume(claim)
             await self._sender.delete(ref, actual, propagationPolicy="Foreground")
-            claims |= await self._new_claims(step)
-            await self.delete_claims(claims)
-            await self.wait_until_deleted(claims)
-            await self._wait_for_other_finalizers(ref)
+            await self._delete_new_claims(step, claims)
         except (StatusError, ConfigError) as error:
             if is_terminating(await get_object(self._api, ref) or actual):
                 raise ConfigError(f"{error}. {describe_held_object(ref)}") from error
             await self._set_finalizer(ref, actual, is_held=False)
             raise
         self.stopped[ref] = actual
+
+    async def _delete_new_claims(self, step: UndoStep, claims: Objects) -> None:
+        """Delete an operator's PVCs, also those that it makes before it has seen the deletion."""
+
+        async def has_made_more() -> bool:
+            nonlocal claims
+            claims = await self._new_claims(step)
+            return bool(claims)
+
+        for _ in range(_MAX_ROUNDS):
+            await self.delete_claims(claims)
+            await self.wait_until_deleted(claims)
+            await self._wait_for_other_finalizers(step.ref)
+            if not await poll(has_made_more, _QUIET_S):
+                return
+        raise ConfigError("its operator goes on creating PVCs: scale the operator to 0 meanwhile")
 
     async def _wait_for_other_finalizers(self, ref: Ref) -> None:
         """Wait until nobody cleans up after an object any more, which could hit restored PVCs."""
@@ -221,7 +236,7 @@ class Displacer:
             claim = now if now and uid_of(now) == uid_of(planned) else planned
             if volume := await self._retain_volume(claim):
                 self.set_aside.append(f"the files of {ref}, in {volume}")
-            with suppress(NotFoundError):
+            with suppress(NotFoundError, ConflictError, InvalidError):  # it is gone, or another
                 mark = {DISPLACED: format_time(self._state.now)}
                 await self._sender.patch_metadata(ref, claim, annotations=mark)
             await self._sender.delete(ref, claim)

@@ -227,7 +227,13 @@ def _describe_rewrite(situation: UndoState, ref: Ref) -> str:
         created = (each for each, how in situation.rewritten.items() if how == "created")
         if any((each.namespace, each.name.rpartition(".v")[0]) == release for each in created):
             return "its Helm release was installed again"
-    if verb is None or (ref.kind == k.PERSISTENT_VOLUME_CLAIM and ref in situation.actual):
+    if ref.kind == k.PERSISTENT_VOLUME_CLAIM:  # an undo deletes re-created PVCs itself
+        was_back = ref in situation.claims and uid_of(situation.claims[ref].claim) != uid_of(
+            desired
+        )
+        is_deleted = verb == "deleted" and was_back and ref not in situation.actual
+        verb = "deleted" if is_deleted else None
+    if verb is None:
         return ""
     if verb == "created":
         return "" if ref.kind == k.SECRET else "it was created again"

@@ -111,12 +111,16 @@ class _UndoStateReader:
             situation.passed_over = target_change.passed_over(target, changes, cause)
             if is_deletion(cause):
                 pruned = await self._indirect.read_prune(cause)
-                situation.burst = [e for e in situation.burst if e.time < situation.time]
         situation.desired[target] = await self._get_desired(actual)
         if actual:
             situation.actual[target] = actual
         self._note_successor(home_changes)
         await self._read_scope(changes, span, pruned)
+        situation.burst = [
+            each
+            for each in situation.burst
+            if self._reader.changed_ref(each) not in situation.desired
+        ]
         await run_concurrently(list(situation.desired), self._read_details)
         await self._claims.read_other_copies()
         objects = (situation.desired | situation.actual).items()

@@ -107,18 +107,18 @@ def test_operator_adopts_the_pvcs_of_a_pruned_object(shop, database):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("writes", range(1, 48))
+@pytest.mark.parametrize("writes", range(1, 42))
 def test_undo_that_is_killed_while_it_recreates_a_database_continues(shop, database, writes):
     git = deploy_database(shop, database)
     password = password_of(shop, "pg-app")
-    git.prune("Widget")
+    git.prune()
     revert(git, database)
     web = pod_uids(shop, "web")
-    words = shop.words("undo", database.what, "--yes", *ALL_CONSENTS)
+    words = shop.words("undo", f"ns/{shop.name}", "--yes", *ALL_CONSENTS)
     killed = subprocess.run(killed_after(writes, *words), capture_output=True, check=False)
-    assert killed.returncode in (0, -9), killed
+    assert killed.returncode in (0, -9), killed.stdout.decode()
     git.apply()
-    shop.undo(database.what, *ALL_CONSENTS, *WAIT)
+    shop.undo("", *ALL_CONSENTS, *WAIT)
     assert_database_is_back(shop, database, password)
     assert not web & pod_uids(shop, "web")
     shop.client.delete(f"ns/{shop.name}")

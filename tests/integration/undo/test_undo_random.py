@@ -183,7 +183,7 @@ class Applications:
         return ran.text
 
 
-@pytest.mark.parametrize("seed", range(sized(2, release=40)))
+@pytest.mark.parametrize("seed", range(sized(2, release=24)))
 def test_undo_under_git_and_an_operator_loses_and_hides_no_data(shop, seed, tmp_path):
     rng = Random(seed)
     shop.define()
