@@ -6,13 +6,14 @@ import re
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from support import ROOT
-from support.clusters.hollow import HollowCluster, hollow_cluster
+from support import ROOT, released
+from support.clusters.hollow import HollowCluster, first_port, hollow_cluster, lasting_cluster
 from support.clusters.kept import (
     claim,
     delete_claims,
@@ -41,6 +42,7 @@ from wherry.api.volumes.kept import (
 )
 from wherry.client.kept_volumes import erase_kept, list_kept, restore_kept
 from wherry.client.rest import RestApi
+from wherry.testing.client import Client
 
 A, B = "n-0", "n-1"
 
@@ -398,3 +400,49 @@ def test_the_manual_restores_a_deleted_pvc(shop: Shop) -> None:
     for words in re.findall(r"(?m)^wherry volume (.*)", page.partition("\n## ")[0]):
         volume(shop, words)
     assert read_rows(shop, "photos") == "old"
+
+
+def test_a_restore_waits_for_the_job_that_fills_the_new_pvc(shop: Shop) -> None:
+    def end_the_job(line: str) -> None:
+        if "Job initdb still uses" in line:
+            assert HOLD not in notes(shop, "data")
+            shop.delete("job/initdb")
+
+    wanted = [(lose(shop, "data"), claim("data"))]
+    pod = {
+        "restartPolicy": "Never",
+        "containers": [{"name": "c", "image": "postgres"}],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
+    }
+    shop.apply(claim("data"), named("Job", "initdb", "batch/v1", spec={"template": {"spec": pod}}))
+    until(lambda: running_on(shop), "the Job's pod")
+    with_api(
+        shop.kubeconfig,
+        lambda api: restore_kept(
+            api, shop.name, wanted, replace=True, other_namespace=False, say=end_the_job
+        ),
+    )
+    assert (read_rows(shop, "data"), shop.get("job/initdb")) == ("old", None)
+
+
+@pytest.mark.release
+def test_kept_files_outlive_a_rollback_and_are_not_called_gone(tmp_path: Path) -> None:
+    def ask() -> list[KeptVolume]:
+        return with_api(shop.kubeconfig, lambda api: list_kept(api, shop.name, A))
+
+    old = released.checkout(released.SIXTH, tmp_path / "old")
+    flags = (tmp_path / "data", first_port(), "--name=n", with_files(tmp_path / "volumes"))
+    with lasting_cluster(*flags, python=old) as cluster, new_shop(cluster.kubeconfig, None) as shop:
+        assert ask() == []
+        assert "upgrade it" in volume(shop, "list --kept", 2)
+    with lasting_cluster(*flags), Client(shop.kubeconfig) as client:
+        shop = replace(shop, client=client)
+        until(lambda: SUPPORTED in shop.get(f"node/{A}")["metadata"]["annotations"], "the agent")
+        lose(shop, "data")
+    with lasting_cluster(*flags, python=old), pytest.raises(UnavailableError, match="upgrade it"):
+        ask()
+    with lasting_cluster(*flags), Client(shop.kubeconfig) as client:
+        shop = replace(shop, client=client)
+        until(lambda: str(tmp_path) in json.dumps(shop.get(f"node/{A}")), "the agent")
+        volume(shop, "restore data --kept")
+        assert read_rows(shop, "data") == "old"

@@ -1,7 +1,4 @@
-"""Lists, restores and erases the files that nodes keep of deleted local-path volumes.
-
-`wherry.api.volumes.kept` has the protocol.
-"""
+"""The client's steps of a restore of kept files, which `wherry.api.volumes.kept` lists."""
 
 import asyncio
 import re
@@ -10,7 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
-from urllib.parse import quote, urlencode
 
 import msgspec
 import orjson
@@ -18,23 +14,18 @@ import orjson
 from wherry.api import Json
 from wherry.api.errors import (
     AlreadyExistsError,
-    BadGatewayError,
     ConflictError,
     ExpiredError,
-    ForbiddenError,
     NotFoundError,
-    ServiceUnavailableError,
     TimeoutStatusError,
     UnavailableError,
     WherryError,
 )
-from wherry.api.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD
-from wherry.api.log_search import ALL_PODS
-from wherry.api.objects import Meta
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects.storage import SELECTED_NODE, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD, Record, record_of
-from wherry.api.volumes.kept import RESTORED_FROM, RESTORING, SUPPORTED, KeptReply, KeptVolume
+from wherry.api.volumes.kept import RESTORED_FROM, RESTORING, KeptReply, KeptVolume
 from wherry.client.claim_hold import (
     Hold,
     HoldBusyError,
@@ -43,6 +34,7 @@ from wherry.client.claim_hold import (
     provision,
     read_claim,
 )
+from wherry.client.kept_volumes.actions import erase_kept, send_action
 from wherry.client.rest import RestApi
 
 POLL_S: Final = 0.25
@@ -56,54 +48,6 @@ _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volu
 
 class RestoreError(WherryError):
     """Kept files cannot be restored; the message says what to do."""
-
-
-class OlderMasterError(UnavailableError):
-    """The API server's release knows no kept volumes."""
-
-
-async def _request(api: RestApi, namespace: str, action: str, **query: str) -> KeptReply:
-    path = POD.path(quote(namespace, safe=""), ALL_PODS, "exec")
-    try:
-        raw = await api.request("POST", f"{path}?{urlencode({'kept': action, **query})}")
-    except NotFoundError as error:
-        if error.name != ALL_PODS:
-            raise
-        raise OlderMasterError("this master knows no kept volumes: upgrade it") from error
-    except (BadGatewayError, ServiceUnavailableError, TimeoutStatusError) as error:
-        raise UnavailableError(str(error)) from error
-    return msgspec.json.decode(raw, type=KeptReply)
-
-
-async def keeping_nodes(api: RestApi, namespace: str) -> list[str]:
-    """Return the names of the nodes that may keep volumes; this needs no right on Nodes."""
-    return (await _request(api, namespace, "nodes")).nodes
-
-
-async def list_kept(api: RestApi, namespace: str, node: str) -> list[KeptVolume]:
-    """Ask a node for its kept volumes of a namespace, and return them, the oldest first.
-
-    An administrator also gets those of earlier namespaces of that name. A node that is gone, has no
-    files or runs an older release has none.
-
-    Raises:
-        UnavailableError: the node cannot be asked, so it may have some.
-        ForbiddenError: the user lacks the rights of the role `edit`.
-    """
-    try:
-        found = (await _request(api, namespace, "list", node=node)).volumes
-    except OlderMasterError:
-        with suppress(NotFoundError, ForbiddenError):
-            meta = msgspec.json.decode(await api.get(NODE, node), type=Meta).metadata
-            if SUPPORTED in meta.annotations:
-                raise
-        return []
-    return sorted(found, key=lambda each: each.deleted_at)
-
-
-async def erase_kept(api: RestApi, namespace: str, kept: KeptVolume) -> bool:
-    """Erase a kept volume; return False if its node is still removing the files."""
-    return not (await _request(api, namespace, "erase", node=kept.node, id=kept.id)).erasing
 
 
 async def restore_kept(
@@ -243,7 +187,7 @@ class _Restore:
 
     async def _ask(self, action: str, target: _Target) -> KeptReply:
         query = {"node": target.kept.node, "id": target.kept.id, "pvc": target.name}
-        return await _request(self._api, self._namespace, action, **query, **self._consent)
+        return await send_action(self._api, self._namespace, action, **query, **self._consent)
 
     async def _check(self, target: _Target, *, replace: bool) -> bool:
         """Refuse what cannot work before anything changes; return False if the PVC is restored."""

@@ -1,0 +1,9 @@
+"""Lists, restores and erases the files that nodes keep of deleted local-path volumes.
+
+`wherry.api.volumes.kept` has the protocol.
+"""
+
+from wherry.client.kept_volumes.actions import erase_kept, keeping_nodes, list_kept
+from wherry.client.kept_volumes.restore import RestoreError, restore_kept
+
+__all__ = ["RestoreError", "erase_kept", "keeping_nodes", "list_kept", "restore_kept"]
