@@ -47,7 +47,7 @@ class Node(SystemClock):
 
     def __init__(self, root: Path, keep_s: float = DAY_S) -> None:
         self.root, self.time, self.events = root, 1000.0, list[str]()
-        self.kept = KeptVolumes("n", root, keep_s, self.event, self, Random(), VolumeThreads())
+        self.kept = KeptVolumes("n", root, keep_s, self.event, self, Random(1), VolumeThreads())
         self.directories = LocalPathDirectories(self.kept)
 
     def now(self) -> float:

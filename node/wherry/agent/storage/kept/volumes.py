@@ -94,10 +94,15 @@ class KeptVolumes:
                 return each
         raise ExpiredError(f"node {self.node} has erased the kept volume {kept_id}")
 
+    def _unused_id(self) -> str:
+        while (self._directory.path / (kept_id := self._rng.randbytes(5).hex())).exists():
+            pass
+        return kept_id
+
     def _new_record(self, volume: PersistentVolume) -> KeptVolume:
         ref, now = volume.spec.claim_ref or ObjectReference(), self._clock.now()
         return KeptVolume(
-            id=self._rng.randbytes(5).hex(),
+            id=self._unused_id(),
             node=self.node,
             namespace=ref.namespace,
             namespace_uid=origin_of(volume).namespace_uid,
@@ -119,7 +124,7 @@ class KeptVolumes:
         if not self._keep_s or is_exempt(volume) or not await self.threads.call(path, path.exists):
             return None
         while True:
-            record = self._new_record(volume)
+            record = await self._exclusively(self._new_record, volume)
             try:
                 return await self._change(self._directory.move_in, path, record)
             except OSError as error:
