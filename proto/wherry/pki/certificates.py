@@ -117,6 +117,11 @@ def create_key() -> bytes:
     return _key_pem(ec.generate_private_key(ec.SECP256R1()))
 
 
+def create_rsa_key() -> bytes:
+    """Create a private RSA key of 2048 bits, PEM."""
+    return _key_pem(rsa.generate_private_key(65537, 2048))
+
+
 def create_signing_key() -> bytes:
     """Create the key that signs ServiceAccount tokens (ES256), PEM."""
     return create_key()
@@ -256,7 +261,7 @@ def _certificate_pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
-def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

@@ -1,21 +1,26 @@
-"""Finds the cert-manager for which the add-on stands back. Pure.
+"""Finds the cert-manager for which the add-on stands back, and what a removed one has left. Pure.
 
 Anybody who may create a Deployment can name cert-manager's image. So a Deployment counts only in a
 namespace of the administrators, or if one of cert-manager's cluster roles is bound to its
 ServiceAccount, without which it could issue nothing.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from wherry.addons.acme.issuer import NAMESPACE
+from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.api.products import CERT_MANAGER
 
 STANDS_BACK: Final = "stands-back-for"
 """The key in the Secret of the challenges that tells all masters of that Deployment."""
+UNRENEWED: Final = "unrenewed"
+"""The key in that Secret with the Certificates that nothing renews."""
+CERTIFICATE: Final = Kind("cert-manager.io", "v1", "Certificate", "certificates")
+_MAX_NAMED: Final = 10
 
 
 class CertManagerAccounts(Meta, frozen=True, kw_only=True):
@@ -61,11 +66,35 @@ def find_installed_cert_manager(
     return min(found, default="")
 
 
-def standby_status_line(data: Mapping[str, bytes]) -> str | None:
-    """Return a line for `wherry status` if the challenges' Secret says that the add-on stands back."""
+def find_unrenewed(certificates: Iterable[bytes], renewed_secrets: Collection[str]) -> list[str]:
+    """Return `namespace/name` of the Certificates whose Secret the add-on does not renew."""
+    found = []
+    for each in map(msgspec.json.decode, certificates):
+        namespace, secret = (
+            each["metadata"].get("namespace"),
+            each.get("spec", {}).get("secretName"),
+        )
+        if f"{namespace}/{secret}" not in renewed_secrets:
+            found.append(f"{namespace}/{each['metadata']['name']}")
+    return sorted(found)
+
+
+def format_names(names: Sequence[str]) -> str:
+    """Join the first names, and count the others."""
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
+
+
+def status_line(data: Mapping[str, bytes]) -> str | None:
+    """Return a line for `wherry status` if the challenges' Secret tells of cert-manager's objects."""
     if name := data.get(STANDS_BACK, b"").decode(errors="replace"):
         return (
             f"the add-on orders and renews no certificate, because Deployment {name} runs "
             "cert-manager; remove one of the two"
+        )
+    if names := data.get(UNRENEWED, b"").decode(errors="replace"):
+        return (
+            f"nothing renews the Certificates {names}, because cert-manager does not run; install "
+            "it, or name their Secrets in an annotated Ingress or Gateway, or delete them"
         )
     return None

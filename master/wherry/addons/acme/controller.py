@@ -7,7 +7,7 @@ duplicate order.
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from importlib.resources import files
@@ -41,6 +41,7 @@ from wherry.api.clock import Clock
 from wherry.api.conditions import transition_time
 from wherry.api.errors import (
     AlreadyExistsError,
+    ForbiddenError,
     NotFoundError,
     StatusError,
     UnavailableError,
@@ -71,7 +72,7 @@ from wherry.control.framework import (
     Result,
     Run,
 )
-from wherry.pki.certificates import create_key
+from wherry.pki.certificates import create_rsa_key
 
 log = logging.getLogger(__name__)
 NAME: Final = "wherry-acme"
@@ -168,7 +169,8 @@ class Controller:
             *self._warning_events(warnings),
             *self._issuer_status_patches(issuers),
         ]
-        actions += await self._answer_challenges(decisions, env.running)
+        unrenewed = [] if stand_back else await self._list_unrenewed_certificates(wanted)
+        actions += await self._answer_challenges(decisions, env.running, unrenewed)
         for key, decision in decisions.items():
             if key not in records:
                 body = _build_manifest(
@@ -191,6 +193,13 @@ class Controller:
                 unused = {"conditions": None, "notAfter": None, "renewalTime": None, "remedy": None}
                 actions += _status_patches(key, unused, records[key])
         return Result(actions, 1.0 if due else _PERIOD_S, _PAUSE_S, independent=True)
+
+    async def _list_unrenewed_certificates(self, wanted: Collection[str]) -> list[str]:
+        try:
+            listed = await self._api.list(cert_manager.CERTIFICATE)
+        except (NotFoundError, ForbiddenError):  # an earlier release's role forbids it
+            return []
+        return cert_manager.find_unrenewed(listed.items, wanted)
 
     def _installed_cert_manager(self) -> str:
         return cert_manager.find_installed_cert_manager(
@@ -256,7 +265,8 @@ class Controller:
         except issuer.NoAccountKeyError as error:
             name, key = error.args
         with suppress(AlreadyExistsError):
-            body = _build_manifest(SECRET, name, {}, data={key: create_key()})
+            # cert-manager, which may take over, accepts only RSA account keys.
+            body = _build_manifest(SECRET, name, {}, data={key: create_rsa_key()})
             await self._api.create(SECRET, msgspec.json.encode(body), issuer.NAMESPACE)
         stored = msgspec.json.decode(
             await self._api.get(SECRET, name, issuer.NAMESPACE), type=Secret
@@ -292,12 +302,12 @@ class Controller:
                 yield each
 
     async def _answer_challenges(
-        self, decisions: Mapping[str, OrderDecision], running: frozenset[str]
+        self, decisions: Mapping[str, OrderDecision], running: frozenset[str], unrenewed: list[str]
     ) -> list[Apply]:
         """Update the Secret from which the ingress answers ACME HTTP-01 challenges.
 
         It lists the ACME account's thumbprint for each host. If certificates share a host, a
-        running or due order wins.
+        running or due order wins. It also tells all masters what `wherry status` says of cert-manager.
         """
         ranked = sorted(decisions, key=lambda key: (key in running, decisions[key].due, key))
         accounts = {
@@ -314,6 +324,7 @@ class Controller:
         data = {
             CHALLENGES_KEY: text,
             cert_manager.STANDS_BACK: self._installed_cert_manager().encode(),
+            cert_manager.UNRENEWED: cert_manager.format_names(unrenewed).encode(),
         }
         if all(secret.data.get(key, b"") == value for key, value in data.items()):
             return []

@@ -38,7 +38,7 @@ spec:
                 venafi: *unserved
                 acme:
                   type: object
-                  required: [server, email, privateKeySecretRef, solvers]
+                  required: [server, privateKeySecretRef, solvers]
                   properties:
                     server: {type: string, pattern: "^https://", description: The URL of the directory.}
                     email: {type: string, description: The account's contact.}

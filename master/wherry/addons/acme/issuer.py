@@ -76,7 +76,7 @@ class _Solver(_StrictView, frozen=True, kw_only=True):
 
 class _AcmeSpec(_StrictView, frozen=True, kw_only=True):
     server: str
-    email: str
+    email: str = ""
     private_key_secret_ref: _SecretKey
     solvers: list[_Solver]
     ca_bundle: bytes = b""
@@ -154,7 +154,7 @@ def parse(issuer: ClusterIssuer, secrets: Secrets) -> Issuer:
     acme, notes = _convert_to_view(issuer.spec, _Spec).acme, issuer.metadata.annotations
     if not re.fullmatch(r"https://[-\w.:\[\]]+(/[!-~]*)?", acme.server):
         raise ValueError("spec.acme.server is not an https:// URL")
-    if not re.fullmatch(r"[-\w.+=']+@[-\w.]+", acme.email):
+    if acme.email and not re.fullmatch(r"[-\w.+=']+@[-\w.]+", acme.email):
         raise ValueError("spec.acme.email is not an email address")
     solvers = [_parse_solver(each, secrets) for each in acme.solvers]
     ref = acme.private_key_secret_ref

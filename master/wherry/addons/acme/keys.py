@@ -1,15 +1,17 @@
-"""Parses ACME account keys and TLS certificates. Pure."""
+"""Parses ACME account keys and TLS certificates, and signs with an account key. Pure."""
 
 import base64
 import functools
 import hashlib
 import json
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, cast
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.hashes import SHA256, SHA384
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -17,6 +19,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
+from wherry.api import Json
 from wherry.pki.pem import normalize_key
 
 _UNREADABLE: Final = (
@@ -42,6 +45,8 @@ class AccountKey:
 
     pem: bytes
     thumbprint: str
+    jwk: str
+    """The public key, as JSON."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +82,28 @@ def parse_account(pem: bytes) -> AccountKey | None:
         jwk = {"crv": f"P-{bits}", "kty": "EC", "x": x, "y": y}
     else:
         return None
-    digest = hashlib.sha256(json.dumps(jwk, separators=(",", ":")).encode()).digest()
+    public = json.dumps(jwk, separators=(",", ":"))
+    digest = hashlib.sha256(public.encode()).digest()
     old_form = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-    return AccountKey(old_form, _base64url(digest))
+    return AccountKey(old_form, _base64url(digest), public)
+
+
+def sign_request(account: AccountKey, header: Json, payload: Json) -> bytes:
+    """Return an ACME request as a JWS that carries the account's public key (RFC 8555, 6.2)."""
+    key = cast(
+        "rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey", load_pem_private_key(account.pem, None)
+    )
+    algorithm = "RS256" if isinstance(key, rsa.RSAPrivateKey) else f"ES{key.key_size}"
+    header = header | {"alg": algorithm, "jwk": json.loads(account.jwk)}
+    protected, content = (_base64url(json.dumps(each).encode()) for each in (header, payload))
+    message = f"{protected}.{content}".encode()
+    if isinstance(key, rsa.RSAPrivateKey):
+        signature = key.sign(message, padding.PKCS1v15(), SHA256())
+    else:
+        encoded = key.sign(message, ec.ECDSA(SHA256() if key.key_size == 256 else SHA384()))
+        signature = b"".join(n.to_bytes(key.key_size // 8) for n in decode_dss_signature(encoded))
+    signed = {"protected": protected, "payload": content, "signature": _base64url(signature)}
+    return json.dumps(signed).encode()
 
 
 @functools.lru_cache(maxsize=4096)

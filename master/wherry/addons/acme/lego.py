@@ -16,6 +16,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from wherry.addons.acme.order_decision import AcmeOrder
+from wherry.addons.acme.registration import register_account
 from wherry.api.errors import WherryError
 from wherry.system import chroot_exec
 from wherry.system.jail import HOME, proxy_environment, system_ca_bundle, temporary_jail
@@ -23,6 +24,8 @@ from wherry.system.jail import HOME, proxy_environment, system_ca_bundle, tempor
 _DEADLINE_S: Final = 1800
 """Some providers wait a quarter of an hour for their name servers."""
 _AUTHORITIES: Final = "/input/authorities.pem"
+_NO_EMAIL: Final = "no-email"
+"""lego names an account's files after `--email`, and sends that only if it registers the account."""
 _MESSAGE_CHARACTERS: Final = 1000
 _STAMP: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
 
@@ -61,9 +64,13 @@ async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
 
     Raises:
         OrderError: lego has failed, or could not be started.
+        RegistrationError: an account without an email address could not be registered.
     """
     acme = order.issuer.acme
-    home = f"{HOME}/accounts/{urlsplit(acme.server).netloc.replace(':', '_')}/{acme.email}"
+    user, authorities = acme.email or _NO_EMAIL, system_ca_bundle() + acme.ca_bundle
+    if not acme.email:
+        await asyncio.to_thread(register_account, acme.server, order.issuer.account, authorities)
+    home = f"{HOME}/accounts/{urlsplit(acme.server).netloc.replace(':', '_')}/{user}"
     # As cert-manager: a wildcard CNAME to a DynDNS name would lead the challenge out of the zone.
     variables = {
         **proxy_environment(),
@@ -74,10 +81,14 @@ async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
     try:
         with temporary_jail(shutil.which("lego") or "lego") as place:
             place.copy_libraries()
-            place.add_file(_AUTHORITIES, system_ca_bundle() + acme.ca_bundle)
-            place.add_file(f"{home}/keys/{acme.email}.key", order.issuer.account.pem)
-            if not os.geteuid():  # lego writes account.json there
-                os.chown(f"{place.root}{home}", chroot_exec.USER, chroot_exec.USER)
+            place.add_file(_AUTHORITIES, authorities)
+            place.add_file(f"{home}/keys/{user}.key", order.issuer.account.pem)
+            writable = [home]
+            if not acme.email:  # with this file, lego looks the account up by its key
+                writable.append(f"{home}/account.json")
+                place.add_file(writable[-1], b"{}", 0o600)
+            for path in () if os.geteuid() else writable:  # lego writes account.json there
+                os.chown(f"{place.root}{path}", chroot_exec.USER, chroot_exec.USER)
             async with asyncio.timeout(_DEADLINE_S):
                 status = await place.run(list(_lego_arguments(order)), variables)
             if status:
@@ -93,7 +104,7 @@ async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
 
 def _lego_arguments(order: AcmeOrder) -> Iterator[str]:
     acme = order.issuer.acme
-    yield from (f"--server={acme.server}", f"--email={acme.email}", "--accept-tos")
+    yield from (f"--server={acme.server}", f"--email={acme.email or _NO_EMAIL}", "--accept-tos")
     yield from (f"--path={HOME}", "--filename=tls", "--key-type=ec256")
     yield from (f"--domains={host}" for host in order.wish.hosts)
     if order.solver.provider:

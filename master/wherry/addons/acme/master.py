@@ -23,7 +23,7 @@ async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> N
     secret = Informer(api, SECRET, Secret, namespace="kube-system", fields=named, rng=rng)
     master.health.add_problem(
         "cert-manager",
-        lambda: cert_manager.standby_status_line(next(iter(secret.values()), Secret()).data),
+        lambda: cert_manager.status_line(next(iter(secret.values()), Secret()).data),
     )
     master.health.add_problem("lego", lego.why_unusable)
     master.health.add_problem("https", lambda: failing_certificate_line(records.items, clock.now()))

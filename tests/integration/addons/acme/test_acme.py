@@ -18,6 +18,7 @@ from support.waiting import eventually
 from wherry.addons.acme.controller import Controller
 from wherry.api import kinds
 from wherry.api.objects.acme import CLUSTER_ISSUER, ISSUER_ANNOTATION, MANAGED_CERTIFICATE
+from wherry.pki.certificates import create_key, public_key_of
 
 pytestmark = pytest.mark.needs("haproxy", "lego", "pebble")
 NGINX = "nginx.ingress.kubernetes.io/"
@@ -247,3 +248,21 @@ async def test_lego_reads_no_file_of_the_master_and_no_other_secret_is_replaced(
         assert "no such file or directory" in await stage.reaches("web", "OrderFailed")
         assert "is not of type" in await stage.reaches("password", "OrderFailed")
     assert stage.authority.orders == 0
+
+
+@on_stage
+async def test_issuers_without_email_work_and_a_new_account_key_suits_cert_manager(stage):
+    await stage.rig.secret("cert-manager/old-account", {"tls.key": create_key()})
+    for name in ("new", "old", "wrong"):
+        body = stage.authority.issuer(name)
+        del body["spec"]["acme"]["email"]
+        if name == "wrong":
+            del body["spec"]["acme"]["caBundle"]
+        await stage.rig.api.create(CLUSTER_ISSUER, json.dumps(body).encode())
+        await stage.ingress(name, f"{name}.test", **{ISSUER_ANNOTATION: name})
+    async with stage.controller():
+        assert "cannot register an account" in await stage.reaches("wrong", "OrderFailed")
+        await stage.reaches("new", "Issued")
+        await stage.reaches("old", "Issued")
+    made = json.loads(await stage.rig.api.get(kinds.SECRET, "new-account", "cert-manager"))
+    assert isinstance(public_key_of(base64.b64decode(made["data"]["tls.key"])), rsa.RSAPublicKey)

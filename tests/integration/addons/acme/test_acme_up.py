@@ -10,7 +10,7 @@ import yaml
 from support import ROOT, forks
 from support.clusters import helm
 from support.clusters.hollow import hollow_cluster
-from support.clusters.lab import Kubectl
+from support.clusters.lab import Kubectl, call
 from support.network.pebble import TSIG_SECRET, pebble
 from support.waiting import until
 from wherry.machine.addons import write_manifests
@@ -38,6 +38,21 @@ def check_the_definition(kubectl, issuer):
         assert "does not serve this field" in kubectl.fails(*dry, "--validate=false", stdin=body)
 
 
+def check_helm_takes_the_definition_over(kubectl, kubeconfig, directory):
+    """Install, with the page's flags, a chart that has another definition of ClusterIssuer."""
+    theirs = kubectl.json("crd", "clusterissuers.cert-manager.io")
+    theirs["metadata"] = {"name": theirs["metadata"]["name"]}
+    del theirs["status"], theirs["spec"]["versions"][0]["additionalPrinterColumns"]
+    chart = directory / "chart.tgz"
+    chart.write_bytes(helm.archive({"templates/crd.yaml": yaml.safe_dump(theirs)}))
+    flags = re.search(r"--take-ownership[^`]*", PAGE.read_text())[0].split()
+    done = call(
+        [helm.program("helm"), "install", "certs", chart, f"--kubeconfig={kubeconfig}", *flags]
+    )
+    assert done.returncode == 0, done.stderr
+    kubectl("get", "clusterissuer", "ca")
+
+
 @pytest.mark.release
 def test_acme_recovers_from_a_failed_order_and_yields_to_cert_manager(tmp_path):
     (tmp_path / "up").mkdir()
@@ -59,6 +74,7 @@ def test_acme_recovers_from_a_failed_order_and_yields_to_cert_manager(tmp_path):
         issuer = authority.issuer(
             "ca", {"dns01": {"webhook": webhook | {"config": {"secretName": "dns"}}}}
         )
+        del issuer["spec"]["acme"]["email"]
         check_the_definition(kubectl, issuer)
         variables = {
             "NAMESERVER": authority.dns,
@@ -99,3 +115,4 @@ def test_acme_recovers_from_a_failed_order_and_yields_to_cert_manager(tmp_path):
         until(lambda: not kubectl("get", "mcrt", "-oname"), "the records to end with the add-on")
         assert "--enable acme" in why()
         kubectl("get", "secret", "web-tls")
+        check_helm_takes_the_definition_over(kubectl, up.kubeconfig, tmp_path)

@@ -1,6 +1,7 @@
 """For which cert-manager the add-on stands back, and which lego it takes."""
 
 import asyncio
+import base64
 import json
 from pathlib import Path
 from random import Random
@@ -41,6 +42,8 @@ def test_add_on_yields_only_to_a_cert_manager_installed_by_an_admin(namespace, r
         await create(
             kinds.INGRESS, "web", "shop", {"annotations": {ISSUER_ANNOTATION: "ca"}}, spec=tls
         )
+        for name in ("web", "by-hand"):
+            await create(cert_manager.CERTIFICATE, name, "shop", spec={"secretName": name})
         account = {"kind": "ServiceAccount", "namespace": namespace, "name": "default"}
         await create(kinds.CLUSTER_ROLE_BINDING, "b", roleRef={"name": role}, subjects=[account])
         async with asyncio.TaskGroup() as tasks:
@@ -51,8 +54,10 @@ def test_add_on_yields_only_to_a_cert_manager_installed_by_an_admin(namespace, r
             await asyncio.sleep(10)
             controller.cancel()
         assert len(api.objects(MANAGED_CERTIFICATE)) == (0 if stands_back else 1)
-        told = [each["data"][cert_manager.STANDS_BACK] for each in api.objects(kinds.SECRET)]
-        assert bool(told) == stands_back
+        [told] = api.objects(kinds.SECRET)
+        line = cert_manager.status_line({k: base64.b64decode(v) for k, v in told["data"].items()})
+        assert ("remove one of the two" in line) == stands_back
+        assert ("nothing renews the Certificates shop/by-hand, because" in line) != stands_back
 
     run(main())
 

@@ -66,6 +66,7 @@ rules:
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, httproutes], verbs: [list, watch]}
   - {apiGroups: [cert-manager.io], resources: [clusterissuers], verbs: [list, watch]}
+  - {apiGroups: [cert-manager.io], resources: [certificates], verbs: [list]}
   - {apiGroups: [cert-manager.io], resources: [clusterissuers/status], verbs: [patch]}
   - {apiGroups: [acme.wherry.io], resources: [managedcertificates], verbs: [list, watch, create, delete]}
   - {apiGroups: [acme.wherry.io], resources: [managedcertificates/status], verbs: [patch]}
