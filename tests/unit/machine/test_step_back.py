@@ -8,7 +8,9 @@ import pytest
 
 from support import ROOT, released
 from support.clusters.stopped_master import stored, user
+from wherry.api import local_path
 from wherry.api.errors import ConfigError
+from wherry.api.objects.storage import PROVISIONED_BY
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.cli.up import command as up
 from wherry.machine import addons
@@ -88,6 +90,14 @@ def plan_restore(saved, present, *, keeps_keys=False):
         ),
         ({JOIN: stored()}, {}, [f"stays revoked: {JOIN}"]),
         ({"serviceaccounts/a/ci": stored()}, {}, ["access returns: serviceaccounts/a/ci"]),
+        (
+            {"serviceaccounts/a/ci": stored()},
+            {"serviceaccounts/a/ci": stored("2")},
+            [
+                "access returns: serviceaccounts/a/ci (the deleted one of that name, with another uid)",
+                "lost: serviceaccounts/a/ci (the one created since)",
+            ],
+        ),
         ({"roles/a/\x1b[2J": stored()}, {}, [r"access returns: roles/a/\x1b[2J"]),
         (
             user("bob"),
@@ -191,3 +201,38 @@ def test_each_setting_names_its_first_release(revision):
     known = {name for name, each in BY_SETTING.items() if not each.is_missing_in(release)}
     of_all_processes = {"config", "log-level", "log-format", "health-port"}
     assert known - of_all_processes == set(re.findall(r"(?m)^\| `--([\w-]+)", section))
+
+
+def test_restore_plan_names_a_reverted_status_with_the_volumes_to_save():
+    def owned(uid, owner, **fields):
+        return {
+            "metadata": {"uid": uid, "namespace": "a", "ownerReferences": [{"uid": owner}]},
+            **fields,
+        }
+
+    def cluster(primary):
+        custom = {"apiVersion": "example.com/v1", "status": {"primary": primary}}
+        notes = {PROVISIONED_BY: local_path.PROVISIONER, local_path.OWNER: "n1"}
+        spec = {"claimRef": {"namespace": "a", "name": "data"}, "local": {"path": "/v"}}
+        mounts = {"volumes": [{"persistentVolumeClaim": {"claimName": "wal"}}, {"emptyDir": {}}]}
+        return {
+            **{f"example.com/certs/a/{n:02}": owned(f"c{n}", "", **custom) for n in range(12)},
+            "example.com/databases/a/db": owned("db", "pod", **custom),
+            "persistentvolumeclaims/a/data": owned("data", "db"),
+            "persistentvolumes/v": {
+                "metadata": {"annotations": notes},
+                "spec": spec,
+                "status": {"phase": "Bound"},
+            },
+            "statefulsets/a/db": owned("set", "db", apiVersion="apps/v1", status=primary),
+            "pods/a/db-0": owned("pod", "set", spec=mounts),
+        }
+
+    assert not plan_restore(cluster("db-1"), cluster("db-1")).consequences
+    plan = plan_restore(cluster("db-1"), cluster("db-2"))
+    _, database, first, *_, last = format_plan(plan, whole=False)
+    assert database.startswith("  reverted: status of example.com/databases/a/db; its operator")
+    assert database.endswith("copy the files of PVC a/data (/v on node n1), PVC a/wal")
+    assert first == "  reverted: status of example.com/certs/a/00"
+    assert "and 2 more" in last
+    assert plan.needs_consent

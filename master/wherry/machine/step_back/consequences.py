@@ -19,6 +19,7 @@ from wherry.machine.settings.flag_merging import as_list, is_same_list
 from wherry.machine.shared.encryption_key_mismatch import keys_for
 from wherry.machine.shared.settings import IDENTITY
 from wherry.machine.step_back import stateful_features
+from wherry.machine.step_back.operator_status import ClaimLocation, find_reverted_statuses
 from wherry.machine.step_back.plan_inputs import (
     ACCOUNTS,
     BINDINGS,
@@ -78,9 +79,11 @@ class PlanTopic(Enum):
     FENCE = auto()
     POD_SECURITY = auto()
     VOLUME = auto()
+    STATUS_WITH_VOLUMES = auto()
     SETTING = auto()
     ADDON = auto()
     OBJECT = auto()
+    STATUS = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +93,7 @@ class Consequence:
     effect: PlanEffect
     topic: PlanTopic
     name: str = ""
+    volumes: tuple[ClaimLocation, ...] = ()
 
 
 class RefusalReason(Enum):
@@ -202,6 +206,9 @@ def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Con
             yield _object_consequence(PlanEffect.UNREADABLE, key)
     if now is not None:
         yield from _compare_objects(now, StoreState() if is_other else then)
+        for key, volumes in find_reverted_statuses(now, then):
+            topic = PlanTopic.STATUS_WITH_VOLUMES if volumes else PlanTopic.STATUS
+            yield Consequence(PlanEffect.REVERTED, topic, key.removeprefix("/registry/"), volumes)
 
 
 def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]:

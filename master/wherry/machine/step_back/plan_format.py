@@ -14,6 +14,7 @@ from wherry.machine.step_back.consequences import (
     RefusalReason,
     StepBackPlan,
 )
+from wherry.machine.step_back.operator_status import ClaimLocation
 
 MAX_OBJECTS: Final = 10
 """How many lost, reverted, undeleted or unreadable objects are named without `--dry-run`."""
@@ -30,6 +31,8 @@ _SUBJECTS: Final = {
     PlanTopic.POD_SECURITY: "Pod Security level of",
     PlanTopic.ADDON: "add-on",
     PlanTopic.OBJECT: "",
+    PlanTopic.STATUS: "status of",
+    PlanTopic.STATUS_WITH_VOLUMES: "status of",
 }
 _RESOURCES: Final = {"minions/": "nodes/", "services/specs/": "services/"}
 _EXPLANATIONS: Final = {
@@ -51,6 +54,15 @@ _EXPLANATIONS: Final = {
     (PlanEffect.UNDELETED, PlanTopic.VOLUME): "the PVC is restored, but not its deleted files",
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
+_NEWER: Final = " (the one created since)"
+_OLDER: Final = " (the deleted one of that name, with another uid)"
+_INCARNATIONS: Final = {
+    PlanEffect.LOST: _NEWER,
+    PlanEffect.PROTECTION_ENDS: _NEWER,
+    PlanEffect.ACCESS_RETURNS: _OLDER,
+    PlanEffect.UNDELETED: _OLDER,
+}
+"""Which of two objects with one name a line is about."""
 _MESSAGES: Final = {
     RefusalReason.OLD_MAJORITY: "{0}",
     RefusalReason.OTHER_AUTHORITY: (
@@ -117,10 +129,14 @@ _MESSAGES: Final = {
 def format_plan(plan: StepBackPlan, *, whole: bool = True) -> list[str]:
     """Return the lines of a plan; unless it is `whole`, long lists of objects are shortened."""
     lines = [f"Plan, compared with {plan.source}:" if plan.source else "Plan:"]
+    recreated = _recreated_objects(plan)
     for (effect, topic), group in groupby(plan.consequences, lambda c: (c.effect, c.topic)):
-        texts = [_format_subject(each) for each in group]
+        texts = [
+            _format_subject(each, is_recreated=(topic, each.name) in recreated) for each in group
+        ]
         more = len(texts) - MAX_OBJECTS
-        if not whole and topic is PlanTopic.OBJECT and effect in _SHORTENED and more > 0:
+        may_shorten = topic in (PlanTopic.OBJECT, PlanTopic.STATUS) and effect in _SHORTENED
+        if not whole and may_shorten and more > 0:
             texts[MAX_OBJECTS:] = [f"... and {more} more, which --dry-run lists"]
         lines += [f"  {_format_enum_name(effect)}: {text}" for text in texts]
     return (
@@ -134,13 +150,36 @@ def _format_enum_name(value: PlanEffect | PlanTopic) -> str:
     return value.name.lower().replace("_", " ")
 
 
-def _format_subject(each: Consequence) -> str:
+def _recreated_objects(plan: StepBackPlan) -> set[tuple[PlanTopic, str]]:
+    """Return the objects that were deleted and created again, which have two lines."""
+    topics = (PlanTopic.OBJECT, PlanTopic.USER, PlanTopic.VOLUME)
+    objects = [each for each in plan.consequences if each.topic in topics]
+    newer, older = (
+        {(each.topic, each.name) for each in objects if _INCARNATIONS.get(each.effect) == which}
+        for which in (_NEWER, _OLDER)
+    )
+    return newer & older
+
+
+def _format_location(each: ClaimLocation) -> str:
+    place = f"{each.path} on node {each.node}" if each.node else each.path
+    return _escape(f"PVC {each.claim} ({place})" if place else f"PVC {each.claim}")
+
+
+def _format_subject(each: Consequence, *, is_recreated: bool) -> str:
     name = _escape(each.name)
     for stored, resource in _RESOURCES.items():
         if each.topic is PlanTopic.OBJECT and name.startswith(stored):
             name = resource + name.removeprefix(stored)
     subject = f"{_SUBJECTS.get(each.topic, _format_enum_name(each.topic))} {name}".strip()
     explanation = _EXPLANATIONS.get((each.effect, each.topic))
+    if is_recreated:
+        subject += _INCARNATIONS.get(each.effect, "")
+    if each.volumes:
+        explanation = (
+            "its operator may then discard newer data, as after a failover: before the masters "
+            f"start, copy the files of {', '.join(map(_format_location, each.volumes))}"
+        )
     return f"{subject}; {explanation}" if explanation else subject
 
 

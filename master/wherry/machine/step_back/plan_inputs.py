@@ -9,6 +9,7 @@ import orjson
 
 from wherry.api import Json
 from wherry.api.objects import fence
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.settings.flag_merging import Values
 from wherry.machine.shared.settings import EncryptionRule
@@ -33,6 +34,8 @@ TRANSIENT: Final = (
 """Keys that the cluster writes for itself. A plan does not list them."""
 _WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES)
 _SYSTEM: Final = f"{NAMESPACES}kube-system"
+_PODS: Final = "/registry/pods/"
+_BUILT_IN_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 EtcdObjects = Literal["keep", "replace"]
 
 
@@ -46,6 +49,9 @@ class StoredObject:
         is_token: It is a Secret with a ServiceAccount's token.
         body: The whole object, for Namespaces, RoleBindings and PersistentVolumes.
         stored: The bytes in the store, for the objects that a restore may carry over.
+        status_digest: Of the status, for a custom object of an operator.
+        owners: The uids in its ownerReferences.
+        claims: The PVCs (`namespace/name`) that a pod mounts; of a PVC, itself.
     """
 
     digest: bytes
@@ -54,6 +60,9 @@ class StoredObject:
     is_token: bool = False
     body: Json = field(default_factory=dict)
     stored: bytes = b""
+    status_digest: bytes = b""
+    owners: tuple[str, ...] = ()
+    claims: tuple[str, ...] = ()
 
     @property
     def labels(self) -> Mapping[str, str]:
@@ -83,7 +92,27 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
         is_token=body.get("type") == "kubernetes.io/service-account-token",
         body=body if key.startswith(_WITH_BODY) else {},
         stored=stored if key.startswith((USER_TOKENS, BINDINGS)) else b"",
+        status_digest=_operator_status_digest(body),
+        owners=tuple(each.get("uid", "") for each in meta.get("ownerReferences") or ()),
+        claims=_claim_keys(key, body),
     )
+
+
+def _operator_status_digest(body: Json) -> bytes:
+    """Return b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status anew."""
+    group = str(body.get("apiVersion", "")).rpartition("/")[0]
+    if group in _BUILT_IN_GROUPS or group.endswith(".wherry.io"):
+        return b""
+    return hashlib.sha256(orjson.dumps(body.get("status"), option=orjson.OPT_SORT_KEYS)).digest()
+
+
+def _claim_keys(key: str, body: Json) -> tuple[str, ...]:
+    if key.startswith(CLAIMS):
+        return (key.removeprefix(CLAIMS),)
+    spec = body.get("spec")
+    volumes = spec.get("volumes") if key.startswith(_PODS) and isinstance(spec, dict) else None
+    sources = filter(None, (each.get("persistentVolumeClaim") for each in volumes or ()))
+    return tuple(f"{body['metadata'].get('namespace')}/{each.get('claimName')}" for each in sources)
 
 
 @dataclass(frozen=True, slots=True)
