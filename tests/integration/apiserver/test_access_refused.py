@@ -251,7 +251,8 @@ TABLE = [
     Try("ann", "create", ROLE_BINDING, "", OK, binding("a", "reader")),
     Try("ann", "create", ROLE_BINDING, "", OK, binding("b", "system:kube-dns")),
     Try("ann", "create", ROLE_BINDING, "", NOT_HELD, binding("c", "cluster-admin")),
-    Try("ann", "create", ROLE_BINDING, "", "404", binding("c", "not-there-yet")),
+    Try("ann", "create", ROLE_BINDING, "", '404 rolebindings.rbac.authorization.k8s.io "not-there-yet"',
+        binding("c", "not-there-yet")),
     Try("ann", "patch", CLUSTER_ROLE_BINDING, "cluster-admin", NOT_HELD,
         binding("cluster-admin", "cluster-admin")),
     # Escalation by impersonation.
@@ -352,8 +353,9 @@ class Client:
         user, _, other = ("nobody" if token else row.who).partition(" as ")
         files = self._running.pki.files(user, ("system:nodes",) * user.startswith("system:node:"))
         code, message = await self._send(row, files, token, other)
-        if row.refusal == OK or row.refusal.isdigit():
-            assert code == int(row.refusal or 200), (row, message)
+        status, _, words = (row.refusal or "200").partition(" ")
+        if status.isdigit():
+            assert (code, words in message) == (int(status), True), (row, message)
         else:
             assert (code, row.refusal in message) == (403, True), (row, message)
 

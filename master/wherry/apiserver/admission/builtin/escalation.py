@@ -23,7 +23,7 @@ from wherry.apiserver.access.authorization.rule import (
 )
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.object_reader import AdmissionView
-from wherry.apiserver.verbs import RequestAttributes
+from wherry.apiserver.verbs import ApiRequest, RequestAttributes
 from wherry.kinds.catalogue import BUILT_IN
 
 _MAX_LINES: Final = 100
@@ -50,7 +50,7 @@ class PrivilegeEscalation(AdmissionPlugin):
         special = RequestAttributes(verb, kind.group, "*", kind.plural, "", request.namespace, name)
         if view.authorizer.authorize(attempt.user, special).allowed:
             return
-        role = new if ref is None else await _get_role(view, kind, request.namespace, name)
+        role = new if ref is None else await _get_role(view, kind, request, name)
         held = view.authorizer.rbac_rules_held(attempt.user, request.namespace)
         if lines := sorted(
             set(
@@ -76,10 +76,13 @@ def _comparable_content(obj: Object) -> Object:
     return obj | {"metadata": [obj["metadata"].get(each) for each in ("labels", "annotations")]}
 
 
-async def _get_role(view: AdmissionView, kind: kinds.Kind, namespace: str, name: str) -> Object:
-    found = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
+async def _get_role(
+    view: AdmissionView, kind: kinds.Kind, request: ApiRequest, name: str
+) -> Object:
+    """Read a binding's role. As in Kubernetes, the 404 has the binding's resource and the role's name."""
+    found = await view.find(BUILT_IN[kind], request.namespace, name, fresh=True)
     if found is None:
-        raise status_errors.not_found(BUILT_IN[kind], name)
+        raise status_errors.not_found(request.resource, name)
     role: Object = orjson.loads(found.object)
     return role
 
