@@ -377,6 +377,10 @@ class Controller:
         failure, record = await self._run_job("archive")
         work.final_actions.append(record)
         if failure:
+            if not failed:
+                raise TaskError(
+                    f"saved {len(claims)} PVC(s), but {periodic_jobs.JOBS['archive']}: {failure}"
+                )
             failed.append(f"{periodic_jobs.JOBS['archive']}: {failure}")
         if failed:
             raise TaskError(". ".join(failed))

@@ -35,5 +35,5 @@ async def send_master_archive(
     finally:
         shutil.rmtree(file.parent, ignore_errors=True)
     if lacks:
-        raise ConfigError(f"the masters' archive is saved, but {'; '.join(lacks)}")
+        raise ConfigError(f"the uploaded archive is incomplete: {'; '.join(lacks)}")
     write_last_backup(directory, LastBackup(where, now_s))

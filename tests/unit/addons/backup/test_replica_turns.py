@@ -20,15 +20,25 @@ from support.objects.claims import HOSTNAME, Json, claim, mounts, volume
 from support.waiting import eventually
 from wherry.addons.backup.master import BackupHealth, Controller
 from wherry.api import kinds
+from wherry.api.errors import ConfigError
 from wherry.api.kinds import POD, POD_DISRUPTION_BUDGET, Kind
 from wherry.api.objects.storage import BIND_COMPLETED
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD
+from wherry.client.api import EventType
 from wherry.client.fake import FakeApi
 
 ROLES = {"db-1": "primary", "db-2": "replica", "db-3": "replica"}
 READY = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
 RESTART_S = 8
+
+
+class DistinctUids(FakeApi):
+    """Tasks are named after the beginning of a uid, which is the same for all of the fake's."""
+
+    async def _store(self, kind: Kind, event: EventType, obj: Json) -> bytes:
+        obj["metadata"]["uid"] = obj["metadata"]["uid"][-8:]
+        return await super()._store(kind, event, obj)
 
 
 class PlayedLocation(BackupHealth):
@@ -40,7 +50,7 @@ class Database(Cluster):
     """`stops` has each stopped instance, followed by those that were down at that moment."""
 
     def __init__(self) -> None:
-        super().__init__(FakeApi)
+        super().__init__(DistinctUids)
         self.stops: list[list[str]] = []
         self.down: set[str] = set()
         self.broken: set[str] = set()
@@ -114,7 +124,7 @@ class Database(Cluster):
 
     async def lead(self, directory: Path) -> None:
         async def archive(_send: Any) -> None:
-            return
+            raise ConfigError("the disk is full")
 
         master: Any = SimpleNamespace(directory=directory, rest=None, archive=archive)
         parts = self.api, self.clock, Random(1), master
@@ -199,5 +209,19 @@ def test_a_stop_waits_for_a_budget_that_is_used_up(tmp_path: Path) -> None:
             assert db.stops == []
             await db.count_budgets()
         assert db.stops == [["db-2"]]
+
+    play(tmp_path, story)
+
+
+def test_a_backup_of_everything_stops_the_primary_last_and_says_what_it_has_saved(
+    tmp_path: Path,
+) -> None:
+    async def story(db: Database) -> None:
+        await db.add_budgets()
+        meta = {"name": "all", "namespace": backup.NAMESPACE}
+        await db.create(backup.BACKUP_TASK, backup.task_body("Backup") | {"metadata": meta})
+        said = "saved 3 PVC(s), but the backup of the masters has failed: the disk is full"
+        await eventually(lambda: said in str(db.api.objects(backup.BACKUP_TASK)), step_s=1)
+        assert db.stops == [["db-2"], ["db-3"], ["db-1"]]
 
     play(tmp_path, story)
