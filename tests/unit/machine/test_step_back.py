@@ -90,14 +90,6 @@ def plan_restore(saved, present, *, keeps_keys=False):
         ),
         ({JOIN: stored()}, {}, [f"stays revoked: {JOIN}"]),
         ({"serviceaccounts/a/ci": stored()}, {}, ["access returns: serviceaccounts/a/ci"]),
-        (
-            {"serviceaccounts/a/ci": stored()},
-            {"serviceaccounts/a/ci": stored("2")},
-            [
-                "access returns: serviceaccounts/a/ci (the deleted one of that name, with another uid)",
-                "lost: serviceaccounts/a/ci (the one created since)",
-            ],
-        ),
         ({"roles/a/\x1b[2J": stored()}, {}, [r"access returns: roles/a/\x1b[2J"]),
         (
             user("bob"),
@@ -236,3 +228,11 @@ def test_restore_plan_names_a_reverted_status_with_the_volumes_to_save():
     assert first == "  reverted: status of example.com/certs/a/00"
     assert "and 2 more" in last
     assert plan.needs_consent
+
+
+def test_restore_plan_tells_two_objects_of_one_name_apart():
+    key = "serviceaccounts/a/ci"
+    assert format_plan(plan_restore({key: stored()}, {key: stored("2")}))[1:] == [
+        f"  access returns: {key}; the deleted one of that name, with another uid",
+        f"  lost: {key}; the one created since",
+    ]

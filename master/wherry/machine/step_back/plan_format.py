@@ -54,8 +54,8 @@ _EXPLANATIONS: Final = {
     (PlanEffect.UNDELETED, PlanTopic.VOLUME): "the PVC is restored, but not its deleted files",
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
-_NEWER: Final = " (the one created since)"
-_OLDER: Final = " (the deleted one of that name, with another uid)"
+_NEWER: Final = "; the one created since"
+_OLDER: Final = "; the deleted one of that name, with another uid"
 _INCARNATIONS: Final = {
     PlanEffect.LOST: _NEWER,
     PlanEffect.PROTECTION_ENDS: _NEWER,
