@@ -95,6 +95,8 @@ class Reclaimer:
         self._directories = directories
         self._queue = WorkQueue(rng, most_delay_s=MAX_RETRY_S)
         nodes.add_listener(self._node_changed)
+        # A restore of the store may take back an answer that the watch has not shown.
+        nodes.add_relist_listener(lambda node: self._node_changed(None, node))
 
     def _node_changed(self, old: Node | None, new: Node | None) -> None:
         if new is not None and new.metadata.name in self._names:
