@@ -6,7 +6,7 @@
                                                        pvc_plan.py, pvc_data_source.py
     report.py        UndoPlan -> text                  gitops.py
     write.py         UndoPlan -> requests              pvc_writer.py, displacement.py
-    ready_wait.py    observes the result               readiness.py
+    ready_wait.py    observes the result               readiness.py, lasting_writes.py
 
 Nothing is remembered between two runs. Each compares the past with the present anew, so a run that
 was interrupted is simply repeated. See docs/adr/0170-undo.md.

@@ -161,6 +161,8 @@ def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     if (whole := _with_secret_values(situation, ref, desired)) is None:
         plan.missing[ref] = f"its values of that time were not found: {situation.no_secrets}"
         return None
+    if ref.kind == k.NAMESPACE:
+        whole = _with_fields_from_git(situation, whole, actual)
     if is_claim:
         return _plan_claim(plan, ref)
     is_recreated = situation.cause and situation.rewritten.get(ref) == "created"
@@ -182,11 +184,30 @@ def _is_lost(desired: Json, actual: Json | None) -> bool:
     return differs and uid_of(actual) != uid_of(desired)
 
 
+def _with_fields_from_git(situation: UndoState, desired: Json, actual: Json | None) -> Json:
+    """Lay over a past Namespace or PVC what git has given its successor.
+
+    Flux would take anything else back, and with `force` it would delete the PVC for that. What git
+    lacks returns, such as a fence that was set by hand.
+    """
+    is_recreated = actual is not None and uid_of(actual) != uid_of(desired)
+    if not (situation.cause and actual and is_recreated and gitops.deployer_of(actual)):
+        return desired
+    old, new = desired["metadata"], actual["metadata"]
+    merged = {name: old.get(name, {}) | new.get(name, {}) for name in ("labels", "annotations")}
+    managers = [e for e in new.get("managedFields", ()) if e.get("manager") != MANAGER]
+    return desired | {
+        "metadata": old | merged | {"managedFields": managers},
+        "spec": actual["spec"],
+    }
+
+
 def _plan_claim(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     situation = plan.situation
     desired, actual = situation.desired[ref], situation.actual.get(ref)
     data = pvc_plan.missing_data(situation, ref)
-    if data and (creation := _build_step(situation, ref, desired, None)):
+    wanted = _with_fields_from_git(situation, desired, actual)
+    if data and (creation := _build_step(situation, ref, wanted, None)):
         return pvc_plan.plan_data(plan, creation, data)
     if actual and ref in situation.claims and (situation.cause or controller_of(desired)):
         # Its labels may say which instance is the primary now. Only an undo's last writes remain.
@@ -208,10 +229,9 @@ def _with_secret_details(situation: UndoState, step: UndoStep) -> UndoStep:
     if actual is None:
         return step
     has_values = lacks_secret_values(then) and then.get("type") != gitops.HELM_RECORD
-    displaces = has_values and _is_lost(step.desired, actual)
-    restarts = (displaces and step.ref != situation.target) or RESTART_PODS in annotations_of(
-        actual
-    )
+    displaces = has_values and actual.get("data") != step.desired.get("data")
+    is_regenerated = displaces and _is_lost(step.desired, actual) and step.ref != situation.target
+    restarts = is_regenerated or RESTART_PODS in annotations_of(actual)
     return replace(step, displaces=displaces, restarts_pods=restarts)
 
 
@@ -368,7 +388,7 @@ def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> R
             Consent.OLD_SECRETS,
             "only an earlier version was found, whose values may have been replaced since",
         )
-    if step.displaces:
+    if step.displaces and _is_lost(desired, step.actual):
         return Risk(Consent.OLD_SECRETS, "it has got other values since its deletion")
     if ref.kind == k.SECRET and _restores_older_secret(situation, step):
         return Risk(Consent.OLD_SECRETS, "its values were replaced since, perhaps after a leak")

@@ -13,12 +13,11 @@ BackupTask, which is a write, in a namespace that may not exist yet.
 import re
 from dataclasses import dataclass
 
-from wherry.api.volumes.kept import RESTORED_FROM, KeptVolume
-
 from wherry.api import Json
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
+from wherry.api.volumes.kept import RESTORED_FROM, KeptVolume
 from wherry.control.explanation import Ref
 from wherry.undo.user_written_fields import (
     UNDONE,

@@ -21,8 +21,8 @@ from wherry.undo import pvc_data_source
 from wherry.undo.object_reader import ObjectReader, poll, run_concurrently
 from wherry.undo.pvc_data_source import DataCopy, DeletedClaim
 from wherry.undo.readiness import is_ready
-from wherry.undo.report import undo_command_line
-from wherry.undo.state_plan_types import OtherCopy, UndoState
+from wherry.undo.report import describe_other_copies, undo_command_line
+from wherry.undo.state_plan_types import OtherCopy, UndoPlan, UndoState
 from wherry.undo.target_change import object_of_change, time_just_before
 from wherry.undo.user_written_fields import (
     UNDONE,
@@ -158,6 +158,15 @@ class ClaimReader:
         claims = sorted((ref for ref in refs if ref.kind == k.PERSISTENT_VOLUME_CLAIM), key=str)
         with suppress(ForbiddenError):
             await run_concurrently(claims, self._read_other_copies)
+
+    async def describe_copies_in(self, namespace: str) -> str:
+        """Return a sentence for each deleted PVC of a namespace whose data still exists."""
+        with suppress(ForbiddenError):
+            await run_concurrently(
+                await self._claims_with_copies(namespace), self._read_other_copies
+            )
+        plan = UndoPlan(self._state, other_copies=self._state.other_copies)
+        return "".join(f"\n{each}" for each in describe_other_copies(plan))
 
     async def _claims_with_copies(self, namespace: str) -> set[Ref]:
         names = {r.name for r in await self._reader.objects(k.PERSISTENT_VOLUME_CLAIM, namespace)}

@@ -17,7 +17,8 @@ from wherry.undo.write import PlanWriter
 
 TIMEOUT_S: Final = 60.0
 _STEADY_S: Final = 2.0
-"""A pod without a probe is ready from its start to its crash, and a status may lag behind."""
+"""A pod without a probe is ready from its start to its crash, and an operator needs a moment to
+overwrite a Secret."""
 _ADOPTION_S: Final = 10.0
 """An operator that has written a status this long ago has had its look at the PVCs."""
 
@@ -64,12 +65,13 @@ async def wait_until_ready(
                     await writer.set_remaining_owners({ref})
         if unready:
             unready_at = now()
-        is_steady = not expected or now() - unready_at >= _STEADY_S
+        is_steady = not (expected or writer.set_aside) or now() - unready_at >= _STEADY_S
         return is_steady and has_looked == adopters
 
     if expected and timeout_s:
         say(f"waiting up to {timeout_s:g} s until {len(expected)} object(s) are ready again")
     await poll(is_done, timeout_s)
+    await writer.check_content()
     for ref in sorted(adopters - has_looked, key=str):
         say(f"the PVCs of {ref} are left without an owner, so that its operator adopts them")
     return unready

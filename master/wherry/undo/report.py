@@ -22,7 +22,12 @@ from wherry.undo.pvc_data_source import BackupSource, DataCopy, RetainedVolume, 
 from wherry.undo.risky_steps import Consent
 from wherry.undo.state_plan_types import UndoPlan, UndoState, UndoStep
 from wherry.undo.target_change import time_just_before
-from wherry.undo.user_written_fields import creation_manifest, mutable_fields
+from wherry.undo.user_written_fields import (
+    CERTIFICATE_NAME,
+    annotations_of,
+    creation_manifest,
+    mutable_fields,
+)
 
 RISKS: Final = {
     Consent.ACCESS: "Access is restored, or a protection is removed",
@@ -131,7 +136,7 @@ def format_plan(plan: UndoPlan) -> Iterator[str]:
         for step in steps:
             yield f"  {step.verb} {display_name(step.ref, target)}"
             yield from (f"      {note}" for note in step_notes(step, situation.now))
-            if whole or (step.actual and not (step.displaces or step.data)):
+            if whole or (step.actual and not (step.restarts_pods or step.data)):
                 yield from (f"    {line}" for line in step_diff(step))
     yield from format_reasons("Cannot be restored:", plan.missing, target)
     yield from format_reasons("Left alone:", plan.skipped, target)
@@ -184,6 +189,10 @@ def step_notes(step: UndoStep, now: float) -> Iterator[str]:
         yield f"its present values are saved in secret/{displaced_secret_name(step.actual)}"
     if step.restarts_pods:
         yield "the pods that use it are restarted"
+    elif step.displaces:
+        yield "pods that have read the present values keep them until you restart them"
+    if step.displaces and CERTIFICATE_NAME in annotations_of(step.desired):
+        yield "its CertificateRequests are deleted, or cert-manager would issue another key"
     if step.finalizers:
         yield f"it gets back the finalizers {', '.join(step.finalizers)}"
     if step.needs:

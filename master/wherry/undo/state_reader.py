@@ -252,6 +252,8 @@ class _UndoStateReader:
             text += f". For its objects, give --to a time from 'wherry history -n {target.name}'"
         elif not changes[-1].found:
             text += ". An undo deletes nothing: 'kubectl delete' reverts a creation"
+        if namespace := target.name if target.kind == k.NAMESPACE else target.namespace:
+            text += await self._claims.describe_copies_in(namespace)
         raise ConfigError(text)
 
     async def _get_desired(self, actual: Json | None) -> Json:
@@ -464,6 +466,8 @@ class _UndoStateReader:
         situation, owner = self._situation, self._reader.owner_ref(ref, reference)
         if owner is None or reference["uid"] in situation.owners:
             return
+        if (ref.kind, owner.kind) == (k.PERSISTENT_VOLUME_CLAIM, k.POD):
+            return  # the next pod of that name would take the PVC with it
         returns = owner in situation.desired and not is_generated(owner, situation.desired[owner])
         with suppress(ForbiddenError, InternalError):
             found = situation.actual.get(owner) if returns else await self._reader.get(owner)

@@ -4,12 +4,12 @@ import re
 from typing import Final
 
 import orjson
-from wherry.api.volumes.kept import DISPLACED
 
 from wherry.api import Json
 from wherry.api import kinds as k
 from wherry.api.kinds import Kind
 from wherry.api.volumes import backup
+from wherry.api.volumes.kept import DISPLACED
 from wherry.control.explanation import Ref
 
 UNDONE: Final = "wherry.io/undone-uid"
@@ -18,6 +18,8 @@ UNDONE_BACKUP: Final = "wherry.io/undone-backup"
 """On a claim that got its data back: `UID TIME` of the newest backup of that data."""
 RESTART_PODS: Final = "wherry.io/undone-values"
 """On a Secret that got other values, until the pods that had read it are restarted."""
+CERTIFICATE_NAME: Final = "cert-manager.io/certificate-name"
+"""On cert-manager's Secrets and CertificateRequests: their Certificate."""
 REPLACING: Final = "wherry.io/undo"
 """The finalizer that keeps an operator's deleted object from being created before its PVCs."""
 WITH_CONTENT: Final = (k.NAMESPACE, k.CUSTOM_RESOURCE_DEFINITION)
@@ -97,6 +99,8 @@ def is_generated(ref: Ref, obj: Json) -> bool:
     and a namespace or a definition without its objects.
     """
     if owner := controller_of(obj):
+        if ref.kind == k.PERSISTENT_VOLUME_CLAIM and ref.name.endswith(f"-{owner['name']}"):
+            return False  # a StatefulSet that scales down gives it to the pod, to be deleted
         has_content = ref.kind in (k.SECRET, k.PERSISTENT_VOLUME_CLAIM, *WITH_CONTENT)
         return owner["kind"] == "Pod" or not has_content
     if ref.kind == k.ENDPOINTS:

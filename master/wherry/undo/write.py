@@ -29,10 +29,12 @@ from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.undo import target_change
 from wherry.undo.displacement import Displacer, describe_held_object
+from wherry.undo.lasting_writes import delete_certificate_requests, find_taken_back
 from wherry.undo.object_reader import get_object, rest_path, run_concurrently
 from wherry.undo.plan import is_written_by_undo, lost_cluster_ip, write_stage
 from wherry.undo.pvc_data_source import DataCopy
 from wherry.undo.pvc_writer import ClaimWriter
+from wherry.undo.report import displaced_secret_name
 from wherry.undo.request_sender import MEANWHILE, RequestSender
 from wherry.undo.risky_steps import BINDINGS, restricts_namespace
 from wherry.undo.state_plan_types import Objects, UndoPlan, UndoState, UndoStep
@@ -195,6 +197,17 @@ class PlanWriter:
         """The operators' objects whose restored PVCs are left without an owner, for adoption."""
         return {owner for step in self._unowned if (owner := self._adopter(step))}
 
+    async def check_content(self) -> None:
+        """Count a Secret or PVC as failed if somebody has taken it back since it was written."""
+        for ref, reason in (await find_taken_back(self._api, self.done)).items():
+            written = self.done.pop(ref)
+            self.failed[ref] = reason
+            if ref.kind == k.SECRET:  # the store is about to forget these values
+                with suppress(StatusError):
+                    await self._displacer.save_secret(ref, written)
+                    copy = displaced_secret_name(written)
+                    self.failed[ref] += f". Its former values are saved in secret/{copy}"
+
     async def set_remaining_owners(self, adopters: Collection[Ref]) -> None:
         """Give their owners to the PVCs that these operators have seen, and not adopted."""
         for step in self._unowned:
@@ -251,6 +264,7 @@ class PlanWriter:
             # An operator would take an empty PVC with the former labels for one that has data.
             return {} if self._adopter(step) else await self._claims.create_empty(step)
         if step.displaces and step.actual:
+            await delete_certificate_requests(self._sender, step.ref, step.desired)
             await self._displacer.save_secret(step.ref, step.actual)
         if step.actual and step.verb == "update":
             return await self._update(step, step.actual)

@@ -1,5 +1,6 @@
 """`wherry undo` after a prune, before and after `git revert`, and under operators."""
 
+import asyncio
 import re
 import shlex
 import subprocess
@@ -19,10 +20,17 @@ from support.clusters.gitops import (
     stateful_set,
     static_volume,
 )
-from support.clusters.kept import claim, kept_volumes, read_rows, volume_of, write_rows
+from support.clusters.kept import claim, kept_volumes, read_rows, volume_of, with_api, write_rows
 from support.clusters.kit import WIDGETS, deployment, named
 from support.clusters.undo import ALL_CONSENTS, config_map, killed_after, secret
 from support.waiting import until
+from wherry.api import kinds as k
+from wherry.control.explanation import Ref
+from wherry.undo.plan import make_plan, wanted_secrets
+from wherry.undo.ready_wait import wait_until_ready
+from wherry.undo.secret_values import SecretValueSearch
+from wherry.undo.state_reader import read_undo_state
+from wherry.undo.write import PlanWriter
 
 WAIT = ("--wait", "--timeout=120")
 
@@ -180,6 +188,8 @@ def test_user_gets_the_kept_files_of_a_pvc_that_a_scale_down_has_deleted(shop, t
     write_rows(shop, "data-db-1", "rows")
     shop.patch("sts/db", {"spec": {"replicas": 1}})
     until(lambda: kept_volumes(shop), "the kept files")
+    plan = run_printed(shop, shop.undo("sa/default", code=2), "has its data in", "--dry-run")
+    assert "create persistentvolumeclaim/data-db-1" in plan
     shop.undo("sts/db", *WAIT, kubeconfig=bob)
     assert read_rows(shop, "data-db-1") == "rows"
 
@@ -302,3 +312,53 @@ def test_plan_says_that_git_takes_the_undo_back(shop, meta, said):
     assert said in shop.undo("cm/a", "--dry-run")
     send(shop, "argocd-application-controller", "DELETE", config_map("a"))
     assert "Revert the commit" in shop.undo("cm/a", "--dry-run")
+
+
+def test_pvc_that_flux_has_replaced_by_force_keeps_the_spec_from_git(shop):
+    git = Repository(shop, [claim("notes"), application("notes", "notes")])
+    git.apply()
+    volume = retain(shop, "notes")
+    git.prune()
+    git.objects[1]["spec"]["accessModes"] = ["ReadWriteOncePod"]
+    git.objects[0]["metadata"]["labels"]["kustomize.toolkit.fluxcd.io/name"] = "renamed"
+    git.apply()
+    volume_of(shop, "notes")
+    assert "update namespace" not in shop.undo("", *ALL_CONSENTS)
+    git.apply()  # an immutable field of the past would fail this
+    assert volume_of(shop, "notes")["metadata"]["name"] == volume
+
+
+def test_secret_that_an_operator_overwrites_at_once_is_not_called_restored(shop):
+    definition = WIDGETS.replace("example.com", "cert-manager.io")
+    shop.client.apply(
+        definition.replace("widget", "certificaterequest").replace("Widget", "CertificateRequest")
+    )
+
+    def of_certificate(obj, name):
+        obj["metadata"]["annotations"] = {"cert-manager.io/certificate-name": name}
+        return obj
+
+    for name in ("ca", "other"):
+        shop.apply(of_certificate(named("CertificateRequest", name, "cert-manager.io/v1"), name))
+    for key in ("first", "second"):
+        shop.apply(of_certificate(secret("ca", key), "ca"))
+
+    async def undo(api):
+        state = await read_undo_state(api, Ref(k.SECRET, "ca", shop.name), "", print)
+        search = SecretValueSearch(wanted_secrets(state), print)
+        await search.run(api, shop.directory, (), state.time)
+        state.secrets = search.found
+        plan = make_plan(state)
+        await (writer := PlanWriter(api, plan, print)).perform(plan.steps)
+        await asyncio.to_thread(send, shop, "operator", "PATCH", secret("ca", "third"))
+        await wait_until_ready(api, writer, (), 0, print)
+        return writer
+
+    writer = with_api(shop.kubeconfig, undo)
+
+    assert not writer.done
+    assert "overwritten by operator" in str(writer.failed)
+    saved = [password_of(shop, each.rpartition("/")[2]) for each in writer.set_aside]
+    assert saved == ["second", "first"]
+    requests = shop.client.list("certificaterequests", namespace=shop.name)
+    assert [each["metadata"]["name"] for each in requests] == ["other"]

@@ -226,6 +226,7 @@ async def _perform_plan(
     is_observed = flags.wait or (writer.done and flags.timeout_s)
     expected = expected_ready(plan, left) if is_observed else []
     unready = await wait_until_ready(api, writer, expected, flags.timeout_s, _print_note)
+    left |= writer.failed
     _print_plan_lines(report.format_set_aside(writer.set_aside))
     if expected and not unready:
         click.echo(f"{len(expected)} object(s) are ready again.")
@@ -235,7 +236,7 @@ async def _perform_plan(
         )
     elif not unready:
         print_line(report.describe_empty_plan(plan))
-    return left | writer.failed, unready
+    return left, unready
 
 
 def _explain_unready(flags: _UndoFlags, unready: Sequence[Ref], target: Ref) -> None:

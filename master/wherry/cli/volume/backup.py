@@ -180,7 +180,7 @@ async def restore(
     kept: Annotated[bool, "Take the files that a node has kept of the deleted PVC."] = False,
     ids: Annotated[
         tuple[str, ...],
-        "With --kept: an ID of 'list --kept'; one for each PVC.",
+        "With --kept: an ID of 'list --kept', also of another PVC; one for each PVC.",
         Flag("--id", metavar="ID"),
     ] = (),
     replace: Annotated[bool, "With --kept: set the files of a PVC that exists aside."] = False,
