@@ -146,7 +146,7 @@ def _draw(file: Path, title: str, experiment: Experiment) -> None:
     span, reports = (experiment.began, experiment.ended), list(experiment.reports.values())
     writes = [unix_time(ack.acked_s) for ack in experiment.ledger.acks]
     try:
-        draw(file, title, span, experiment.moments, reports, writes)
+        draw(file, title, span, experiment.moments, reports, writes, experiment.warm_up_s)
     except OSError as error:
         raise LabError(f"cannot write {file}: {error.strerror}", details=title) from error
 

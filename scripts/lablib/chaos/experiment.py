@@ -78,6 +78,7 @@ class Experiment:
     Attributes:
         timeout_s: How long to wait for something that a clause promises without a time.
         began: The Unix time at which the load ran and nothing was broken yet.
+        warm_up_s: How long after that the writers' first writes were acknowledged.
         containers: By pod name, the containers that ran then.
         awake: The seconds in which this process ran on time.
         dns_down: When a node's dns was down, so that its pods could not resolve names.
@@ -95,6 +96,7 @@ class Experiment:
     verdict: Verdict = field(default_factory=Verdict)
     began: float = 0.0
     ended: float = 0.0
+    warm_up_s: float = 0.0
     moments: list[Moment] = field(default_factory=list)
     containers: dict[str, Contained] = field(default_factory=dict)
     reports: dict[str, Report] = field(default_factory=dict)
@@ -317,6 +319,7 @@ async def _warm_up(experiment: Experiment) -> None:
                 details="\n".join(experiment.ledger.refused[:3]),
             )
         await asyncio.sleep(0.05)
+    experiment.warm_up_s = CLOCK.now() - experiment.began
     await asyncio.sleep(SETTLE_S)
 
 

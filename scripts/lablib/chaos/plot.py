@@ -31,22 +31,29 @@ def draw(
     moments: Sequence[Moment],
     reports: Sequence[Report],
     writes: Sequence[float],
-) -> None:
-    """Write the picture; `span` and the acknowledgements in `writes` are in Unix time."""
+    warm_up_s: float = 0.0,
+) -> Figure:
+    """Write the picture; `span` and the acknowledgements in `writes` are in Unix time.
+
+    The first `warm_up_s` are left out, in which the writers were still starting. The axis keeps the
+    seconds of the printed timeline.
+    """
     began, ended = span
+    moments = [each for each in moments if each.at >= began + warm_up_s]
     text_height = 0.22 * (len(moments) if len(moments) <= MAX_LABELS else 2) + 0.1
     figure = Figure(figsize=(9, 4.4 + text_height), layout="constrained")
     panels = figure.subplots(3, sharex=True, height_ratios=[text_height, 1.8, 1.8])
     figure.suptitle(title)
-    _draw_moments(panels, sorted(moments), span)
+    _draw_moments(panels, sorted(moments), span, warm_up_s)
     _draw_writes(panels[1], writes, span)
     _draw_requests(panels[2], reports, span)
-    panels[2].set(xlabel="seconds", xlim=(0, ended - began))
+    panels[2].set(xlabel="seconds", xlim=(warm_up_s, ended - began))
     figure.savefig(file, dpi=100)
+    return figure
 
 
 def _draw_moments(
-    panels: Sequence[Axes], moments: Sequence[Moment], span: tuple[float, float]
+    panels: Sequence[Axes], moments: Sequence[Moment], span: tuple[float, float], warm_up_s: float
 ) -> None:
     began, ended = span
     top, legend = panels[0], {}
@@ -58,7 +65,7 @@ def _draw_moments(
             legend[moment.kind] = panel.axvline(at_s, color=color, linewidth=1)
         if len(moments) <= MAX_LABELS:
             top.vlines(at_s, row, len(moments), color=color, linewidth=1)
-            side = "left" if at_s < 0.6 * (ended - began) else "right"
+            side = "left" if at_s - warm_up_s < 0.6 * (ended - began - warm_up_s) else "right"
             box = {"color": "white", "pad": 0}
             top.text(at_s, row, moment.text, color=color, ha=side, size=9, bbox=box)
     if len(moments) > MAX_LABELS:
@@ -81,10 +88,16 @@ def _draw_requests(panel: Axes, reports: Sequence[Report], span: tuple[float, fl
     began, ended = span
     seconds = range(math.floor(began), math.ceil(ended))
     edges = [second - began for second in (*seconds, seconds.stop)]
+    samples = [each for report in reports for each in report.seconds]
+    if not samples:
+        panel.text(0.5, 0.5, "no samples", ha="center", transform=panel.transAxes)
+        return
     failures: Counter[int] = Counter()
     for probe, color in _PROBE_COLORS.items():
+        if not any(sum(sample.counts(probe)) for sample in samples):
+            continue  # this experiment does not run the probe
         answers: Counter[int] = Counter()
-        for sample in (each for report in reports for each in report.seconds):
+        for sample in samples:
             ok, failed = sample.counts(probe)
             answers[sample.second] += ok
             failures[sample.second] += failed
