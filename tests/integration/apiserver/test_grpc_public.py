@@ -24,6 +24,7 @@ from wherry.api.errors import InvalidError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import DEFAULT
+from wherry.apiserver.grpc.public import auth_interceptor
 from wherry.apiserver.verbs import User
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
@@ -291,12 +292,7 @@ def test_calls_share_the_limits_of_rest_requests(serve):
     serve(story, store=store, limits=Limits(mutating_in_flight=1, request_s=2))
 
 
-@pytest.mark.parametrize(
-    "limits",
-    [Limits(write_stall_s=1), Limits(held_bytes=1 << 20, write_stall_s=600)],
-    ids=["time", "memory"],
-)
-def test_a_client_that_does_not_read_is_cut_off(serve, limits):
+def test_unread_replies_beyond_the_memory_limit_cost_the_connection(serve):
     async def story(server, stub):
         await create(stub, "a", text="x" * 400_000)
         async with channel(server, options=[("grpc.http2.bdp_probe", 0)]) as opened:
@@ -304,7 +300,84 @@ def test_a_client_that_does_not_read_is_cut_off(serve, limits):
             assert await watches[0].code() == StatusCode.UNAVAILABLE
         await eventually(lambda: server.server.http.holdings.bytes == 0)
 
-    serve(story, limits=limits)
+    serve(story, limits=Limits(held_bytes=1 << 20, write_stall_s=600))
+
+
+def test_an_unread_watch_ends_alone_and_says_why(serve):
+    async def read_to_the_end(watch):
+        async for _ in watch:
+            pass
+
+    async def story(server, stub):
+        service, holdings = server.server.grpc.service, server.server.http.holdings
+        await create(stub, "a", text="x" * 400_000)
+        async with channel(server, options=[("grpc.http2.bdp_probe", 0)]) as opened:
+            shared = ClusterStub(opened)
+            batch = shared.Batch([label_patch("a", n) for n in range(3)])
+            await eventually(lambda: holdings.bytes > 1_200_000)
+            healthy = shared.Watch(pb.WatchRequest(**MAPS, fields="metadata.name=b"))
+            unread, cancelled = (shared.Watch(pb.WatchRequest(**MAPS)) for _ in range(2))
+            for watch in (healthy, unread, cancelled):
+                await watch.initial_metadata()
+            await eventually(lambda: len(service._streams) == 1 and holdings.bytes > 2_000_000)
+            await create(shared, "b")
+            assert (await healthy.read()).events
+            assert [reply.status async for reply in batch] == [b""] * 3
+            await refused(read_to_the_end(unread), StatusCode.UNAVAILABLE, "did not read it")
+            cancelled.cancel()
+            await eventually(lambda: holdings.bytes == 0)
+
+    serve(story, limits=Limits(write_stall_s=1))
+
+
+def test_a_stub_with_many_watches_gets_answers_and_is_told_the_limit(serve, monkeypatch):
+    monkeypatch.setattr(auth_interceptor, "MAX_STREAMS", 300)
+
+    async def story(server, stub):
+        watches = []
+        for _ in range(300):
+            watches.append(stub.Watch(pb.WatchRequest(**PODS)))
+            await watches[-1].initial_metadata()
+        extra = stub.Watch(pb.WatchRequest(**PODS))
+        await refused(extra.read(), StatusCode.RESOURCE_EXHAUSTED, "another connection")
+        await create(stub, "a")
+        assert not any(watch.done() for watch in watches)
+
+    serve(story)
+
+
+def label_patch(name, number):
+    patch = json.dumps({"metadata": {"labels": {f"n{number}": ""}}}).encode()
+    return pb.BatchRequest(
+        patch=pb.PatchRequest(**MAPS, name=name, patch=patch, patch_type="merge")
+    )
+
+
+def test_replies_to_stored_writes_fit_the_default_message_size(serve):
+    async def story(server, stub):
+        await create(stub, "a", text="x" * 500_000)
+        writes = [*(label_patch("a", n) for n in range(10)), label_patch("none", 0)]
+        for max_bytes, whole in ((0, 8), (1, 0)):
+            request = pb.WriteManyRequest(writes=writes, max_bytes=max_bytes)
+            *stored, missing = (await stub.WriteMany(request)).replies
+            assert all(not each.status and each.truncated != bool(each.object) for each in stored)
+            assert sum(not each.truncated for each in stored) == whole
+            assert json.loads(missing.status)["reason"] == "NotFound"
+        address = server.url.removeprefix("https://")
+        options = {"ca": server.admin.ca, "token": "secret", "timeout_s": 60}
+        async with GrpcApi(address, **options, batch_writes=True) as api:
+            patches = (api.patch(CONFIG_MAP, "a", b"{}", "default") for _ in range(10))
+            assert all(await asyncio.gather(*patches))
+
+        revisions = pb.Resource(group="apps", version="v1", plural="controllerrevisions")
+        where = MAPS | {"resource": revisions}
+        zeros = named("a", revision=1, data={"zeros": [0] * 400_000})  # 4.4 MB as a Struct
+        await stub.Create(pb.CreateRequest(**where, object=json.dumps(zeros).encode()))
+        patch = pb.PatchRequest(**where, name="a", patch_type="merge")
+        patch.value.struct_value["revision"] = 2
+        assert json.loads((await stub.Patch(patch)).object)["revision"] == 2
+
+    serve(story)
 
 
 def test_the_private_socket_is_made_anew_and_removed(serve, tmp_path_factory, monkeypatch):

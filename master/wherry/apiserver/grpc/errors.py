@@ -59,7 +59,7 @@ def _encode_error(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes
     """Return the message and both statuses, short enough when percent-encoded and in base64."""
     message, details, status = "", b"", b""
     for length, causes in _SIZES:
-        short = _truncate_error(error, length, causes)
+        short = truncate_error(error, length, causes)
         message, status = short.message, orjson.dumps(short.to_status())
         details = _rpc_status(short, code, len(error.causes)).SerializeToString()
         if len(quote(message, safe=" ")) + (len(details) + len(status)) * 4 // 3 <= _TRAILER_BYTES:
@@ -67,7 +67,9 @@ def _encode_error(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes
     return message, details, status
 
 
-def _truncate_error(error: StatusError, length: int, causes: int) -> StatusError:
+def truncate_error(error: StatusError, length: int, causes: int) -> StatusError:
+    """Return a copy with at most `causes` causes, and `length` characters in each text."""
+
     def truncate(text: str) -> str:
         return text if len(text) <= length else f"{text[: length - 3]}..."
 

@@ -13,6 +13,7 @@ from google.protobuf.struct_pb2 import Struct, Value
 
 from wherry.api.errors import BadRequestError
 from wherry.apiserver.cpu_offload import is_large, offload_if_long
+from wherry.apiserver.grpc.reply_size import CLIENT_DEFAULT_BYTES
 from wherry.wire.v1 import cluster_pb2 as pb
 
 PAGE_BYTES: Final = 512 * 1024
@@ -21,6 +22,7 @@ _MAX_DEPTH: Final = 30
 """A level is three nested messages, and protobuf's parsers stop at 100."""
 _EXACT: Final = 2**53
 _LARGE_BYTES: Final = 32 * 1024
+_MAX_WRITTEN_BYTES: Final = CLIENT_DEFAULT_BYTES - 64 * 1024  # with room for warnings
 _WRITES: Final = (pb.CreateRequest, pb.UpdateRequest, pb.PatchRequest)
 
 
@@ -55,7 +57,7 @@ async def convert_request(request: Any) -> bytes:
 async def convert_reply(reply: Any, *, written: bool = False) -> None:
     """Move the objects of a reply into its Structs.
 
-    A `written` object that is too deep stays JSON, since an error would deny the write.
+    A `written` object that is too deep or too large stays JSON, since an error would deny the write.
 
     Raises:
         BadRequestError: another object is too deep.
@@ -69,8 +71,10 @@ async def convert_reply(reply: Any, *, written: bool = False) -> None:
                 await convert_reply(event)
         case pb.ObjectReply() | pb.Event() if reply.object:
             try:
-                reply.value.CopyFrom(await _json_to_struct(reply.object))
-                reply.ClearField("object")
+                struct = await _json_to_struct(reply.object)
+                if not written or struct.ByteSize() <= _MAX_WRITTEN_BYTES:
+                    reply.value.CopyFrom(struct)
+                    reply.ClearField("object")
             except BadRequestError:
                 if not written:
                     raise

@@ -31,6 +31,7 @@ from wherry.apiserver.grpc.conversion import (
 from wherry.apiserver.grpc.discovery import list_masters, list_resources
 from wherry.apiserver.grpc.errors import abort_call
 from wherry.apiserver.grpc.logs import as_get_request, read_log
+from wherry.apiserver.grpc.reply_size import CLIENT_DEFAULT_BYTES, truncate_replies
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import Dialer, TcpDialer
 from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
@@ -49,6 +50,7 @@ from wherry.apiserver.verbs import (
 )
 from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MAX_WRITES
+from wherry.client.grpc_failure import LARGE_ERRORS
 from wherry.kinds.catalogue import Catalogue, normalize
 from wherry.system.memory import HeapTrimmer
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -238,7 +240,8 @@ class ClusterService(ClusterServicer):
     ) -> None:
         """Perform a stream of writes, up to 32 at a time; each reply has its request's id."""
         caller = await self._authenticate_stream(context, "Batch")
-        writing = asyncio.Lock()
+        # On the HTTPS port the call queues the replies itself, and counts their memory.
+        writing = asyncio.Lock() if caller.bounds is None else nullcontext()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
         async def answer_message(message: pb.BatchRequest) -> None:
@@ -270,7 +273,13 @@ class ClusterService(ClusterServicer):
             writes = [
                 tasks.create_task(self._answer_batch_request(caller, one)) for one in message.writes
             ]
-        return pb.WriteManyReply(replies=[write.result() for write in writes])
+        reply = pb.WriteManyReply(replies=[write.result() for write in writes])
+        if message.max_bytes > 0:
+            truncate_replies(reply, message.max_bytes)
+        elif caller.bounds is not None and LARGE_ERRORS not in caller.metadata:
+            # `GrpcApi` sends that metadata. It accepts any size, and needs each object.
+            truncate_replies(reply, CLIENT_DEFAULT_BYTES)
+        return reply
 
     async def _authenticate_stream(self, context: Call, method: str) -> CallCredentials:
         """Authenticate a Batch or WriteMany call and return its credentials, or abort it."""

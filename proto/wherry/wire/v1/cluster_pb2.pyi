@@ -817,10 +817,13 @@ class BatchReply(_message.Message):
     STATUS_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     VALUE_FIELD_NUMBER: _builtins.int
+    TRUNCATED_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     object: _builtins.bytes
     status: _builtins.bytes
     """the Kubernetes Status of a refused write, as JSON"""
+    truncated: _builtins.bool
+    """the object is left out for `max_bytes`; without a `status`, it was stored"""
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -833,10 +836,11 @@ class BatchReply(_message.Message):
         status: _builtins.bytes = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
         value: _struct_pb2.Struct | None = ...,
+        truncated: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "object", b"object", "status", b"status", "value", b"value", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "object", b"object", "status", b"status", "truncated", b"truncated", "value", b"value", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -847,16 +851,20 @@ class WriteManyRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     WRITES_FIELD_NUMBER: _builtins.int
+    MAX_BYTES_FIELD_NUMBER: _builtins.int
+    max_bytes: _builtins.int
+    """Replies are `truncated` to fit this size. Default: 4 MiB; on port 6444, no limit."""
     @_builtins.property
     def writes(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchRequest]: ...
     def __init__(
         self,
         *,
         writes: _abc.Iterable[Global___BatchRequest] | None = ...,
+        max_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["writes", b"writes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_bytes", b"max_bytes", "writes", b"writes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

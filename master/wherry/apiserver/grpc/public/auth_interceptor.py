@@ -3,19 +3,30 @@
 grpcio receives a unary request whole before it calls the handler, so a caller without credentials
 could make it hold 4 MiB for each stream. The guard therefore serves every method as a stream in both
 directions, which is the same on the wire, and reads the request itself.
+
+A watch or a log that its client does not read ends alone (ADR 182). grpcio keeps the stalled message
+and sends the status behind it, so that message counts against the memory budget until the client
+reads or cancels. Replies to writes have no such timeout: an error would deny what is stored.
 """
 
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 import grpc
 import grpc.aio
 from google.protobuf.message import DecodeError
 
-from wherry.api.errors import BadRequestError, StatusError, TimeoutStatusError, UnauthorizedError
+from wherry.api.errors import (
+    BadRequestError,
+    ServiceUnavailableError,
+    StatusError,
+    TimeoutStatusError,
+    TooManyRequestsError,
+    UnauthorizedError,
+)
 from wherry.apiserver.grpc.call_handler import (
     Call,
     CallCredentials,
@@ -26,6 +37,9 @@ from wherry.apiserver.grpc.call_handler import (
 from wherry.apiserver.grpc.errors import abort_call
 from wherry.apiserver.grpc.malformed_messages import UNREADABLE, Handler
 from wherry.apiserver.grpc.public.relay import ConnectionRelay
+
+MAX_STREAMS: Final = 2000
+"""The most watches, logs and batches of one connection."""
 
 
 class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
@@ -72,7 +86,14 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # 
             raise
         relay.note_authentication(succeeded=True)
         self._accepted()
+        streams = 1 if handler.response_streaming else 0
+        if relay.streams + streams > MAX_STREAMS:
+            raise TooManyRequestsError(
+                f"this connection already has {MAX_STREAMS} watches and other streams: "
+                "cancel some, or open another connection"
+            )
         relay.calls += 1
+        relay.streams += streams
         try:
             await _GuardedCall(context, handler, relay, caller, self._bounds).run_handler()
         except asyncio.CancelledError:
@@ -81,6 +102,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # 
             raise
         finally:
             relay.calls -= 1
+            relay.streams -= streams
 
 
 class _GuardedCall:
@@ -100,6 +122,8 @@ class _GuardedCall:
         self._relay = relay
         self._limits = bounds.limits
         self._unreadable = False
+        self._writing = asyncio.Lock()
+        self._stalled_bytes = 0
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)
@@ -135,14 +159,20 @@ class _GuardedCall:
 
     async def write(self, reply: Any) -> None:
         data = self._handler.response_serializer(reply)
-        stalled = asyncio.get_running_loop().call_later(
-            self._limits.write_stall_s, self._relay.drop_connection
-        )
+        stall_s = self._limits.write_stall_s if self._handler.unary_stream else None
         try:
             with self._relay.track_buffered_bytes(len(data)):
-                await self._context.write(data)
-        finally:
-            stalled.cancel()
+                async with self._writing, asyncio.timeout(stall_s):
+                    await self._context.write(data)
+        except TimeoutError as error:
+            self._stalled_bytes = len(data)
+            raise ServiceUnavailableError(
+                f"the stream has ended because the client did not read it for {stall_s:g} s"
+            ) from error
+
+    async def abort(self, *status: Any) -> None:
+        with self._relay.track_buffered_bytes(self._stalled_bytes):
+            await self._context.abort(*status)
 
     async def _read_requests(self) -> AsyncIterator[Any]:
         while (data := await self._read_message()) is not None:

@@ -23,6 +23,7 @@ class ConnectionRelay:
         address: The client's IP address.
         certificate: The client's certificate, which TLS has verified; None if it has shown none.
         calls: How many authenticated calls are under way.
+        streams: How many of them are watches, logs or other streams.
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class ConnectionRelay:
         self.address = str((writer.get_extra_info("peername") or ("",))[0])
         self.certificate = peer_certificate_chain(writer.get_extra_info("ssl_object"))
         self.calls = 0
+        self.streams = 0
         self.held = 0
         self._reader, self._writer = reader, writer
         self._http = http

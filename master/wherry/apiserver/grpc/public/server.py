@@ -13,14 +13,15 @@ from typing import Final
 import grpc.aio
 
 from wherry.apiserver.grpc.call_handler import RequestLimits
-from wherry.apiserver.grpc.public.auth_interceptor import AuthInterceptor
+from wherry.apiserver.grpc.public.auth_interceptor import MAX_STREAMS, AuthInterceptor
 from wherry.apiserver.grpc.public.relay import ConnectionRelay
 from wherry.apiserver.grpc.server import DRAIN_S, OPTIONS, GrpcServer
 from wherry.http import HttpServer
 
 log = logging.getLogger(__name__)
 _SWEEP_S: Final = 1.0
-_MAX_STREAMS: Final = 250
+_MAX_CALLS: Final = MAX_STREAMS + 250
+"""Of one connection. A client queues further calls in silence, so streams must not take them all."""
 
 
 class PublicGrpcServer:
@@ -132,7 +133,7 @@ class PublicGrpcServer:
     async def _start_backend(self) -> Path:
         limits = self._http.limits
         options = dict(OPTIONS) | {
-            "grpc.max_concurrent_streams": _MAX_STREAMS,
+            "grpc.max_concurrent_streams": _MAX_CALLS,
             "grpc.max_connection_idle_ms": int(limits.idle_s * 1000),
             "grpc.absolute_max_metadata_size": limits.header_bytes,
             "grpc.http2.bdp_probe": 0,  # keeps the window of a stream that nobody reads at 64 KB
