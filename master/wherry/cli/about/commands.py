@@ -123,6 +123,7 @@ HEADINGS: Final = {
     },
     "About Wherry": {
         "docs": SubcommandEntry("wherry.cli.about.docs", "Print a page of the manual."),
+        "proto": SubcommandEntry("wherry.cli.about.proto", "Print the gRPC API's .proto file."),
         "version": SubcommandEntry(
             "wherry.cli.about.version", "Print Wherry's version and git revision."
         ),
