@@ -1,4 +1,4 @@
-"""`wherry.client.Client` as tests need it: over REST, with quick polls and failed assertions."""
+"""`wherry.client.Client` as tests need it: over REST, and a `wait` that fails as an assertion."""
 
 import os
 from collections.abc import Callable, Coroutine

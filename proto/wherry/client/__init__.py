@@ -1,6 +1,6 @@
 """The client of the API server: requests, informers, work queues, leader election.
 
-Programs begin with `Client` or `AsyncClient` (docs/grpc.md). Every process imports this package, so
+Programs begin with `Client` or `AsyncClient` (docs/client.md). Every process imports this package, so
 these names are loaded at their first use.
 """
 

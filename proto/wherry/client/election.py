@@ -83,6 +83,7 @@ class LeaderElector:
         retry_s: Time from one attempt to the next, of holder and candidates alike.
         annotations: Annotations that the holder sets on the Lease; "" removes one.
         masters: A file with the names of all masters, read at each renewal: see `REST_S`.
+        refused: Called when the API server refuses an attempt, which is then repeated.
     """
 
     def __init__(
@@ -99,6 +100,7 @@ class LeaderElector:
         retry_s: float = 2.0,
         annotations: Mapping[str, str] | None = None,
         masters: Path | None = None,
+        refused: Callable[[StatusError], None] = lambda _: None,
     ) -> None:
         if not retry_s < renew_s < lease_s:
             raise ValueError(f"need retry < renew < lease, got {retry_s}, {renew_s}, {lease_s}")
@@ -113,6 +115,7 @@ class LeaderElector:
         self._retry_s = retry_s
         self._annotations = dict(annotations or {})
         self._masters = masters
+        self._refused = refused
         self._rest_s = 0.0  # of the last write that was acknowledged
         self._seen: Observed | None = None
         self.leading = False
@@ -192,6 +195,8 @@ class LeaderElector:
                 return await self._try_write()
         except (StatusError, UnavailableError, TimeoutError) as error:
             log.debug("lease %s: %s", self._name, error)
+            if isinstance(error, StatusError):
+                self._refused(error)
             return False
 
     async def _try_write(self) -> bool:

@@ -147,6 +147,10 @@ class Link:
         """Tell whether calls are under way."""
         return self._calls > 0
 
+    @property
+    def calls(self) -> int:
+        return self._calls
+
     def enter(self) -> None:
         """Count one more call as running on this channel, until `release`."""
         self._calls += 1
@@ -181,16 +185,25 @@ class Link:
 
 
 class Server:
-    """The gRPC channel to one API server, opened on demand and replaced for new certificates."""
+    """The gRPC channel to one API server, opened on demand and replaced for new certificates.
+
+    With `max_calls`, another channel is opened when each has that many calls under way.
+    """
 
     def __init__(
-        self, address: str, files: Certificates, ping_s: float = PING_S, server_name: str = ""
+        self,
+        address: str,
+        files: Certificates,
+        ping_s: float = PING_S,
+        server_name: str = "",
+        max_calls: int | None = None,
     ) -> None:
         self._name_options = [("grpc.ssl_target_name_override", server_name)] if server_name else []
         self._ping_s = ping_s
         self.address = address
         self._files = files
-        self._link: Link | None = None
+        self._max_calls = max_calls
+        self._links: list[Link] = []
         self._given_up: list[Link] = []
         self._looked_s = 0.0
         self._connect_s = CONNECT_S
@@ -203,9 +216,12 @@ class Server:
             ConfigError: a file cannot be read, or this process is a fork in which gRPC cannot work.
         """
         await self.look()
-        if self._link is not None and self._link.loop is not asyncio.get_running_loop():
-            await self.close()  # that of an earlier `asyncio.run`
-        if self._link is None:
+        if self._links and self._links[0].loop is not asyncio.get_running_loop():
+            await self.close()  # those of an earlier `asyncio.run`
+        link = next((each for each in self._links if each.calls != self._max_calls), None)
+        if link is None and self._links and await self.renew():  # `credentials` would hide that
+            return await self.acquire()
+        if link is None:
             if _INHERITED_LINKS:
                 raise ConfigError(_FORKED)
             credentials = self._files.credentials()
@@ -218,9 +234,10 @@ class Server:
                 *self._name_options,
                 *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS),
             )
-            self._link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))
-        self._link.enter()
-        return self._link
+            link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))
+            self._links.append(link)
+        link.enter()
+        return link
 
     async def look(self) -> None:
         """Retire the channel if the certificate files were renewed; check at most once a second."""
@@ -231,8 +248,7 @@ class Server:
 
     async def renew(self) -> bool:
         """Retire the channel if its certificate files were renewed; return True if so."""
-        link = self._link
-        if link is None or not self._files.renewed():
+        if not self._links or not self._files.renewed():
             return False
         log.info("API server %s: switching to renewed certificates", self.address)
         await self.give_up()
@@ -244,7 +260,7 @@ class Server:
         When many clients connect at once, a slow server is busy with all their handshakes. If each
         client began again after two seconds, none might ever come to its end.
         """
-        if link is self._link and self._connect_s < MAX_CONNECT_S:
+        if link in self._links and self._connect_s < MAX_CONNECT_S:
             self._connect_s *= 2
             await self.give_up()
 
@@ -256,13 +272,13 @@ class Server:
 
     async def give_up(self) -> None:
         """Retire the current channel: running calls finish, and new calls get a new channel."""
-        link, self._link = self._link, None
-        if link is not None:
-            self._given_up = [one for one in (*self._given_up, link) if one.busy]
+        links, self._links = self._links, []
+        self._given_up = [one for one in (*self._given_up, *links) if one.busy]
+        for link in links:
             await link.give_up()
 
     async def close(self) -> None:
         """Close the channels; calls under way are cancelled."""
-        link, self._link = self._link, None
-        for one in (*self._given_up, *([] if link is None else [link])):
+        links, self._links = self._links, []
+        for one in (*self._given_up, *links):
             await one.close()

@@ -1,20 +1,27 @@
-"""`Client` and `AsyncClient`, and the commands of docs/grpc.md, against a hollow cluster."""
+"""`Client` and `AsyncClient`, and the commands of their pages, against a hollow cluster."""
 
 import asyncio
 import os
 import re
+import shutil
 import subprocess
 import sys
+import sysconfig
 import threading
-from dataclasses import replace
+import venv
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
 from support import ROOT, forks
+from support.clients.client_page import EXAMPLES
+from support.clusters.any_language import GO
 from support.clusters.hollow import hollow_cluster
 from support.clusters.hollow_fixtures import namespace as namespace
 from support.clusters.hollow_fixtures import running_cluster
+from support.clusters.kit import WIDGETS, deployment, named
 from support.pki.certificates import TestPki
 from support.programs import CONDA_FORGE, missing
 from support.waiting import until
@@ -30,11 +37,13 @@ def config_map(name, **data):
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}
 
 
-def run(hollow, *command, cwd=None, **environment):
+def run(hollow, *command, cwd=None, timeout=180, **environment):
     """Return the standard output and error of a command that must succeed."""
     env = os.environ | {"KUBECONFIG": str(hollow.kubeconfig)} | environment
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    done = subprocess.run(command, env=env, cwd=cwd, text=True, timeout=180, check=False, **output)
+    done = subprocess.run(
+        command, env=env, cwd=cwd, text=True, timeout=timeout, check=False, **output
+    )
     assert done.returncode == 0, done.stdout
     return done.stdout
 
@@ -99,6 +108,14 @@ def test_rest_and_grpc_give_the_same_results(hollow, namespace, protocol):
         assert next(cluster.follow_logs("web")) + "\n" == cluster.logs("pod/web")
         with pytest.raises(errors.BadRequestError, match="not valid for pod"):
             cluster.logs("web", container="none")
+        whole = cluster.logs("web", since_seconds=3600, tail_lines=None)
+        assert cluster.logs("web", limit_bytes=1) == whole[0]
+        assert cluster.logs("web", tail_lines=0) == ""
+        assert re.match(r"\d{4}-", next(cluster.follow_logs("web", timestamps=True)))
+        with pytest.raises(TypeError, match="tail_lines"):
+            cluster.logs("web", tail=1)
+        cluster.delete("pod/web", grace_period=0)
+        assert not cluster.list("pods")
     with pytest.raises(errors.UnavailableError, match="closed"):
         next(events)
 
@@ -242,6 +259,8 @@ def test_disabled_public_grpc_makes_the_client_suggest_rest(tmp_path):
             cluster.list("nodes")
         with Client(off.kubeconfig, protocol="rest") as cluster:
             assert cluster.wait("nodes", "condition=Ready")
+        with Client(off.kubeconfig, protocol="auto") as cluster:
+            assert cluster.list("nodes")
 
 
 @pytest.mark.parametrize("protocol", ["grpc", "rest"])
@@ -256,3 +275,176 @@ def test_apply_refuses_an_outdated_object_and_accepts_a_copy(hollow, namespace, 
         for name, source in (("a", theirs), ("a", mine), ("new", mine)):
             foreign = source["metadata"] | {"name": name, "uid": "of-another-cluster"}
             assert cluster.apply(source | {"metadata": foreign})[0]["data"] == source["data"]
+
+
+@pytest.fixture(params=["grpc", "rest"])
+def client(request, hollow, namespace):
+    config = replace(kubeconfig.load(hollow.kubeconfig), namespace=namespace)
+    with Client(config, protocol=request.param, timeout=120) as opened:
+        yield opened
+
+
+def test_client_page_runs_and_four_threads_count_to_40(client, capsys):
+    program, names = "".join(EXAMPLES), {"client": client}
+    exec(program.replace("Client()", "client"), names)  # noqa: S102
+    assert capsys.readouterr().out.splitlines() == re.findall("  # (.*)", program)
+    client.apply(config_map("counter", n="0"))
+
+    def count(_):
+        for _ in range(10):
+            client.modify("cm/counter", names["increment"])
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(count, range(4)))
+    assert client.get("cm/counter")["data"] == {"n": "40"}
+    node = client.list("nodes")[0]
+    cordoned = client.patch(node, {"spec": {"unschedulable": True}}, dry_run=True)
+    assert cordoned["spec"]["unschedulable"]
+
+
+def test_patch_types_and_subresources(client):
+    def patched(name, **options):
+        spec = {"template": {"spec": {"containers": [{"name": name, "image": "new"}]}}}
+        stored = client.patch(web, {"spec": spec}, **options)
+        return {each["name"] for each in stored["spec"]["template"]["spec"]["containers"]}
+
+    [web] = client.create(deployment("web", 0))
+    with pytest.raises(errors.ConflictError):
+        patched("app", type="apply")
+    assert patched("app", type="apply", force=True) == {"app"}
+    assert patched("b", type="strategic") == {"app", "b"}
+    assert patched("c") == {"c"}
+    pause = [{"op": "add", "path": "/spec/paused", "value": True}]
+    assert client.patch(web, pause, type="json")["spec"]["paused"]
+    client.scale(web, 1)
+    client.modify(web, lambda scale: scale["spec"].update(replicas=2), subresource="scale")
+    assert client.get(web, subresource="scale")["spec"] == {"replicas": 2}
+    stored = client.modify(
+        web, lambda obj: obj | {"status": {"collisionCount": 1}}, subresource="status"
+    )
+    assert stored["status"]["collisionCount"] == 1
+    status = named("Deployment", "web", "apps/v1", status={"collisionCount": 2})
+    assert client.apply(status, subresource="status")[0]["status"]["collisionCount"] == 2
+
+
+def test_preconditions_dry_runs_and_delete_options(client):
+    [old] = client.create(config_map("a", n="1"))
+    new = client.update(old | {"data": {"n": "2"}})
+    assert {each["manager"] for each in new["metadata"]["managedFields"]} == {"wherry-client"}
+    for refused in (
+        lambda: client.update(old),
+        lambda: client.apply(config_map("a", n="3"), force=False),
+        lambda: client.delete(
+            old, resource_version=old["metadata"]["resourceVersion"], missing_ok=True
+        ),
+    ):
+        with pytest.raises(errors.ConflictError):
+            refused()
+    client.create(config_map("b"), WIDGETS, dry_run=True)
+    client.apply(config_map("a", n="4"), dry_run=True)
+    client.modify(new, lambda obj: obj["data"].clear(), dry_run=True)
+    assert client.annotate(new, {"a": "b"}, dry_run=True)["metadata"]["annotations"] == {"a": "b"}
+    client.delete(new, dry_run=True)
+    assert (client.get(old), client.list("cm/b")) == (new, [])
+
+    client.create(config_map("child"), owner=new)
+    client.delete(new, propagation="Orphan")
+    client.wait(new, "delete")
+    assert not client.get("cm/child")["metadata"].get("ownerReferences")
+    [successor] = client.create(config_map("a"))
+    with pytest.raises(errors.ConflictError):
+        client.delete(old)
+    client.delete(old, missing_ok=True)
+    assert client.wait(old, "delete", timeout=0) is None
+    assert client.get("cm/a") == successor
+
+
+def test_selectors_typed_results_and_bad_arguments(client):
+    @dataclass
+    class Data:
+        data: dict[str, str]
+
+    def selected(**selectors):
+        return "".join(each.data["n"] for each in client.list("cm", as_type=Data, **selectors))
+
+    for name in "abc":
+        last = client.label(client.create(config_map(name, n=name))[0], {"app": name})
+    assert selected(labels={"app": ["a", "c"]}) == "ac"
+    assert selected(fields={"metadata.name": "b"}) == "b"
+    client.delete("cm", labels={"app": "a"})
+    client.label("cm/b", {"app": None})
+    assert selected(labels={"app": None}) == "c"
+    for message, call in {
+        "letters, digits": lambda: client.list("cm", labels={"app": "a,b"}),
+        "expected TYPE/NAME": lambda: client.delete("cm", labels={}),
+        "a name cannot": lambda: client.delete("cm/b", labels="app"),
+        "cannot use this list": lambda: client.delete([last]),
+        "list of operations": lambda: client.patch(last, []),
+        "whole number": lambda: client.scale("deploy/web", None),
+        "does not fit": lambda: client.get("ns/default", as_type=Data),
+        "outside its namespace": lambda: client.apply(config_map("x"), owner=last, namespace="y"),
+        "has no uid": lambda: client.apply(config_map("x"), owner=config_map("c")),
+    }.items():
+        with pytest.raises(errors.ConfigError, match=message):
+            call()
+
+
+def test_wait_sees_a_state_that_no_poll_could(client, monkeypatch):
+    gets, get = [], client.get
+    monkeypatch.setattr(client, "get", lambda *args, **more: gets.append(1) or get(*args, **more))
+
+    def has_flashed(obj):
+        if not gets and not obj["data"]["n"]:  # this state has come from the watch
+            client.apply(config_map("a", n="flash"), config_map("a", n="over"))
+        gets.clear()
+        return obj["data"]["n"] == "flash"
+
+    client.apply(config_map("a", n=""))
+    client.wait("cm/a", has_flashed)
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(1000, marks=pytest.mark.release)])
+def test_a_client_with_many_watches_gets_answers(hollow, namespace, count):
+    async def main():
+        config = replace(kubeconfig.load(hollow.kubeconfig), namespace=namespace)
+        async with AsyncClient(config, timeout=120) as cluster:
+            watches = [cluster.watch("cm/a", timeout=240) for _ in range(count)]
+            await asyncio.gather(*map(anext, watches), cluster.apply(config_map("a", n="")))
+            for _ in range(2):  # the second time, every watch is open
+                stored = await cluster.modify(
+                    "cm/a", lambda obj: obj["data"].update(n=obj["data"]["n"] + "x")
+                )
+                assert await asyncio.gather(*map(anext, watches)) == [("MODIFIED", stored)] * count
+            assert len(cluster._api._servers.current._links) > 1
+
+    asyncio.run(main())
+
+
+@pytest.mark.release
+def test_go_example_is_generated_from_an_installed_wheel(hollow, tmp_path):
+    """Go downloads the modules of the example's go.sum."""
+    run(hollow, sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path, cwd=ROOT)
+    venv.create(tmp_path / "venv", symlinks=True)
+    pip = [sys.executable, "-m", "pip", "--python", tmp_path / "venv/bin/python", "install"]
+    run(hollow, *pip, "--no-deps", "--no-index", "--no-compile", *tmp_path.glob("*.whl"))
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "libraries.pth").write_text(sysconfig.get_path("purelib"))  # without the checkout
+    work = shutil.copytree(ROOT / "examples/grpc_go", tmp_path / "work")
+    shutil.copy(hollow.pki("ca.crt"), work)
+    if not GO.exists():
+        missing("Go", "run scripts/programs")
+    script = f"""
+        protoc() {{ python -m grpc_tools.protoc "$@"; }}
+        kubectl create serviceaccount go
+        kubectl create rolebinding go --clusterrole edit --serviceaccount default:go
+        export TOKEN=$(kubectl create token go) SERVER={hollow.server.removeprefix("https://")}
+    """ + re.search(r"(?s)```sh\n(.*?)```", PAGE)[1]
+    path = f"{tmp_path / 'venv/bin'}:{GO}:{CONDA_FORGE}:{os.environ['PATH']}"
+    flags = {"GOFLAGS": "'-gcflags=all=-N -l -dwarf=false'", "CGO_ENABLED": "0", "PYTHONPATH": ""}
+    output = run(hollow, "bash", "-ec", script, cwd=work, timeout=900, PATH=path, **flags)
+    assert output.endswith("created hello-go\nlisted hello-go\nwatched DELETED hello-go\n")
+
+
+def test_wherry_proto_prints_the_file():
+    done = forks.run([sys.executable, "-m", "wherry.cli", "proto"], timeout=180)
+    assert done.stdout == (ROOT / "proto/wherry/wire/v1/cluster.proto").read_text()

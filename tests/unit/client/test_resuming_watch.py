@@ -41,7 +41,14 @@ class FailingApi(FakeApi):
             await self.create(CONFIG_MAP, json.dumps({"metadata": {"name": name}}).encode(), "n")
 
     def events(self):
-        return aclosing(ResumingWatch(self, CONFIG_MAP, "n", labels="", fields="").events(10))
+        return aclosing(self._events())
+
+    async def _events(self):
+        watch = ResumingWatch(self, CONFIG_MAP, "n", labels="", fields="")
+        async with aclosing(watch.batches(10)) as batches:
+            async for batch in batches:
+                for event in batch:
+                    yield event
 
 
 async def take(events, count):

@@ -2,6 +2,7 @@
 
     blocking.Client --thread--> asynchronous.AsyncClient --> grpc_connection, or connection (REST)
 
-`manifests` reads what `apply` is given, `wait` judges conditions, and `watch` resumes watches. The
-test kit's `Client` is the blocking one over REST.
+`manifests`, `target` and `objects` read the arguments. `wait` judges the states that `observer`
+sees, `watch` resumes watches, and `controller` runs a function for each object. The test kit's
+`Client` is the blocking one over REST.
 """

@@ -1,17 +1,25 @@
 """`Client`: the calls of `AsyncClient`, for programs without `await`."""
 
+# ruff: noqa: SLF001  # the two classes are one client
+
 import asyncio
+import builtins
 import os
 import threading
 import time
-import weakref
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping
-from concurrent.futures import CancelledError
-from functools import partial
-from typing import Any, Literal, Self, TypeVar
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from concurrent import futures
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial, wraps
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, overload
 
 from wherry.api import Object
-from wherry.api.errors import NotFoundError, UnavailableError, WherryError
+from wherry.api.errors import (
+    ConflictError,
+    NotFoundError,
+    UnavailableError,
+    WherryError,
+)
 from wherry.api.kinds import Kind
 from wherry.client.cluster.asynchronous import (
     FIELD_MANAGER,
@@ -19,12 +27,31 @@ from wherry.client.cluster.asynchronous import (
     AsyncClient,
     Kubeconfig,
     Objects,
+    ProtocolName,
 )
+from wherry.client.cluster.connection import LogOptions
 from wherry.client.cluster.manifests import Source, read
+from wherry.client.cluster.objects import changed_object
+from wherry.client.cluster.observer import Observer
+from wherry.client.cluster.target import Fields, Labels, What
+from wherry.client.cluster.threads import FunctionThreads, Session, on_termination, require_blocking
 from wherry.client.cluster.wait import POLL_S, WAIT_S, Until, Wait
 from wherry.client.cluster.watch import Event
 
+P = ParamSpec("P")
 T = TypeVar("T")
+
+
+def _blocking(
+    method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate["Client", P], T]:
+    """Return a method of `Client` with the signature and the docstring of `method`."""
+
+    @wraps(method)
+    def call(self: "Client", /, *args: P.args, **options: P.kwargs) -> T:
+        return self._run(method, *args, **options)
+
+    return call
 
 
 class Client:
@@ -42,7 +69,7 @@ class Client:
         kubeconfig: Kubeconfig = None,
         *,
         context: str = "",
-        protocol: Literal["grpc", "rest"] = "grpc",
+        protocol: ProtocolName = "grpc",
         field_manager: str = FIELD_MANAGER,
         timeout: float = TIMEOUT_S,
     ) -> None:
@@ -54,7 +81,7 @@ class Client:
             field_manager=field_manager,
             timeout=timeout,
         )
-        self._session: _Session | None = None
+        self._session: Session | None = None
         self._lock = threading.Lock()
 
     def __enter__(self) -> Self:
@@ -76,37 +103,106 @@ class Client:
         """Return the served kinds."""
         return self._run(AsyncClient.served)
 
-    def apply(self, *sources: Source, namespace: str | None = None) -> Objects:
+    def apply(
+        self,
+        *sources: Source,
+        namespace: str | None = None,
+        owner: Mapping[str, Any] | None = None,
+        force: bool = True,
+        subresource: str = "",
+        dry_run: bool = False,
+    ) -> Objects:
         """Apply YAML text, files, directories or dicts, server-side; return the stored objects."""
         objects = read(sources)  # in this thread: a generator may call the client
-        return self._run(AsyncClient.apply, *objects, namespace=namespace)
+        return self._run(
+            AsyncClient.apply,
+            *objects,
+            namespace=namespace,
+            owner=owner,
+            force=force,
+            subresource=subresource,
+            dry_run=dry_run,
+        )
 
-    def create(self, *sources: Source, namespace: str | None = None) -> Objects:
+    def create(
+        self,
+        *sources: Source,
+        namespace: str | None = None,
+        owner: Mapping[str, Any] | None = None,
+        dry_run: bool = False,
+    ) -> Objects:
         """Like `apply`, but raise `AlreadyExistsError` at the first name that is taken."""
-        return self._run(AsyncClient.create, *read(sources), namespace=namespace)
+        return self._run(
+            AsyncClient.create, *read(sources), namespace=namespace, owner=owner, dry_run=dry_run
+        )
 
+    @overload
+    def get(self, what: What, *, namespace: str | None = None, subresource: str = "") -> Object: ...
+    @overload
+    def get(
+        self, what: What, *, namespace: str | None = None, subresource: str = "", as_type: type[T]
+    ) -> T: ...
+    @overload
     def get(
         self,
-        what: str,
+        what: What,
         *,
         namespace: str | None = None,
-        labels: str = "",
+        labels: Labels = "",
         all_namespaces: bool = False,
+    ) -> Objects: ...
+    def get(
+        self,
+        what: What,
+        *,
+        namespace: str | None = None,
+        labels: Labels = "",
+        all_namespaces: bool = False,
+        subresource: str = "",
+        as_type: Any = None,
     ) -> Any:
         """Return the object `TYPE/NAME`, or the list of `TYPE`."""
         return self._run(
-            AsyncClient.get, what, namespace=namespace, labels=labels, all_namespaces=all_namespaces
+            AsyncClient.get,
+            what,
+            namespace=namespace,
+            labels=labels,
+            all_namespaces=all_namespaces,
+            subresource=subresource,
+            as_type=as_type,
         )
 
+    @overload
     def list(
         self,
-        what: str,
+        what: What,
         *,
         namespace: str | None = None,
-        labels: str = "",
-        fields: str = "",
+        labels: Labels = "",
+        fields: Fields = "",
         all_namespaces: bool = False,
-    ) -> Objects:
+    ) -> Objects: ...
+    @overload
+    def list(
+        self,
+        what: What,
+        *,
+        namespace: str | None = None,
+        labels: Labels = "",
+        fields: Fields = "",
+        all_namespaces: bool = False,
+        as_type: type[T],
+    ) -> builtins.list[T]: ...
+    def list(
+        self,
+        what: What,
+        *,
+        namespace: str | None = None,
+        labels: Labels = "",
+        fields: Fields = "",
+        all_namespaces: bool = False,
+        as_type: Any = None,
+    ) -> Any:
         """Return all objects that match the selectors."""
         return self._run(
             AsyncClient.list,
@@ -115,37 +211,52 @@ class Client:
             labels=labels,
             fields=fields,
             all_namespaces=all_namespaces,
+            as_type=as_type,
         )
 
     def watch(
         self,
-        what: str,
+        what: What,
         *,
         namespace: str | None = None,
-        labels: str = "",
-        fields: str = "",
+        labels: Labels = "",
+        fields: Fields = "",
         all_namespaces: bool = False,
         timeout: float | None = None,
     ) -> Iterator[Event]:
         """Yield ADDED for each existing object, then each change, also across a master's death."""
         session = self._connect()
-        events = session.client.watch(
-            what,
-            namespace=namespace,
-            labels=labels,
-            fields=fields,
-            all_namespaces=all_namespaces,
-            timeout=timeout,
+        batches = session.client._watch_batches(
+            what, namespace, labels, fields, all_namespaces=all_namespaces, timeout=timeout
         )
-        return session.iterate(events)
+        return (event for batch in session.iterate(batches) for event in batch)
 
+    @overload
+    def wait(
+        self,
+        what: What,
+        until: Until = "create",
+        *,
+        namespace: str | None = None,
+        timeout: float = WAIT_S,
+    ) -> Object: ...
+    @overload
     def wait(
         self,
         what: str,
         until: Until = "create",
         *,
         namespace: str | None = None,
-        labels: str = "",
+        labels: Labels,
+        timeout: float = WAIT_S,
+    ) -> Objects: ...
+    def wait(
+        self,
+        what: What,
+        until: Until = "create",
+        *,
+        namespace: str | None = None,
+        labels: Labels = "",
         timeout: float = WAIT_S,
     ) -> Any:
         """Return `get(what)` once `until` holds: `create`, `delete`, `condition=TYPE` or a function.
@@ -153,56 +264,136 @@ class Client:
         The function runs in the caller's thread, and may call this client.
         """
         __tracebackhide__ = True
-        wait = Wait(what, until, timeout, self._poll_s)
-        while True:
-            try:
-                found = self.get(what, namespace=namespace, labels=labels)
-                if wait.is_met_by(found):
-                    return found
-            except self._waits_through as error:
-                if wait.is_met_by_error(error):
-                    return None
-            time.sleep(self._next_pause_s(wait))
+        wait, changed = Wait(what, until, timeout, self._poll_s), threading.Event()
+        observer: Observer | None = None
+        with ExitStack() as watching:
+            while True:
+                changed.clear()
+                try:
+                    if observer is not None and observer.is_watching:
+                        found = observer.next_state()
+                    else:
+                        found = self.get(what, namespace=namespace, labels=labels)
+                    if wait.is_met_by(found):
+                        return found
+                except self._waits_through as error:
+                    if wait.is_met_by_error(error):
+                        return None
+                pause_s = self._next_pause_s(wait)
+                if observer is None and self._connect().client.discovered:
+                    observer = self._run(AsyncClient._observe, what, namespace, labels, changed.set)
+                    watching.callback(self._connect().start(observer.run()).cancel)
+                changed.wait(pause_s)
 
-    def patch(
+    def modify(
         self,
-        what: str,
-        patch: Mapping[str, Any],
+        what: What,
+        change: Callable[[Object], object],
         *,
         namespace: str | None = None,
         subresource: str = "",
+        dry_run: bool = False,
     ) -> Object:
-        """Send a JSON merge patch to the object `TYPE/NAME`; return the result."""
-        return self._run(
-            AsyncClient.patch, what, patch, namespace=namespace, subresource=subresource
-        )
+        """Read an object, let `change` edit it, and write it back; start again after a conflict.
 
-    def delete(self, what: str, *, namespace: str | None = None) -> None:
-        """Delete the object `TYPE/NAME`, without waiting until it is gone."""
-        self._run(AsyncClient.delete, what, namespace=namespace)
+        The function runs in the caller's thread, and may call this client.
+        """
+        require_blocking(change)
+        pauses = self._connect().client._conflict_pauses()
+        while True:
+            obj = self._run(AsyncClient._get_object, what, namespace, subresource)
+            obj = changed_object(obj, change(obj))
+            try:
+                return self._run(
+                    AsyncClient._replace, what, obj, namespace, subresource, dry_run=dry_run
+                )
+            except ConflictError:
+                if (pause_s := next(pauses, None)) is None:
+                    raise
+                time.sleep(pause_s)
 
-    def logs(self, pod: str, *, namespace: str | None = None, container: str = "") -> str:
-        """Return the log of a pod, named `NAME` or `pod/NAME`."""
-        return self._run(AsyncClient.logs, pod, namespace=namespace, container=container)
+    update = _blocking(AsyncClient.update)
+    patch = _blocking(AsyncClient.patch)
+    scale = _blocking(AsyncClient.scale)
+    label = _blocking(AsyncClient.label)
+    annotate = _blocking(AsyncClient.annotate)
+    delete = _blocking(AsyncClient.delete)
+    logs = _blocking(AsyncClient.logs)
+    exec = _blocking(AsyncClient.exec)
+    request = _blocking(AsyncClient.request)
 
     def follow_logs(
-        self, pod: str, *, namespace: str | None = None, container: str = ""
+        self, pod: What, *, namespace: str | None = None, **options: Unpack[LogOptions]
     ) -> Iterator[str]:
         """Yield the lines of a pod's log until the container ends."""
         session = self._connect()
-        lines = session.client.follow_logs(pod, namespace=namespace, container=container)
-        return session.iterate(lines)
+        return session.iterate(session.client.follow_logs(pod, namespace=namespace, **options))
 
-    def request(
-        self, method: str, path: str, body: object = None, *, content_type: str = "application/json"
-    ) -> Any:
-        """Send a REST request; return the response as parsed JSON, or else as text."""
-        return self._run(AsyncClient.request, method, path, body, content_type=content_type)
+    @contextmanager
+    def port_forward(
+        self, what: What, port: int, *, namespace: str | None = None, local_port: int = 0
+    ) -> Iterator[int]:
+        """Forward a port on 127.0.0.1 to a pod or a Service during the block; yield that port."""
+        session = self._connect()
+        forward = session.client.port_forward(
+            what, port, namespace=namespace, local_port=local_port
+        )
+        bound = session.run(forward.__aenter__())
+        try:
+            yield bound
+        finally:
+            if session.is_open:
+                session.start(forward.__aexit__(None, None, None)).result()
 
-    def _connect(self) -> "_Session":
+    def run_controller(
+        self,
+        kind: str,
+        reconcile: Callable[[Object], object],
+        *,
+        name: str,
+        owns: Sequence[str] = (),
+        finalize: Callable[[Object], object] | None = None,
+        namespace: str | None = None,
+        all_namespaces: bool = False,
+        labels: Labels = "",
+        workers: int = 4,
+        leader_election: bool = True,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Call `reconcile`, in threads, with each object that is new or has changed.
+
+        Returns after `stop` is set or the client is closed, and in the main thread also after
+        SIGTERM or SIGINT, which set `stop`.
+        """
+        session, threads, stopping = self._connect(), FunctionThreads(), asyncio.Event()
+        stop = stop or threading.Event()
+        controller = session.client.run_controller(
+            kind,
+            threads.wrap(reconcile),
+            name=name,
+            owns=owns,
+            finalize=None if finalize is None else threads.wrap(finalize),
+            namespace=namespace,
+            all_namespaces=all_namespaces,
+            labels=labels,
+            workers=workers,
+            leader_election=leader_election,
+            stop=stopping,
+        )
+        with on_termination(stop.set), suppress(futures.CancelledError):
+            running = session.start(controller)
+            try:
+                while not (running.done() or stop.is_set()):
+                    futures.wait([running], timeout=0.2)
+                session.call_soon(stopping.set)
+                running.result()
+            finally:
+                running.cancel()
+
+    def _connect(self) -> Session:
         with self._lock:
             if self._session is None or self._session.pid != os.getpid():  # a fork has no threads
-                self._session = _Session(self._open_client())
+                self._session = Session(self._open_client())
             return self._session
 
     def _disconnect(self) -> None:
@@ -222,52 +413,3 @@ class Client:
 
     def _next_pause_s(self, wait: Wait) -> float:
         return wait.next_pause_s()
-
-
-class _Session:
-    """An `AsyncClient` on an event loop in a thread, which ends at `close` or with this object."""
-
-    def __init__(self, client: AsyncClient) -> None:
-        self.client = client
-        self.pid = os.getpid()
-        self._loop, closing = asyncio.SelectorEventLoop(), asyncio.Event()
-        self._thread = threading.Thread(
-            target=_run_loop, args=(self._loop, client, closing), name="wherry-client", daemon=True
-        )
-        self._thread.start()
-        self._stop = weakref.finalize(self, self._loop.call_soon_threadsafe, closing.set)
-        self._stop.atexit = False
-
-    def run(self, call: Coroutine[Any, Any, T]) -> T:
-        if not self._stop.alive or self.pid != os.getpid():
-            call.close()
-            raise UnavailableError("the client was closed, or belongs to the parent process")
-        future = asyncio.run_coroutine_threadsafe(call, self._loop)
-        try:
-            return future.result()
-        except CancelledError:
-            raise UnavailableError("the client was closed") from None
-        finally:
-            future.cancel()
-
-    def iterate(self, items: AsyncGenerator[T, None]) -> Iterator[T]:
-        """Yield the items; the event loop closes a generator that the caller has dropped."""
-
-        async def next_item() -> T | None:
-            return await anext(items, None)
-
-        while (item := self.run(next_item())) is not None:
-            yield item
-
-    def close(self) -> None:
-        self._stop()
-        self._thread.join()
-
-
-def _run_loop(loop: asyncio.AbstractEventLoop, client: AsyncClient, closing: asyncio.Event) -> None:
-    async def serve() -> None:
-        async with client:
-            await closing.wait()
-
-    with asyncio.Runner(loop_factory=lambda: loop) as runner:
-        runner.run(serve())

@@ -1,33 +1,76 @@
 """What `AsyncClient` needs of a protocol beyond `Api`, and its implementation over REST."""
 
 import codecs
+import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Protocol
-from urllib.parse import quote, urlencode
+from typing import Literal, NamedTuple, Protocol, TypedDict
+from urllib.parse import urlencode
 
 from wherry.api.discovery import AGGREGATED, PATHS, Served, parse_served
-from wherry.api.kinds import POD, Kind
+from wherry.api.errors import ConfigError
 from wherry.client.api import Api, PatchType
+from wherry.client.cluster.objects import encode
+from wherry.client.cluster.target import Target
 from wherry.client.rest import RestApi
 
 
+class GrpcNotServedError(ConfigError):
+    """The server, or the way to it, allows only REST."""
+
+
+class Write(NamedTuple):
+    """A write with its options. An update or a patch with an unknown field is refused."""
+
+    verb: Literal["Create", "Update", "Patch"]
+    target: Target
+    body: bytes
+    subresource: str = ""
+    dry_run: bool = False
+    patch_type: PatchType = PatchType.MERGE
+    force: bool = False
+
+    @property
+    def field_validation(self) -> str:
+        return "" if self.verb == "Create" else "Strict"
+
+
+class Deletion(NamedTuple):
+    """A delete with its options; the target's uid is a precondition."""
+
+    target: Target
+    propagation: str
+    grace_s: int | None
+    revision: str
+    dry_run: bool
+
+
+class LogOptions(TypedDict, total=False):
+    """The options of `kubectl logs`; `since_time` is in RFC 3339."""
+
+    container: str
+    previous: bool
+    timestamps: bool
+    tail_lines: int | None
+    since_seconds: int | None
+    since_time: str
+    limit_bytes: int | None
+
+
 class Connection(Api, Protocol):
-    """`Api` with discovery, strict patches and logs."""
+    """`Api` with discovery, the options of writes, and logs."""
 
     async def discover(self) -> Sequence[Served]:
         """Return the served kinds, each group's preferred version first."""
         ...
 
-    async def merge_patch(
-        self, kind: Kind, name: str, body: bytes, namespace: str, subresource: str
-    ) -> bytes:
-        """Patch and return an object; an unknown field is refused."""
+    async def write(self, write: Write) -> bytes:
+        """Return the object as written."""
         ...
 
-    def log(
-        self, pod: str, namespace: str, container: str, *, follow: bool
-    ) -> AsyncGenerator[str, None]:
+    async def remove(self, deletion: Deletion) -> None: ...
+
+    def log(self, pod: Target, options: LogOptions, *, follow: bool) -> AsyncGenerator[str, None]:
         """Yield a container's log in pieces, which may end within a line."""
         ...
 
@@ -42,18 +85,43 @@ class RestConnection(RestApi):
         documents = [await self.request("GET", path, headers=headers) for path in PATHS]
         return [each for raw in documents for each in parse_served(raw)]
 
-    async def merge_patch(
-        self, kind: Kind, name: str, body: bytes, namespace: str, subresource: str
-    ) -> bytes:
-        path = kind.path(quote(namespace, safe=""), quote(name, safe=""), subresource)
-        headers = {"Content-Type": PatchType.MERGE.value}
-        return await self.request("PATCH", f"{path}?fieldValidation=Strict", body, headers=headers)
+    async def write(self, write: Write) -> bytes:
+        options = {
+            "fieldManager": self._user_agent,
+            "fieldValidation": write.field_validation,
+            "dryRun": "All" if write.dry_run else "",
+            "force": "true" if write.force else "",
+        }
+        query = urlencode({name: value for name, value in options.items() if value})
+        target = write.target._replace(name="") if write.verb == "Create" else write.target
+        path = f"{target.path(write.subresource)}?{query}"
+        if write.verb == "Patch":
+            return await self._call("PATCH", path, write.body, write.patch_type)
+        return await self._call("POST" if write.verb == "Create" else "PUT", path, write.body)
+
+    async def remove(self, deletion: Deletion) -> None:
+        uid, revision = deletion.target.uid, deletion.revision
+        options = {
+            "preconditions": {"uid": uid or None, "resourceVersion": revision or None},
+            "gracePeriodSeconds": deletion.grace_s,
+            "propagationPolicy": deletion.propagation,
+            "dryRun": ["All"] if deletion.dry_run else None,
+        }
+        await self._call("DELETE", deletion.target.path(), encode(options))
 
     async def log(
-        self, pod: str, namespace: str, container: str, *, follow: bool
+        self, pod: Target, options: LogOptions, *, follow: bool
     ) -> AsyncGenerator[str, None]:
-        path = POD.path(quote(namespace, safe=""), quote(pod, safe=""), "log")
-        query = urlencode({"container": container, "follow": str(follow).lower()})
+        path = pod.path("log")
+        query = urlencode(
+            {
+                re.sub("_(.)", lambda found: found[1].upper(), name): "true"
+                if value is True
+                else value
+                for name, value in {**options, "follow": follow}.items()
+                if value is not False and value not in (None, "")
+            }
+        )
         decoder = codecs.getincrementaldecoder("utf-8")("replace")
         async with (
             self.stream("GET", f"{path}?{query}") as response,

@@ -17,9 +17,11 @@ import grpc
 import grpc.aio
 
 from wherry.api.discovery import Served
-from wherry.api.errors import ConfigError, UnauthorizedError, UnavailableError
+from wherry.api.errors import ConfigError, InternalError, UnauthorizedError, UnavailableError
 from wherry.api.kinds import Kind
 from wherry.client.api import PatchType
+from wherry.client.cluster.connection import Deletion, GrpcNotServedError, LogOptions, Write
+from wherry.client.cluster.target import Target
 from wherry.client.credentials import Credential, read_pem
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.grpc_channel import Server
@@ -30,6 +32,10 @@ from wherry.wire.v1 import cluster_pb2 as pb
 
 _DISCOVER_S: Final = 60.0
 """How old the list of masters may be at the start of a call."""
+_MAX_CALLS: Final = 200
+"""Of one connection; earlier releases take 250, and gRPC queues further calls without a word."""
+_PLAIN_HTTP: Final = "Received http2 header with status"
+"""How grpcio reports an answer that is not gRPC, such as kube-apiserver's 403."""
 _USE_REST: Final = 'connect with protocol="rest"'
 
 
@@ -53,25 +59,42 @@ class GrpcConnection(GrpcApi):
         reply = await self._discover(masters_only=False)
         return [Served(_kind_from_message(each), frozenset(each.names)) for each in reply.resources]
 
-    async def merge_patch(
-        self, kind: Kind, name: str, body: bytes, namespace: str, subresource: str
-    ) -> bytes:
-        request = pb.PatchRequest(
-            resource=pb.Resource(group=kind.group, version=kind.version, plural=kind.plural),
-            namespace=namespace,
-            name=name,
-            subresource=subresource,
-            patch=body,
-            patch_type=PatchType.MERGE.value,
-            options=pb.WriteOptions(field_validation="Strict"),
+    async def write(self, write: Write) -> bytes:
+        options = pb.WriteOptions(
+            dry_run=write.dry_run, field_validation=write.field_validation, force=write.force
         )
-        return await self._write("Patch", request)
+        fields = _address_fields(write.target) | {
+            "subresource": write.subresource,
+            "options": options,
+        }
+        match write.verb:
+            case "Create":
+                request: Any = pb.CreateRequest(**fields, object=write.body)
+                request.ClearField("name")
+            case "Update":
+                request = pb.UpdateRequest(**fields, object=write.body)
+            case _:
+                request = pb.PatchRequest(
+                    **fields, patch=write.body, patch_type=write.patch_type.value
+                )
+        return await self._write(write.verb, request)
+
+    async def remove(self, deletion: Deletion) -> None:
+        request = pb.DeleteRequest(
+            **_address_fields(deletion.target),
+            uid=deletion.target.uid,
+            resource_version=deletion.revision,
+            grace_seconds=deletion.grace_s,
+            propagation=deletion.propagation,
+            options=pb.WriteOptions(dry_run=deletion.dry_run),
+        )
+        await self._write("Delete", request)
 
     async def log(
-        self, pod: str, namespace: str, container: str, *, follow: bool
+        self, pod: Target, options: LogOptions, *, follow: bool
     ) -> AsyncGenerator[str, None]:
         await self._discover()
-        request = pb.LogRequest(namespace=namespace, name=pod, container=container, follow=follow)
+        request = pb.LogRequest(namespace=pod.namespace, name=pod.name, follow=follow, **options)
         server = self._servers.current
         link = await server.acquire()
         call = link.stub.Log(request, metadata=self._metadata)
@@ -92,8 +115,10 @@ class GrpcConnection(GrpcApi):
         request = pb.DiscoverRequest(masters_only=masters_only)
         try:
             reply: pb.DiscoverReply = await self._authorized_call("Discover", request, again=True)
-        except UnimplementedError as error:
-            raise self._grpc_not_served_error() from error
+        except InternalError as error:
+            if isinstance(error, UnimplementedError) or _PLAIN_HTTP in str(error):
+                raise self._grpc_not_served_error() from error
+            raise
         self._discovered_s = asyncio.get_running_loop().time()
         if self._config.ca:
             await self._servers.update([self._address, *reply.masters])
@@ -115,13 +140,13 @@ class GrpcConnection(GrpcApi):
             metadata.append(("authorization", credential.authorization))
         for name, value in metadata:
             if "%" in name or not (value.isascii() and value.isprintable()):
-                raise ConfigError(f"gRPC's metadata cannot carry this {name}: {_USE_REST}")
+                raise GrpcNotServedError(f"gRPC's metadata cannot carry this {name}: {_USE_REST}")
         self._metadata = (LARGE_ERRORS, *metadata)
         self.pem = (read_pem(self._config.ca), credential.key, credential.certificate)
         return credential
 
     def _grpc_not_served_error(self) -> ConfigError:
-        return ConfigError(
+        return GrpcNotServedError(
             f"{self._config.server} does not serve Wherry's gRPC API, as an earlier release, the "
             f"test kit or a server with --public-grpc=false: {_USE_REST}"
         )
@@ -130,18 +155,18 @@ class GrpcConnection(GrpcApi):
 
     def _make_server(self, address: str) -> Server:
         name = self._config.server_name if address == self._address else SERVER_NAME
-        return Server(address, _Certificates(self), server_name=name)
+        return Server(address, _Certificates(self), server_name=name, max_calls=_MAX_CALLS)
 
     async def _call(self, method: str, request: Any, *, again: bool) -> Any:
         if asyncio.get_running_loop().time() - self._discovered_s > _DISCOVER_S:
             await self._discover()
-        if method in ("Create", "Patch"):
+        if method in ("Create", "Update", "Patch"):
             request.options.field_manager = self._field_manager
         applies = method == "Patch" and _is_repeatable_apply(request)
         return await self._authorized_call(method, request, again=again or applies)
 
     async def _open_watch(self, request: pb.WatchRequest) -> Any:
-        await self._discover()
+        await self._load_credential()
         return await super()._open_watch(request)
 
     def _raise_if_permanent(self, error: LostError) -> None:
@@ -155,6 +180,12 @@ class GrpcConnection(GrpcApi):
             raise ConfigError(
                 f"{self._config.server} presents a certificate that the kubeconfig does not trust"
             ) from error
+
+
+def _address_fields(target: Target) -> dict[str, Any]:
+    kind = target.kind
+    resource = pb.Resource(group=kind.group, version=kind.version, plural=kind.plural)
+    return {"resource": resource, "namespace": target.namespace, "name": target.name}
 
 
 def _is_repeatable_apply(request: pb.PatchRequest) -> bool:
@@ -189,7 +220,7 @@ def _server_address(config: ClientConfig) -> str:
     }
     for setting, given in unsupported.items():
         if given:
-            raise ConfigError(f"the gRPC client does not support {setting}: {_USE_REST}")
+            raise GrpcNotServedError(f"the gRPC client does not support {setting}: {_USE_REST}")
     return url.netloc if url.port else f"{url.netloc}:443"
 
 

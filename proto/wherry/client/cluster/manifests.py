@@ -27,7 +27,7 @@ def read(sources: Iterable[Source]) -> list[Object]:
     """
     found = []
     for source in sources:
-        objects = [_validate_object(where, value) for where, value in _load_source(source)]
+        objects = [validate_object(where, value) for where, value in _load_source(source)]
         if not objects:
             raise ConfigError(f"no objects passed to apply: {str(source)[:200]!r}")
         found += objects
@@ -62,7 +62,7 @@ def _parse(name: str, text: str) -> list[tuple[str, Any]]:
     return [(f"{name}, line {each.line}", each.value) for each in found]
 
 
-def _validate_object(where: str, value: Any) -> Object:
+def validate_object(where: str, value: Any) -> Object:
     if not isinstance(value, Mapping):
         raise ConfigError(f"{where}: expected an object with apiVersion, kind and metadata")
     metadata = value.get("metadata")

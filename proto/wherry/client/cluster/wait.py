@@ -1,4 +1,4 @@
-"""Judges the polls of `wait`, for the blocking and the asynchronous client."""
+"""Judges the states that `wait` sees, for the blocking and the asynchronous client."""
 
 import json
 from collections.abc import Callable
@@ -6,13 +6,14 @@ from typing import Any, Final
 
 from wherry.api import Object
 from wherry.api.errors import ConfigError, NotFoundError, WherryError
-from wherry.client.backoff import Backoff
 from wherry.client.clock import SystemClock
+from wherry.client.cluster.manifests import validate_object
+from wherry.client.cluster.target import What
 
 Until = str | Callable[[Any], object]
 WAIT_S: Final = 60.0
 POLL_S: Final = 0.5
-"""The longest pause between two polls."""
+"""How often the condition is judged without an event: a function may look at other things too."""
 
 
 class WaitTimeoutError(WherryError, TimeoutError):
@@ -22,18 +23,28 @@ class WaitTimeoutError(WherryError, TimeoutError):
 class Wait:
     """One call of `wait`: its condition, its deadline, and what it saw last."""
 
-    def __init__(self, what: str, until: Until, timeout_s: float, poll_s: float = POLL_S) -> None:
+    def __init__(self, what: What, until: Until, timeout_s: float, poll_s: float = POLL_S) -> None:
+        self._uid = ""
+        if not isinstance(what, str):
+            meta = validate_object("the object", what)["metadata"]
+            what, self._uid = f"{what['kind'].lower()}/{meta.get('name')}", meta.get("uid", "")
         self._what = what
         self._until = until
         self._condition = _parse_condition(until) if isinstance(until, str) else until
         self._timeout_s = timeout_s
         self._clock = SystemClock()
         self._deadline = self._clock.monotonic() + timeout_s
-        self._pauses = Backoff(None, first_s=0.005, most_s=poll_s, factor=1.5)
+        self._poll_s = poll_s
         self._seen = ""
 
     def is_met_by(self, found: Any) -> bool:
-        """Tell whether a result of `get` meets the condition."""
+        """Tell whether a result of `get` meets the condition.
+
+        Raises:
+            NotFoundError: the object whose deletion is awaited has a successor of the same name.
+        """
+        if self._until == "delete" and self._uid and found["metadata"]["uid"] != self._uid:
+            raise NotFoundError(f"{self._what} was replaced")
         try:
             if self._condition(found):
                 return True
@@ -47,7 +58,7 @@ class Wait:
         return self._until == "delete" and isinstance(error, NotFoundError)
 
     def next_pause_s(self, trouble: str = "") -> float:
-        """Return how long to sleep before the next poll.
+        """Return how long to wait for the next state.
 
         Raises:
             WaitTimeoutError: the time is over, or `trouble` names a reason to give up.
@@ -58,7 +69,7 @@ class Wait:
             raise WaitTimeoutError(
                 f"waiting for {state} of {self._what}: {why}\nlast seen: {self._seen}"
             )
-        return self._pauses.next_s()
+        return min(self._poll_s, self._deadline - self._clock.monotonic())
 
 
 def _parse_condition(until: str) -> Callable[[Any], object]:

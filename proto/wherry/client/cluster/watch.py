@@ -8,7 +8,6 @@ moves the client on, so each watch is renewed regularly after a list of one obje
 """
 
 import asyncio
-import json
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, NamedTuple, cast
@@ -23,10 +22,11 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.client.api import Api, EventType, WatchEvent
 from wherry.client.backoff import Backoff
+from wherry.client.cluster.objects import decode
 
 RENEW_S: Final = 30.0
 _PAUSE_S: Final = 0.1
-_TRANSIENT: Final = (UnavailableError, TooManyRequestsError, TimeoutStatusError)
+TRANSIENT: Final = (UnavailableError, TooManyRequestsError, TimeoutStatusError)
 _Batches = AsyncGenerator[Sequence[WatchEvent], None]
 
 
@@ -43,9 +43,22 @@ class _KnownObject(NamedTuple):
 
 
 class ResumingWatch:
-    """The selected objects of one kind, as the events so far have described them."""
+    """The selected objects of one kind, as the events so far have described them.
 
-    def __init__(self, api: Api, kind: Kind, namespace: str, *, labels: str, fields: str) -> None:
+    A list takes one of `slots`, so that a client's many watches do not crowd out its other calls.
+    """
+
+    def __init__(
+        self,
+        api: Api,
+        kind: Kind,
+        namespace: str,
+        *,
+        labels: str,
+        fields: str,
+        slots: asyncio.Semaphore | None = None,
+    ) -> None:
+        self._slots = slots or asyncio.Semaphore()
         self._api = api
         self._kind = kind
         self._namespace = namespace
@@ -53,23 +66,32 @@ class ResumingWatch:
         self._known: dict[str, _KnownObject] = {}  # by uid
         self._revision: int | None = None
 
-    async def events(self, patience_s: float) -> AsyncGenerator[Event, None]:
+    def objects(self) -> list[bytes]:
+        """Return the objects as they are after the last batch."""
+        return [each.raw for each in self._known.values()]
+
+    def forget_revision(self) -> None:
+        """Let the next `batches` begin with a list."""
+        self._revision = None
+
+    async def batches(self, patience_s: float) -> AsyncGenerator[list[Event], None]:
         """Yield ADDED for each existing object, then every change. The iteration never ends.
+
+        The first batch is the whole list, and a batch may be empty.
 
         Raises:
             UnavailableError: no server has answered for `patience_s`.
             StatusError: the list or the watch is refused.
         """
         while True:
-            for event in await self._reconnect(patience_s):
-                yield event
+            yield await self._reconnect(patience_s)
             try:
-                async with aclosing(self._watch_once()) as events:
-                    async for event in events:
-                        yield event
+                async with aclosing(self._watch_once()) as batches:
+                    async for batch in batches:
+                        yield batch
             except ExpiredError:
                 self._revision = None
-            except _TRANSIENT:
+            except TRANSIENT:
                 pass
             await asyncio.sleep(_PAUSE_S)
 
@@ -83,10 +105,11 @@ class ResumingWatch:
             async with asyncio.timeout(patience_s):
                 while True:
                     try:
-                        return await (
-                            self._relist() if self._revision is None else self._probe_server()
-                        )
-                    except (*_TRANSIENT, ExpiredError) as error:
+                        async with self._slots:
+                            if self._revision is None:
+                                return await self._relist()
+                            return await self._probe_server()
+                    except (*TRANSIENT, ExpiredError) as error:
                         why = f": {error}"
                     await asyncio.sleep(backoff.next_s())
         raise UnavailableError(f"no API server has answered for {patience_s:g} s{why}")
@@ -104,7 +127,7 @@ class ResumingWatch:
         before, self._known, self._revision = self._known, {}, found.revision
         changes = []
         for raw in found.items:
-            obj = json.loads(raw)
+            obj = decode(raw)
             uid, revision = _uid_and_revision(obj)
             self._known[uid] = _KnownObject(revision, raw)
             if uid not in before:
@@ -112,9 +135,9 @@ class ResumingWatch:
             elif before.pop(uid).revision != revision:
                 changes.append(Event(EventType.MODIFIED, obj))
         # Deletions first: a new object may have the name of a deleted one.
-        return [Event(EventType.DELETED, json.loads(old.raw)) for old in before.values()] + changes
+        return [Event(EventType.DELETED, decode(old.raw)) for old in before.values()] + changes
 
-    async def _watch_once(self) -> AsyncGenerator[Event, None]:
+    async def _watch_once(self) -> AsyncGenerator[list[Event], None]:
         """Yield the events of one watch call."""
         deadline = asyncio.get_running_loop().time() + RENEW_S
         watch = self._api.watch(
@@ -126,13 +149,11 @@ class ResumingWatch:
         )
         async with aclosing(cast(_Batches, watch)) as batches:
             while (batch := await _next_batch(batches, deadline)) is not None:
-                for event in batch:
-                    self._revision = event.revision
-                    if event.type is not EventType.BOOKMARK:
-                        yield self._record_event(event)
+                self._revision = batch[-1].revision if batch else self._revision
+                yield [self._record_event(e) for e in batch if e.type is not EventType.BOOKMARK]
 
     def _record_event(self, event: WatchEvent) -> Event:
-        obj = json.loads(event.object)
+        obj = decode(event.object)
         uid, revision = _uid_and_revision(obj)
         if event.type is EventType.DELETED:
             self._known.pop(uid, None)

@@ -5,24 +5,20 @@ containerd 1.6 have. The first byte of a message is its channel: 0 is the input,
 3 a Status when the command has ended, and 4 the terminal's size as JSON.
 """
 
-import asyncio
-import base64
-import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
-from wsproto.connection import CLIENT, Connection
-from wsproto.events import BytesMessage, CloseConnection, Event, Ping
 
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import POD
+from wherry.client.interactive.channels import V4, Channels, open_websocket
 from wherry.client.rest import RestApi
 from wherry.http import client as http
 
-PROTOCOL: Final = "v4.channel.k8s.io"
+PROTOCOL: Final = V4
 LINE_BYTES: Final = 16 * 1024
 """The rest of a longer line is left out."""
 _STDIN, _STDOUT, _STDERR, _STATUS, _RESIZE = range(5)
@@ -64,18 +60,16 @@ class Terminal:
         self.exit_code: int | None = None
         self.failure = ""
         self.errors = b""
-        self._connection = connection
-        self._socket = Connection(CLIENT)
+        self._channels = Channels(connection)
 
     def type(self, keys: bytes) -> None:
         """Send `keys` to the command's standard input, in the order of the calls."""
-        for start in range(0, len(keys), _CHUNK):
-            self._send(BytesMessage(bytes([_STDIN]) + keys[start : start + _CHUNK]))
+        self._channels.send(_STDIN, keys)
 
     def resize(self, columns: int, rows: int) -> None:
         """Set the terminal's size."""
         size = msgspec.json.encode({"Width": columns, "Height": rows})
-        self._send(BytesMessage(bytes([_RESIZE]) + size))
+        self._channels.send(_RESIZE, size)
 
     async def output(self) -> AsyncGenerator[bytes, None]:
         """Yield what the command writes, until it ends.
@@ -84,7 +78,7 @@ class Terminal:
             UnavailableError: the connection ended before the command.
         """
         status = b""
-        async with aclosing(self._messages()) as messages:
+        async with aclosing(self._channels.messages()) as messages:
             async for channel, data in messages:
                 if channel == _STDOUT and data:
                     yield data
@@ -92,41 +86,23 @@ class Terminal:
                     self.errors = (self.errors + data)[-_CHUNK:]
                 elif channel == _STATUS:
                     status = (status + data)[:_CHUNK]
-        try:
-            self._record_exit_status(msgspec.json.decode(status, type=dict[str, Any]))
-        except msgspec.DecodeError as error:
-            raise UnavailableError("the connection to the container was lost") from error
+        self.exit_code, self.failure = parse_exit_status(status)
 
-    def _record_exit_status(self, status: Mapping[str, Any]) -> None:
-        causes = (status.get("details") or {}).get("causes") or ()
-        codes = [int(cause["message"]) for cause in causes if cause.get("reason") == "ExitCode"]
-        if codes or status.get("status") == "Success":
-            self.exit_code = codes[0] if codes else 0
-        else:
-            self.failure = status.get("message", "")
 
-    async def _messages(self) -> AsyncGenerator[tuple[int, bytes], None]:
-        """Yield (channel number, data) for each fragment of the exec WebSocket's messages."""
-        channel: int | None = None
-        while received := await _read(self._connection.reader):
-            self._socket.receive_data(received)
-            for event in self._socket.events():
-                if isinstance(event, CloseConnection):
-                    return
-                if isinstance(event, Ping):
-                    self._send(event.response())
-                elif isinstance(event, BytesMessage):
-                    data = bytes(event.data)
-                    if channel is None and data:
-                        channel, data = data[0], data[1:]
-                    if channel is not None:
-                        yield channel, data
-                    channel = None if event.message_finished else channel
+def parse_exit_status(raw: bytes) -> tuple[int | None, str]:
+    """Return a command's exit code and "", or None and the reason why it did not run.
 
-    def _send(self, event: Event) -> None:
-        writer = self._connection.writer
-        if self._socket.state.name == "OPEN" and not writer.is_closing():
-            writer.write(self._socket.send(event))
+    Raises:
+        UnavailableError: the Status is incomplete, so the connection ended before the command.
+    """
+    try:
+        status = msgspec.json.decode(raw, type=dict[str, Any])
+    except msgspec.DecodeError as error:
+        raise UnavailableError("the connection to the container was lost") from error
+    for cause in (status.get("details") or {}).get("causes") or ():
+        if cause.get("reason") == "ExitCode":
+            return int(cause["message"]), ""
+    return (0, "") if status.get("status") == "Success" else (None, status.get("message", ""))
 
 
 @asynccontextmanager
@@ -150,28 +126,10 @@ async def terminal(
     query = [("container", container), *(("command", word) for word in command)]
     streams = ("stdin", "stdout", "tty") if tty else ("stdout", "stderr")
     query += [(name, "true") for name in streams]
-    headers = {
-        "Accept": "*/*",
-        "Connection": "Upgrade",
-        "Upgrade": "websocket",
-        "Sec-WebSocket-Version": "13",
-        "Sec-WebSocket-Key": base64.b64encode(secrets.token_bytes(16)).decode(),
-        "Sec-WebSocket-Protocol": PROTOCOL,
-    }
     path = f"{_pod_subresource_path(namespace, pod, 'exec')}?{urlencode(query)}"
-    async with api.stream("GET", path, headers=headers) as response:
-        if response.status != 101 or response.header("Sec-WebSocket-Protocol") != PROTOCOL:
-            raise UnavailableError(f"{api.config.server} does not speak {PROTOCOL}")
-        yield Terminal(response.connection)
+    async with open_websocket(api, path) as connection:
+        yield Terminal(connection)
 
 
 def _pod_subresource_path(namespace: str, pod: str, subresource: str) -> str:
     return POD.path(quote(namespace, safe=""), quote(pod, safe=""), subresource)
-
-
-async def _read(reader: asyncio.StreamReader) -> bytes:
-    """Read the next bytes from `reader`; b"" once the connection has closed or failed."""
-    try:
-        return await reader.read(_CHUNK)
-    except OSError:
-        return b""

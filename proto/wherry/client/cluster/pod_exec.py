@@ -1,0 +1,52 @@
+"""Runs a command in a container to its end, as `subprocess.run` does on this machine."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import aclosing
+from subprocess import CalledProcessError, CompletedProcess
+from typing import Final
+from urllib.parse import urlencode
+
+from wherry.api.errors import ConfigError, UnclassifiedError
+from wherry.client.cluster.target import Target
+from wherry.client.interactive.channels import V4, V5, Channels, open_websocket
+from wherry.client.interactive.pod_streams import parse_exit_status
+from wherry.client.rest import RestApi
+
+_STDIN, _STDOUT, _STDERR, _STATUS = range(4)
+_NOTE_BYTES: Final = 2000
+
+
+async def run_command(
+    api: RestApi,
+    pod: Target,
+    command: Sequence[str],
+    *,
+    container: str,
+    stdin: str | bytes | None,
+    check: bool,
+) -> CompletedProcess[bytes]:
+    """See `AsyncClient.exec`."""
+    if isinstance(command, str) or not command:
+        raise ConfigError(f"cannot run {command!r}: expected a list, such as ['ls', '-l']")
+    streams = ("stdin", "stdout", "stderr") if stdin else ("stdout", "stderr")
+    query = [("container", container), *(("command", word) for word in command)]
+    path = f"{pod.path('exec')}?{urlencode([*query, *((name, 'true') for name in streams)])}"
+    received: defaultdict[int, bytearray] = defaultdict(bytearray)
+    async with open_websocket(api, path, V5 if stdin else V4) as connection:
+        channels = Channels(connection)
+        if stdin:
+            channels.send(_STDIN, stdin.encode() if isinstance(stdin, str) else stdin)
+            channels.close(_STDIN)
+        async with aclosing(channels.messages()) as messages:
+            async for channel, data in messages:
+                received[channel] += data
+    code, failure = parse_exit_status(bytes(received[_STATUS]))
+    if code is None:
+        raise UnclassifiedError(f"cannot run {command[0]!r} in {pod}: {failure}")
+    stdout, stderr = bytes(received[_STDOUT]), bytes(received[_STDERR])
+    if check and code:
+        error = CalledProcessError(code, command, stdout, stderr)
+        error.add_note(stderr[-_NOTE_BYTES:].decode(errors="replace"))
+        raise error
+    return CompletedProcess(command, code, stdout, stderr)
