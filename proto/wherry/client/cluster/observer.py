@@ -18,6 +18,8 @@ from wherry.client.cluster.watch import Event, ResumingWatch
 
 _PATIENCE_S: Final = 5.0
 _MAX_STATES: Final = 64
+_MAX_WAKING: Final = 100
+"""A larger collection is judged only at `wait`'s regular times, since each time decodes it all."""
 
 
 class Observer:
@@ -42,9 +44,10 @@ class Observer:
                     async for batch in batches:
                         if self._target.name:
                             self._states.extend(map(_state_after, batch[:-1]))
-                        self._states.append(self._watch.objects())
+                        self._states.append(state := self._watch.objects())
                         self.is_watching = True
-                        self._wake()
+                        if len(state) <= _MAX_WAKING:
+                            self._wake()
             except (ForbiddenError, MethodNotAllowedError):
                 return
             except WherryError:
