@@ -39,7 +39,10 @@ def draw(
     seconds of the printed timeline.
     """
     began, ended = span
-    moments = [each for each in moments if each.at >= began + warm_up_s]
+    shown_from = began + warm_up_s
+    leader = sorted(each for each in moments if each.at < shown_from)[-1:]  # these are elections
+    moments = [each for each in moments if each.at >= shown_from]
+    moments += [Moment(shown_from, each.kind, each.text) for each in leader]
     text_height = 0.22 * (len(moments) if len(moments) <= MAX_LABELS else 2) + 0.1
     figure = Figure(figsize=(9, 4.4 + text_height), layout="constrained")
     panels = figure.subplots(3, sharex=True, height_ratios=[text_height, 1.8, 1.8])
