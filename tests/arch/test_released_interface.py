@@ -18,10 +18,24 @@ from wherry.cli.main import wherry
 
 PAGE = "docs/public-interface.md"
 every_release = pytest.mark.parametrize("revision", released.ALL, ids=lambda each: each[:8])
+NOT_PUBLIC = "the release's page excludes the modules in `cluster`"
 HARMLESS = {
     "wherry.client.grpc_api.log is gone": "a logger, of a release that called no package public",
     "wherry.api.yaml_text.Document: repeats has taken the place of duplicates": "it takes both",
     "wherry.api.yaml_text.decode_all: text has taken the place of data": "it takes both",
+    "wherry.client.cluster.watch.ResumingWatch.events is gone": NOT_PUBLIC,
+    **{
+        f"wherry.client.cluster.{owner}.{finding}": NOT_PUBLIC
+        for owner in (
+            "connection.Connection",
+            "connection.RestConnection",
+            "grpc_connection.GrpcConnection",
+        )
+        for finding in (
+            "merge_patch is gone",
+            "log(pod, namespace, container, follow=): too many positional arguments",
+        )
+    },
 }
 """Findings that break no program, each with the reason."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef

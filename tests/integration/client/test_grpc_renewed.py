@@ -38,8 +38,7 @@ class Client:
 
     @property
     def link(self) -> Link:
-        link = self.api._servers.current._link
-        assert link is not None
+        [link] = self.api._servers.current._links
         return link
 
     def renew(self, user: str) -> None:
