@@ -22,7 +22,7 @@ WITH_CONFIG = sorted(
     - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
     - {"dashboard", "history", "cluster", "rotate", "alerts", "recovery", "sweep", "test", "volume"}
     - {"backup", "restore", "status", "envtest", "install", "uninstall", "logs", "stack"}
-    - {"docs", "version", "datastore", "user", "local", "undo"}
+    - {"docs", "proto", "version", "datastore", "user", "local", "undo"}
 )
 CLIENTS = {
     "scheduler": [],

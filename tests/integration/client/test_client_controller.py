@@ -204,6 +204,7 @@ def test_wait_polls_for_a_user_who_may_only_get(cluster):
             cluster.label(obj, {"a": "b"})
         return obj["metadata"]["labels"]
 
+    cluster.run(["true"], name="ann")  # `forbidden` has only the 403s of operators
     with Client(cluster.kubeconfig_for("ann"), protocol="rest") as ann:
         ann.wait("widget/a", is_labelled)
 
