@@ -61,7 +61,7 @@ schemas:
       name: *name
       hostname: *hostname
       port: *port
-      protocol: {<<: *name, description: HTTP or HTTPS.}
+      protocol: {<<: *name, description: "HTTP, HTTPS, TLS or TCP."}
       tls:
         type: object
         properties:
@@ -179,6 +179,13 @@ schemas:
             has(self.requestRedirect) == (self.type == 'RequestRedirect') &&
             has(self.urlRewrite) == (self.type == 'URLRewrite')
           message: the field that type names must be set, and no other
+  - &backendRef
+    group: {<<: *group, default: ""}
+    kind: {<<: *name, default: Service}
+    namespace: *name
+    name: *name
+    port: *port
+    weight: {type: integer, format: int32, minimum: 0, maximum: 1000000, default: 1}
   - &rule
     type: object
     properties:
@@ -203,21 +210,59 @@ schemas:
               has(self.absoluteTimeout) || !has(self.cookieConfig) ||
               self.cookieConfig.lifetimeType != 'Permanent'
             message: a Permanent cookie needs an absoluteTimeout
-      backendRefs:
+      backendRefs: &backendRefs
         <<: *list
         items:
           type: object
           required: [name]
           properties:
-            group: {<<: *group, default: ""}
-            kind: {<<: *name, default: Service}
-            namespace: *name
-            name: *name
-            port: *port
-            weight: {type: integer, format: int32, minimum: 0, maximum: 1000000, default: 1}
+            <<: *backendRef
             filters: *filters
+  - &grpcRule
+    type: object
+    properties:
+      name: *name
+      filters: *filters
+      backendRefs: *backendRefs
+      matches:
+        type: array
+        maxItems: 64
+        items:
+          type: object
+          properties:
+            headers: *fieldMatches
+            method:
+              type: object
+              properties:
+                type: {type: string, enum: [Exact, RegularExpression], default: Exact}
+                service: {type: string, maxLength: 1024}
+                method: {type: string, maxLength: 1024}
+  - &streamRules
+    type: array
+    minItems: 1
+    maxItems: 1
+    items:
+      type: object
+      required: [backendRefs]
+      properties:
+        name: *name
+        backendRefs: {<<: *list, minItems: 1, items: {type: object, required: [name], properties: *backendRef}}
+  - &parentRefs {type: array, maxItems: 32, items: *parentRef}
+  - &routeStatus
+    type: object
+    properties:
+      parents:
+        type: array
+        maxItems: 32
+        items:
+          type: object
+          required: [parentRef, controllerName]
+          properties: {parentRef: *parentRef, controllerName: *name, conditions: *conditions}
   - &age {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
-  - &annotations {api-approved.kubernetes.io: "unapproved, Wherry's own definition"}
+  - &annotations
+    api-approved.kubernetes.io: "unapproved, Wherry's own definition"
+    # Upstream's admission policy lets both of its channels replace only this one.
+    gateway.networking.k8s.io/channel: experimental
   - &definition {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition}
   - &v1 {name: v1, served: true, storage: true, subresources: {status: {}}}
 
@@ -250,7 +295,14 @@ items:
                       x-kubernetes-validations: [{rule: self == oldSelf, message: field is immutable}]
                     description: {type: string, maxLength: 64}
                     parametersRef: *unsupported
-                status: {type: object, properties: {conditions: *conditions}}
+                status:
+                  type: object
+                  properties:
+                    conditions: *conditions
+                    supportedFeatures:
+                      <<: *byName
+                      maxItems: 64
+                      items: {type: object, required: [name], properties: {name: *name}}
         - {<<: *gatewayClass, name: v1beta1, storage: false}
 
   - <<: *definition
@@ -280,7 +332,14 @@ items:
                     gatewayClassName: *name
                     listeners: {<<: *byName, minItems: 1, maxItems: 64, items: *listener}
                     addresses: *addresses
-                    infrastructure: *unsupported
+                    infrastructure:
+                      description: Labels and annotations for the Service of the Gateway's own address.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                      properties:
+                        labels: {type: object, maxProperties: 8, additionalProperties: {type: string, maxLength: 63}}
+                        annotations: {type: object, maxProperties: 16, additionalProperties: {type: string, maxLength: 4096}}
+                        parametersRef: *unsupported
                     tls: *unsupported
                 status:
                   type: object
@@ -319,19 +378,10 @@ items:
                 spec:
                   type: object
                   properties:
-                    parentRefs: {type: array, maxItems: 32, items: *parentRef}
+                    parentRefs: *parentRefs
                     hostnames: {<<: *list, items: *hostname}
                     rules: {<<: *list, items: *rule, default: [{matches: [{path: *anyPath}]}]}
-                status:
-                  type: object
-                  properties:
-                    parents:
-                      type: array
-                      maxItems: 32
-                      items:
-                        type: object
-                        required: [parentRef, controllerName]
-                        properties: {parentRef: *parentRef, controllerName: *name, conditions: *conditions}
+                status: *routeStatus
         - {<<: *route, name: v1beta1, storage: false}
 
   - <<: *definition
@@ -368,3 +418,134 @@ items:
                         required: [group, kind]
                         properties: {group: *group, kind: *name, name: *name}
         - {<<: *grant, name: v1, storage: false}
+
+  - <<: *definition
+    metadata: {name: grpcroutes.gateway.networking.k8s.io, annotations: *annotations}
+    spec:
+      group: gateway.networking.k8s.io
+      scope: Namespaced
+      names: {kind: GRPCRoute, plural: grpcroutes, categories: [gateway-api]}
+      versions:
+        - <<: *v1
+          schema:
+            openAPIV3Schema:
+              description: Which gRPC calls to a Gateway go to which Services.
+              type: object
+              required: [spec]
+              properties:
+                spec:
+                  type: object
+                  properties:
+                    parentRefs: *parentRefs
+                    hostnames: {<<: *list, items: *hostname}
+                    rules: {<<: *list, items: *grpcRule}
+                status: *routeStatus
+
+  - <<: *definition
+    metadata: {name: tlsroutes.gateway.networking.k8s.io, annotations: *annotations}
+    spec:
+      group: gateway.networking.k8s.io
+      scope: Namespaced
+      names: {kind: TLSRoute, plural: tlsroutes, categories: [gateway-api]}
+      versions:
+        - &tlsroutes
+          <<: *v1
+          storage: false  # upstream's earlier releases lack v1, and must have the stored version
+          schema:
+            openAPIV3Schema:
+              description: Which TLS connections to a Gateway go to which Services, by SNI.
+              type: object
+              required: [spec]
+              properties:
+                spec:
+                  type: object
+                  required: [rules]
+                  properties:
+                    parentRefs: *parentRefs
+                    hostnames: {<<: *list, items: *hostname}
+                    rules: *streamRules
+                status: *routeStatus
+        - {<<: *tlsroutes, name: v1alpha2, storage: true}
+
+  - <<: *definition
+    metadata: {name: tcproutes.gateway.networking.k8s.io, annotations: *annotations}
+    spec:
+      group: gateway.networking.k8s.io
+      scope: Namespaced
+      names: {kind: TCPRoute, plural: tcproutes, categories: [gateway-api]}
+      versions:
+        - &tcproutes
+          <<: *v1
+          storage: false  # upstream's earlier releases lack v1, and must have the stored version
+          schema:
+            openAPIV3Schema:
+              description: Which Services get the connections to a TCP listener.
+              type: object
+              required: [spec]
+              properties:
+                spec:
+                  type: object
+                  required: [rules]
+                  properties:
+                    parentRefs: *parentRefs
+                    rules: *streamRules
+                status: *routeStatus
+        - {<<: *tcproutes, name: v1alpha2, storage: true}
+
+  - <<: *definition
+    metadata: {name: backendtlspolicies.gateway.networking.k8s.io, annotations: *annotations}
+    spec:
+      group: gateway.networking.k8s.io
+      scope: Namespaced
+      names: {kind: BackendTLSPolicy, plural: backendtlspolicies, shortNames: [btlspolicy], categories: [gateway-api]}
+      versions:
+        - &backendtlspolicies
+          <<: *v1
+          schema:
+            openAPIV3Schema:
+              description: Makes Gateways use TLS to a Service, and verify its certificate.
+              type: object
+              required: [spec]
+              properties:
+                spec:
+                  type: object
+                  required: [targetRefs, validation]
+                  properties:
+                    options: {type: object, additionalProperties: *text, description: For other controllers.}
+                    targetRefs:
+                      <<: *list
+                      minItems: 1
+                      items:
+                        type: object
+                        required: [group, kind, name]
+                        properties: {group: *group, kind: *name, name: *name, sectionName: *name}
+                    validation:
+                      type: object
+                      required: [hostname]
+                      properties:
+                        hostname: *oneHost
+                        wellKnownCACertificates: *name
+                        caCertificateRefs:
+                          type: array
+                          maxItems: 8
+                          items:
+                            type: object
+                            required: [group, kind, name]
+                            properties: {group: *group, kind: *name, name: *name}
+                        subjectAltNames:
+                          type: array
+                          maxItems: 5
+                          items:
+                            type: object
+                            required: [type]
+                            properties: {type: {type: string, enum: [Hostname, URI]}, hostname: *hostname, uri: *name}
+                status:
+                  type: object
+                  properties:
+                    ancestors:
+                      <<: *list
+                      items:
+                        type: object
+                        required: [ancestorRef, controllerName]
+                        properties: {ancestorRef: *parentRef, controllerName: *name, conditions: *conditions}
+        - {<<: *backendtlspolicies, name: v1alpha3, storage: false}

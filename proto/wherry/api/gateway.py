@@ -16,6 +16,10 @@ GROUP: Final = "gateway.networking.k8s.io"
 GATEWAY_CLASS: Final = Kind(GROUP, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
 GATEWAY: Final = Kind(GROUP, "v1", "Gateway", "gateways")
 HTTP_ROUTE: Final = Kind(GROUP, "v1", "HTTPRoute", "httproutes")
+GRPC_ROUTE: Final = Kind(GROUP, "v1", "GRPCRoute", "grpcroutes")
+TLS_ROUTE: Final = Kind(GROUP, "v1", "TLSRoute", "tlsroutes")
+TCP_ROUTE: Final = Kind(GROUP, "v1", "TCPRoute", "tcproutes")
+BACKEND_TLS_POLICY: Final = Kind(GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies")
 REFERENCE_GRANT: Final = Kind(GROUP, "v1beta1", "ReferenceGrant", "referencegrants")
 
 
@@ -58,6 +62,7 @@ class AllowedRoutes(View, frozen=True, kw_only=True):
 class ListenerTls(View, frozen=True, kw_only=True):
     """`.tls` of a listener."""
 
+    mode: str = "Terminate"
     certificate_refs: list[Reference] = []
     frontend_validation: Any = None
 
@@ -73,13 +78,20 @@ class Listener(View, frozen=True, kw_only=True):
     allowed_routes: AllowedRoutes = AllowedRoutes()
 
 
+class GatewayAddress(View, frozen=True, kw_only=True):
+    """Entry of a Gateway's `.spec.addresses`; without a value it asks for any address."""
+
+    type: str = "IPAddress"
+    value: str = ""
+
+
 class GatewaySpec(View, frozen=True, kw_only=True):
     """`.spec` of a Gateway."""
 
     gateway_class_name: str = ""
     listeners: list[Listener] = []
-    addresses: Any = None
-    infrastructure: Any = None
+    addresses: list[GatewayAddress] = []
+    infrastructure: Json = {}
     tls: Any = None
 
 
@@ -185,7 +197,7 @@ class RouteSpec(View, frozen=True, kw_only=True):
 
 
 class HttpRoute(Object, frozen=True, kw_only=True):
-    """An HTTPRoute."""
+    """An HTTPRoute. TLSRoutes and TCPRoutes have a subset of its fields."""
 
     spec: RouteSpec = RouteSpec()
 

@@ -47,7 +47,16 @@ from wherry.api.errors import (
     UnavailableError,
     WherryError,
 )
-from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, HttpRoute, Object
+from wherry.api.gateway import (
+    GATEWAY,
+    GRPC_ROUTE,
+    HTTP_ROUTE,
+    TLS_ROUTE,
+    Gateway,
+    HttpRoute,
+    Object,
+)
+from wherry.api.grpc_route import decode_grpc_route
 from wherry.api.kinds import SECRET, Kind
 from wherry.api.objects import Meta, Service, View
 from wherry.api.objects.acme import (
@@ -113,7 +122,11 @@ class Controller:
         self._ingresses = watch(kinds.INGRESS, Ingress)
         self._namespaces = watch(kinds.NAMESPACE, Meta)
         self._gateways = watch(GATEWAY, Gateway)
-        self._routes = watch(HTTP_ROUTE, HttpRoute)
+        self._routes = [
+            watch(HTTP_ROUTE, HttpRoute),
+            watch(GRPC_ROUTE, HttpRoute, decode=decode_grpc_route),
+            watch(TLS_ROUTE, HttpRoute),
+        ]
         self._issuers = watch(CLUSTER_ISSUER, issuer.ClusterIssuer)
         self._certificates = watch(SECRET, Secret, fields=f"type={_TLS}")
         self._credentials = watch(SECRET, Secret, namespace=issuer.NAMESPACE)
@@ -145,7 +158,7 @@ class Controller:
         old = {key: msgspec.convert(it.status, CertificateStatus) for key, it in records.items()}
         stand_back = self._installed_cert_manager()
         ingresses, gateways = self._ingresses.values(), self._gateways.values()
-        routes = self._routes.values()
+        routes = [route for informer in self._routes for route in informer.values()]
         fenced = hosts_by_fenced_namespace(self._namespaces.values(), ingresses, routes)
         wanted, warnings = (
             ({}, []) if stand_back else collect_desired_certificates(ingresses, gateways, fenced)

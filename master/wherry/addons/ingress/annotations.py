@@ -114,6 +114,23 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
     )
 
 
+def parse_protections(
+    meta: ObjectMeta, host: str, cluster: IngressClusterView
+) -> tuple[RoutingAction, list[str]]:
+    """Parse the access restrictions of a route of Gateway API; also return what has no effect.
+
+    Raises:
+        ValueError: one is invalid or not supported, so the route must be closed.
+    """
+    take, foreign = AnnotationReader(meta.annotations), parse_foreign(meta.annotations)
+    action = _apply_access_control(take, RoutingAction(), meta.namespace, host, cluster)
+    if refusals := foreign.refusals + _unsupported_annotations(take.left):
+        raise ValueError("; ".join(refusals))
+    ignored = [f"no effect: {PREFIX}{name}" for name, value in sorted(take.left.items()) if value]
+    https_only = action.https_only or foreign.https_only
+    return replace(action, https_only=https_only), ignored + take.invalid
+
+
 def _unsupported_annotations(left: Mapping[str, str]) -> list[str]:
     if input_validation.is_off(left.get("auth-tls-verify-client") or "on"):
         left = {name: value for name, value in left.items() if not name.startswith("auth-tls-")}

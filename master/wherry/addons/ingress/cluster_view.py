@@ -1,5 +1,6 @@
 """The ingress controller's cached objects, and how it resolves Services and Secrets. Pure."""
 
+import dataclasses
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -11,9 +12,11 @@ from msgspec.structs import replace
 from wherry.addons.ingress import external_hosts
 from wherry.addons.ingress.routing_table import Endpoint, RoutingAction
 from wherry.addons.ingress.views import (
+    CaConfigMap,
     ControllerClass,
     Ingress,
     IngressConfigMap,
+    Policy,
     Secret,
     SecretData,
 )
@@ -39,12 +42,15 @@ class ResolvedBackend:
     """A resolved Service port: its endpoints, or the host `outside` the cluster.
 
     The fields are named as in `RoutingAction`; `http2` follows from the port's `appProtocol`.
+    `via` has key and port name of the Service, and of each that it is an alias of.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
     http2: bool = False
     outside: Endpoint | None = None
     server_name: str = ""
+    via: tuple[tuple[str, str], ...] = ()
+    app_protocol: str = ""
 
     def apply_to_action(self, action: RoutingAction) -> RoutingAction:
         """Return a copy of the routing `action` that sends its requests to this backend."""
@@ -75,6 +81,11 @@ class IngressClusterView:
     secrets: Mapping[str, Secret]
     services: Mapping[str, Service]
     slices_of: Callable[[str], Iterable[EndpointSlice]]
+    other_routes: Mapping[Kind, Mapping[str, HttpRoute]] = field(default_factory=dict)
+    tls_policies: Mapping[str, Policy] = field(default_factory=dict)
+    security_policies: Mapping[str, Policy] = field(default_factory=dict)
+    config_maps: Mapping[str, CaConfigMap] = field(default_factory=dict)
+    address_record: IngressConfigMap = field(default_factory=IngressConfigMap)
     _parsed: dict[object, object] = field(default_factory=dict, init=False)
     """The results and errors of `read_secret`: thousands of objects may name one large Secret."""
 
@@ -100,11 +111,18 @@ class IngressClusterView:
         if service is None:
             raise MissingReferenceError(f"Service {key!r} not found")
         if service.spec.type == "ExternalName":
-            return self._resolve_external_name(service, port, aliases)
+            found = self._resolve_external_name(service, port, aliases)
+            named = next((p.name for p in service.spec.ports if port in (p.port, p.name)), "")
+            return dataclasses.replace(found, via=((key, named), *found.via))
         for each in service.spec.ports:
             if port in (each.port, each.name) and each.protocol == "TCP":
                 endpoints = _usable_endpoints(self.slices_of(key), each.name)
-                return ResolvedBackend(endpoints, each.app_protocol == "kubernetes.io/h2c")
+                return ResolvedBackend(
+                    endpoints,
+                    each.app_protocol == "kubernetes.io/h2c",
+                    via=((key, each.name),),
+                    app_protocol=each.app_protocol or "",
+                )
         raise MissingReferenceError(f"Service {key!r} has no TCP port {port!r}")
 
     def _resolve_external_name(
@@ -154,9 +172,7 @@ class IngressClusterView:
                         f"{of} allows it to use Service {name}"
                     )
                 inner = self.resolve_backend(of, name, port, aliases)
-                return ResolvedBackend(
-                    inner.endpoints, inner.http2, inner.outside, inner.server_name or host
-                )
+                return dataclasses.replace(inner, server_name=inner.server_name or host)
         if fenced:
             raise ValueError(f"namespace {namespace} is fenced, and {host!r} names no Service")
         return ResolvedBackend(outside=(host, port), server_name="" if is_address else host)

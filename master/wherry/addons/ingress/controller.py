@@ -9,10 +9,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from wherry.addons.ingress import views
 from wherry.addons.ingress.cluster_view import NAME, NAMESPACE, IngressClusterView
+from wherry.addons.ingress.optional_kinds import OptionalKinds
 from wherry.addons.ingress.publisher import DEFINITIONS, StatusPublisher
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import Entry, Table
@@ -20,19 +21,25 @@ from wherry.addons.ingress.routing_table_builder import build_routing_plan
 from wherry.addons.ingress.status import ServedPlan
 from wherry.api import kinds
 from wherry.api.clock import Clock
+from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.gateway import (
+    BACKEND_TLS_POLICY,
     GATEWAY,
     GATEWAY_CLASS,
     GROUP,
+    GRPC_ROUTE,
     HTTP_ROUTE,
     REFERENCE_GRANT,
+    TCP_ROUTE,
+    TLS_ROUTE,
     Gateway,
     HttpRoute,
     Object,
     ReferenceGrant,
 )
-from wherry.api.objects import EndpointSlice, Meta, Service, View
+from wherry.api.objects import EndpointSlice, Service, View
 from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.api.own_addresses import RECORD_KEY, RECORD_NAME
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
@@ -100,23 +107,33 @@ class Controller:
         rng: Random,
         elector: LeaderElector | None = None,
     ) -> None:
+        self._api = api
         self._deliver = deliver
         self._elector = elector
         self._translations = ReuseCache()
         self._caches = caches = InformerSet(api, rng, _VIEWS)
-        self._settings = Informer(
-            api,
-            kinds.CONFIG_MAP,
-            views.IngressConfigMap,
-            namespace=NAMESPACE,
-            fields=f"metadata.name={NAME}",
-            rng=rng,
+        self._settings, self._record = (
+            Informer(
+                api,
+                kinds.CONFIG_MAP,
+                views.IngressConfigMap,
+                namespace=NAMESPACE,
+                fields=f"metadata.name={name}",
+                rng=rng,
+            )
+            for name in (NAME, RECORD_NAME)
         )
-        self._settings.add_listener(lambda *_: self._serving.queue.add(_KEY))
-        self._definitions = Informer(api, kinds.CUSTOM_RESOURCE_DEFINITION, Meta, rng=rng)
+        for informer in (self._settings, self._record):
+            informer.add_listener(lambda *_: self.requeue())
+        self._config_maps = Informer(api, kinds.CONFIG_MAP, views.CaConfigMap, rng=rng)
+        self._config_maps.add_listener(self._config_map_changed)
+        self._definitions = Informer(
+            api, kinds.CUSTOM_RESOURCE_DEFINITION, views.Definition, rng=rng
+        )
+        self._optional = OptionalKinds(api, self._definitions, self.requeue, rng)
         self._definitions.add_listener(self._definition_changed)
         self._events = EventRecorder(api, clock, NAME, rng=rng)
-        self._publisher = StatusPublisher()
+        self._publisher = StatusPublisher(self._optional.served_version)
         driver = partial(Driver, api=api, caches=caches, clock=clock, rng=rng, events=self._events)
         self._serving = driver(self, workers=1, most_delay_s=1.0)
         self._writing = driver(self._publisher, most_delay_s=10.0)
@@ -127,6 +144,9 @@ class Controller:
             for run in (
                 self._caches.run,
                 self._settings.run,
+                self._record.run,
+                self._config_maps.run,
+                self._optional.run,
                 self._definitions.run,
                 self._events.run,
                 self._run_table_delivery,
@@ -142,7 +162,13 @@ class Controller:
         """Ask for a pass although no object has changed."""
         self._serving.queue.add(_KEY)
 
-    def _definition_changed(self, old: Meta | None, new: Meta | None) -> None:
+    def _config_map_changed(
+        self, old: views.CaConfigMap | None, new: views.CaConfigMap | None
+    ) -> None:
+        if self._optional.objects(BACKEND_TLS_POLICY) and (old and old.data) != (new and new.data):
+            self.requeue()
+
+    def _definition_changed(self, old: Object | None, new: Object | None) -> None:
         if old is not None and new is None and old.metadata.name.endswith(f".{GROUP}"):
             self._writing.queue.add(DEFINITIONS)
 
@@ -165,15 +191,47 @@ class Controller:
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Rebuild the routing table from all objects, deliver it, and queue status updates."""
         del key
+        forbidden = await self._find_forbidden_kinds()
+        if forbidden is None:
+            return Result(again_s=_PAUSE_S)
         cluster = self._cluster_snapshot()
         planned = build_routing_plan(cluster, self._translations)
         delivery = await self._deliver(planned.table, cluster.secrets)
         if self._elector is None or self._elector.leading:
             for each in self._publisher.replace_pending_writes(
-                ServedPlan(planned, delivery.refused, env.now)
+                ServedPlan(planned, delivery.refused, env.now, forbidden)
             ):
                 self._writing.queue.add(each)
-        return Result(delivery.writes, delivery.again_s, pause_s=_PAUSE_S)
+        again_s = delivery.again_s or (_OPTIONAL_S if forbidden else None)
+        return Result(delivery.writes, again_s, pause_s=_PAUSE_S)
+
+    async def _find_forbidden_kinds(self) -> list[kinds.Kind] | None:
+        """Return the kinds that an earlier release's role hides; None while a cache lacks objects.
+
+        A table that is built without a policy, or without the record of addresses, would open what
+        they close.
+        """
+        forbidden = []
+        informers: list[Informer[Any]] = [
+            self._definitions,
+            self._record,
+            self._config_maps,
+            self._caches[GATEWAY],
+        ]
+        optional = list(self._optional.informers.values())
+        for each in (each for each in (*informers, *optional) if not each.synced.is_set()):
+            try:
+                if (await self._api.list(each.kind, limit=1)).items:
+                    return None
+            except ForbiddenError:
+                forbidden.append(each.kind)
+            except NotFoundError:
+                continue  # its definition is not established, so it has no objects
+        return (
+            list(dict.fromkeys(forbidden))
+            if optional == list(self._optional.informers.values())
+            else None
+        )
 
     def _cluster_snapshot(self) -> IngressClusterView:
         caches = self._caches
@@ -189,4 +247,9 @@ class Controller:
             secrets=caches[kinds.SECRET].items,
             services=caches[kinds.SERVICE].items,
             slices_of=partial(caches[kinds.ENDPOINT_SLICE].by_index, "service"),
+            other_routes={k: self._optional.objects(k) for k in (GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE)},
+            tls_policies=self._optional.objects(BACKEND_TLS_POLICY),
+            security_policies=self._optional.objects(views.SECURITY_POLICY),
+            config_maps=self._config_maps.items,
+            address_record=self._record.get(RECORD_KEY) or views.IngressConfigMap(),
         )

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from wherry.addons.ingress import secret_parsing
 from wherry.addons.ingress.cluster_view import IngressClusterView
-from wherry.addons.ingress.gateway import ConditionProblem, GatewayState
+from wherry.addons.ingress.gateways.listener import ConditionProblem
+from wherry.addons.ingress.gateways.translation import GatewayState
 from wherry.addons.ingress.ingress import TranslatedIngress
-from wherry.addons.ingress.routes.http_route import RouteState
+from wherry.addons.ingress.routes.attachment import RouteState
 from wherry.addons.ingress.routing_table import (
     Certificate,
     RequestMatch,
@@ -125,16 +126,16 @@ def enforce_namespace_fences(
                 listener.unresolved = ConditionProblem("RefNotPermitted", why)
 
 
-def limit_password_hashing(ingresses: Sequence[TranslatedIngress]) -> None:
-    """Close the Ingresses whose password files would delay the changes of all others.
+def limit_password_hashing(objects: Sequence[TranslatedIngress | RouteState]) -> None:
+    """Close the Ingresses and routes whose password files would delay the changes of all others.
 
-    A namespace's oldest Ingresses get its share. If all shares are too much, the largest goes.
+    A namespace's oldest objects get its share. If all shares are too much, the largest goes.
     """
     files: dict[str, dict[secret_parsing.Users, int]] = defaultdict(
         dict
     )  # their cost, by namespace
-    for each in sorted(ingresses, key=lambda each: _age_key(each.ingress.metadata)):
-        own = files[each.ingress.metadata.namespace]
+    for each in sorted(objects, key=lambda each: _age_key(_metadata(each))):
+        own = files[_metadata(each).namespace]
         if (users := _basic_auth_users(each)) and users not in own:
             cost_ms = secret_parsing.estimate_hashing_ms(users)
             if sum(own.values()) + cost_ms <= NAMESPACE_HASHING_MS:
@@ -147,27 +148,36 @@ def limit_password_hashing(ingresses: Sequence[TranslatedIngress]) -> None:
     while costs.total() > CLUSTER_HASHING_MS:
         ((largest, _),) = costs.most_common(1)
         del costs[largest]
-        for each in ingresses:
-            if each.ingress.metadata.namespace == largest and _basic_auth_users(each):
+        for each in objects:
+            if _metadata(each).namespace == largest and _basic_auth_users(each):
                 _reject_slow_password_file(each, "Rejected", "all namespaces", CLUSTER_HASHING_MS)
 
 
-def _basic_auth_users(ingress: TranslatedIngress) -> secret_parsing.Users:
-    return next((rule.action.auth.users for rule in ingress.rules if rule.action.auth), ())
+def _metadata(of: TranslatedIngress | RouteState) -> ObjectMeta:
+    return of.route.metadata if isinstance(of, RouteState) else of.ingress.metadata
+
+
+def _basic_auth_users(of: TranslatedIngress | RouteState) -> secret_parsing.Users:
+    return next((rule.action.auth.users for rule in of.rules if rule.action.auth), ())
 
 
 def _reject_slow_password_file(
-    ingress: TranslatedIngress, reason: str, whose: str, most_ms: int
+    of: TranslatedIngress | RouteState, reason: str, whose: str, most_ms: int
 ) -> None:
     why = (
         f"HAProxy would need more than {most_ms // 1000} s at each change for the password files "
         f"of {whose}; use fewer users, or htpasswd -B without -C"
     )
-    ingress.warnings.insert(0, (reason, why))
-    ingress.rules = [
-        replace(rule, action=RoutingAction(status=503)) if rule.action.auth else rule
-        for rule in ingress.rules
-    ]
+
+    def close(rule: Rule) -> Rule:
+        return replace(rule, action=RoutingAction(status=503)) if rule.action.auth else rule
+
+    if isinstance(of, RouteState):
+        of.parents = dict.fromkeys(of.parents, ConditionProblem("Closed", why))
+        of.rules = {close(rule): index for rule, index in of.rules.items()}
+    else:
+        of.warnings.insert(0, (reason, why))
+        of.rules = list(map(close, of.rules))
 
 
 def certificates_by_precedence(
@@ -179,12 +189,15 @@ def certificates_by_precedence(
     """
     main = [each for each in ingresses if each.canary is None]
     lists = [(each.ingress.metadata, each.certificates) for each in main]
+    implied: list[Certificate] = []  # for names that only the certificate has, and no object
     for gateway in gateways:
-        serving = (each for each in gateway.listeners if each.can_serve)
-        lists += [(gateway.gateway.metadata, each.certificates) for each in serving]
+        for listener in (each for each in gateway.listeners if each.can_serve):
+            host, found = listener.spec.hostname, listener.certificates
+            lists.append((gateway.gateway.metadata, [one for one in found if one.host == host]))
+            implied += (one for one in found if one.host != host)
     defaults = [one for _, found in lists for one in found if not one.host]
     lists.sort(key=lambda each: _age_key(each[0]))
-    named = [one for _, found in lists for one in found if one.host]
+    named = [one for _, found in lists for one in found if one.host] + implied
     held = {(owner_namespace(one), one.port, one.host) for one in named}
 
     def is_displaced(one: Certificate) -> bool:

@@ -21,6 +21,8 @@ from wherry.addons.ingress.cluster_view import (
     oldest_first,
 )
 from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.gateways.ingress_classes import ClassState, class_name, place_classes
+from wherry.addons.ingress.gateways.own_address import OwnAddresses
 from wherry.addons.ingress.namespace_budget import MAX_NAMESPACE_RULES, NamespaceBudget
 from wherry.addons.ingress.reuse import ReuseCache
 from wherry.addons.ingress.routing_table import (
@@ -38,11 +40,9 @@ from wherry.addons.ingress.routing_table import (
     pattern_covers_host,
     validate_route_path,
 )
-from wherry.addons.ingress.views import CONTROLLER, Ingress, IngressBackend
+from wherry.addons.ingress.views import Ingress, IngressBackend
 
-_OLD_CLASS: Final = "kubernetes.io/ingress.class"
 _AUTH_URL: Final = f"{PREFIX}auth-url"
-_IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
 _CLOSED: Final = RoutingAction(status=503)
 _MAX_BYTES: Final = 8 << 20
 """The size limit of one Ingress' entries in the table; each path repeats the annotations and its
@@ -54,6 +54,8 @@ class TranslatedIngress:
     """The translation of one Ingress; `warnings` are reason and message of Events."""
 
     ingress: Ingress
+    ports: Mapping[int, int]
+    """HAProxy's ports for 80 and 443 at the address of its class."""
     rules: list[Rule] = field(default_factory=list)
     certificates: list[Certificate] = field(default_factory=list)
     warnings: list[tuple[str, str]] = field(default_factory=list)
@@ -75,25 +77,21 @@ class TranslatedIngress:
 
 
 def translate_ingresses(
-    cluster: IngressClusterView, cache: ReuseCache | None = None
+    cluster: IngressClusterView,
+    cache: ReuseCache | None = None,
+    classes: Mapping[str, ClassState] | None = None,
 ) -> list[TranslatedIngress]:
     """Translate the Ingresses of this controller's IngressClasses, in order of precedence."""
-    classes = {k: c for k, c in cluster.ingress_classes.items() if c.spec.controller == CONTROLLER}
-    names = set(classes)
-    if any(each.metadata.annotations.get(_IS_DEFAULT) == "true" for each in classes.values()):
-        names.add("")
-    ours = [
-        each
-        for each in oldest_first(cluster.ingresses.values())
-        if (each.spec.ingress_class_name or each.metadata.annotations.get(_OLD_CLASS, "")) in names
-    ]
+    classes = classes or place_classes(cluster.ingress_classes, OwnAddresses(cluster))
+    ports = {name: each.ports for name, each in classes.items()}
+    ours = [each for each in oldest_first(cluster.ingresses.values()) if class_name(each) in ports]
     cache = cache or ReuseCache()
     translated = {
         # A copy, since the steps that compare namespaces change it.
         each.ingress.metadata.key: dataclasses.replace(each, warnings=list(each.warnings))
         for namespace, own in by_namespace(ours).items()
         for each in cache.translate(
-            ("Ingress", namespace), own, cluster, partial(_translate_namespace, own)
+            ("Ingress", namespace), (own, ports), cluster, partial(_translate_namespace, own, ports)
         )
     }
     found = sorted((translated[each.metadata.key] for each in ours), key=_precedence_key)
@@ -107,10 +105,14 @@ def _precedence_key(each: TranslatedIngress) -> tuple[bool, bool]:
 
 
 def _translate_namespace(
-    ingresses: Sequence[Ingress], cluster: IngressClusterView
+    ingresses: Sequence[Ingress],
+    ports: Mapping[str, Mapping[int, int]],
+    cluster: IngressClusterView,
 ) -> list[TranslatedIngress]:
     budget = NamespaceBudget()
-    found = [_translate_ingress(each, cluster, budget) for each in ingresses]
+    found = [
+        _translate_ingress(each, ports[class_name(each)], cluster, budget) for each in ingresses
+    ]
     main = sorted((each for each in found if each.canary is None), key=_precedence_key)
     _close_hosts_of_oversized(main)
     originals = {_route_key(rule): rule for each in reversed(main) for rule in each.rules}
@@ -136,9 +138,9 @@ def _over_budget_text(budget: NamespaceBudget) -> str:
 
 
 def _translate_ingress(
-    ingress: Ingress, cluster: IngressClusterView, budget: NamespaceBudget
+    ingress: Ingress, ports: Mapping[int, int], cluster: IngressClusterView, budget: NamespaceBudget
 ) -> TranslatedIngress:
-    result, size = TranslatedIngress(ingress), 0
+    result, size = TranslatedIngress(ingress, ports), 0
     options: dict[str, AnnotationOptions] = {}
     secured = set(_add_certificates(result, cluster, budget))
     for place, kind, backend in _ingress_paths(ingress):
@@ -174,14 +176,15 @@ def _close_hosts_of_oversized(ingresses: Sequence[TranslatedIngress]) -> None:
     These rules need a bound too. Beyond it, only the hosts that the namespace serves are closed.
     """
     served = {rule.match.host for each in ingresses for rule in each.rules}
-    closed: set[str] = set()
+    closed: set[tuple[str | int, ...]] = set()
     for each in ingresses:
         for host in each.hosts_to_close:
-            if host not in closed and (host in served or len(closed) < MAX_NAMESPACE_RULES // 2):
-                closed.add(host)
+            place = (host, *each.ports.values())
+            if place not in closed and (host in served or len(closed) < MAX_NAMESPACE_RULES // 2):
+                closed.add(place)
                 match = RequestMatch(host=host, one_label=True, closes_host=True)
                 each.rules += [
-                    Rule(each.owner_name, port, match, _CLOSED) for port in (HTTP, HTTPS)
+                    Rule(each.owner_name, port, match, _CLOSED) for port in each.ports.values()
                 ]
 
 
@@ -203,12 +206,17 @@ def _add_certificates(
             result.warnings.append(("TooLarge", f"spec.tls has more than {MAX_RULES} hosts"))
             break
         try:
-            if tls.secret_name:
+            if tls.secret_name and HTTPS in result.ports:
                 pem = cluster.read_secret(
                     namespace, tls.secret_name, secret_parsing.parse_tls_secret
                 )
                 found = [
-                    Certificate(result.owner_name, HTTPS, input_validation.validate_host(each), pem)
+                    Certificate(
+                        result.owner_name,
+                        result.ports[HTTPS],
+                        input_validation.validate_host(each),
+                        pem,
+                    )
                     for each in hosts
                 ]
                 budget.charge_certificates(found)
@@ -277,9 +285,10 @@ def _rules_for_path(
         routes.append((root, RoutingAction(https_only=action.https_only, redirect=to_root)))
     ports = (HTTP,) if options.foreign.http_only and not action.https_only else (HTTP, HTTPS)
     yield from (
-        Rule(result.owner_name, port, *each)
+        Rule(result.owner_name, result.ports[port], *each)
         for each in (*routes, (match, action))
         for port in ports
+        if port in result.ports
     )
 
 

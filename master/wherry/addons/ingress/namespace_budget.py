@@ -29,7 +29,7 @@ class NamespaceBudget:
         self._backends: set[object] = set()
         self._field_matches: set[object] = set()
         self._pems: set[str] = set()
-        self._ports: set[int] = set()
+        self._ports: set[tuple[str, int]] = set()
 
     @property
     def exceeded(self) -> str:
@@ -65,14 +65,18 @@ class NamespaceBudget:
             if each.pem not in self._pems:
                 self._pems.add(each.pem)
                 self._pem_bytes += len(each.pem)
-            if self._tls_hosts > MAX_TLS_HOSTS or self._pem_bytes > MAX_PEM_BYTES:
-                raise ValueError(
-                    f"the namespace has more than {MAX_TLS_HOSTS} TLS hosts, or "
-                    f"{MAX_PEM_BYTES >> 20} MiB of certificates"
-                )
+            self.check_certificates()
 
-    def admits_port(self, number: int) -> bool:
+    def check_certificates(self) -> None:
+        """Raise ValueError if the charged certificates exceed the budget."""
+        if self._tls_hosts > MAX_TLS_HOSTS or self._pem_bytes > MAX_PEM_BYTES:
+            raise ValueError(
+                f"the namespace has more than {MAX_TLS_HOSTS} TLS hosts, or "
+                f"{MAX_PEM_BYTES >> 20} MiB of certificates"
+            )
+
+    def admits_port(self, number: int, address_owner: str = "") -> bool:
         """Charge a listener's port, and tell whether it is within the budget."""
         if len(self._ports) < MAX_PORTS:
-            self._ports.add(number)
-        return number in self._ports
+            self._ports.add((address_owner, number))
+        return (address_owner, number) in self._ports

@@ -71,6 +71,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
         session: The request must have a valid token of this session.
         fallback: The rule is a default backend, and comes after the others of its host.
         closes_host: The rule stands for protected paths that are left out, and comes first.
+        any_service: The path names only a gRPC method, and comes after those that name a service.
     """
 
     host: str = ""
@@ -85,6 +86,7 @@ class RequestMatch(Struct, frozen=True, kw_only=True):
     session: SessionPersistence | None = None
     fallback: bool = False
     closes_host: bool = False
+    any_service: bool = False
 
 
 class UrlRewrite(Struct, frozen=True):
@@ -155,6 +157,13 @@ class ForwardAuth(Struct, frozen=True, kw_only=True):
     signin: str
 
 
+class BackendTls(Struct, frozen=True):
+    """The name that a backend's certificate must have, and its CAs in PEM; "" for the image's."""
+
+    hostname: str
+    ca_pem: str
+
+
 class RoutingAction(Struct, frozen=True, kw_only=True):
     """What HAProxy does with a request that matches a routing rule.
 
@@ -166,6 +175,7 @@ class RoutingAction(Struct, frozen=True, kw_only=True):
         thumbprint: An ACME account's thumbprint, with which HAProxy answers HTTP-01 challenges.
         outside: A host and port that are not of a Service, in place of `endpoints`.
         server_name: The name by which the user named the backend, if not as a Service.
+        stream: It forwards a TCP connection; a `status` then closes that connection.
     """
 
     https_only: bool = False
@@ -191,6 +201,8 @@ class RoutingAction(Struct, frozen=True, kw_only=True):
     outside: Endpoint | None = None
     server_name: str = ""
     tls: bool = False
+    verify: BackendTls | None = None
+    stream: bool = False
     http2: bool = False
     connect_ms: int = 0
     silence_ms: int = 0
@@ -204,10 +216,33 @@ class RoutingAction(Struct, frozen=True, kw_only=True):
 
 
 class Port(Struct, frozen=True, tag=True):
-    """A listening port of the ingress, by the number that clients use; `tls` means HTTPS."""
+    """A port on which HAProxy listens.
+
+    Attributes:
+        tls: HAProxy terminates TLS.
+        stream: The protocol, if HAProxy forwards connections and not requests.
+        service_port: For a port of an own address, the number that clients use.
+    """
 
     number: int
     tls: bool
+    stream: Literal["", "TLS", "TCP"] = ""
+    service_port: int = 0
+
+    @property
+    def public_number(self) -> int:
+        """Return the number that clients use."""
+        return self.service_port or self.number
+
+
+class ListenerHosts(Struct, frozen=True, tag=True):
+    """The hostnames of a port's HTTPS listeners, the least specific first.
+
+    A request gets status 421 if its SNI belongs to one of them, and its host to another.
+    """
+
+    port: int
+    hosts: tuple[str, ...]
 
 
 class Certificate(Struct, frozen=True, tag=True):
@@ -237,7 +272,7 @@ class TrustedProxies(Struct, frozen=True, tag=True):
     ranges: tuple[str, ...]
 
 
-Entry = Port | Certificate | Rule | TrustedProxies
+Entry = Port | Certificate | Rule | TrustedProxies | ListenerHosts
 Table = tuple[Entry, ...]
 STANDARD_PORTS: Final = (Port(HTTP, tls=False), Port(HTTPS, tls=True))
 
@@ -257,7 +292,7 @@ def sort_by_precedence(rules: Iterable[Rule]) -> list[Rule]:
             match.closes_host,
             not match.fallback,
             match.path_type == "exact",
-            len(match.path.rstrip("/")),
+            1 if match.any_service else len(match.path.rstrip("/")),
             bool(match.method),
             len(match.headers),
             len(match.query),

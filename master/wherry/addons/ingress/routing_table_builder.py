@@ -1,20 +1,28 @@
 """Translates all Ingresses, Gateways and HTTPRoutes into one routing table. Pure."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from wherry.addons.ingress import host_ownership, input_validation
 from wherry.addons.ingress.challenge import challenge_rules
 from wherry.addons.ingress.cluster_view import IngressClusterView
-from wherry.addons.ingress.gateway import GatewayState, translate_gateways
+from wherry.addons.ingress.gateways.ingress_classes import ClassState, place_classes
+from wherry.addons.ingress.gateways.own_address import OwnAddresses
+from wherry.addons.ingress.gateways.translation import GatewayState, translate_gateways
 from wherry.addons.ingress.ingress import TranslatedIngress, translate_ingresses
 from wherry.addons.ingress.reuse import ReuseCache
-from wherry.addons.ingress.routes.http_route import RouteState, translate_routes
+from wherry.addons.ingress.routes.attachment import RouteState, translate_routes
+from wherry.addons.ingress.routes.backend_tls import PolicyState, translate_tls_policies
 from wherry.addons.ingress.routing_table import (
+    HTTP,
+    HTTPS,
     STANDARD_PORTS,
     Entry,
+    ListenerHosts,
     Table,
     TrustedProxies,
+    host_specificity,
     sort_by_precedence,
 )
 from wherry.addons.ingress.views import CONTROLLER, ControllerClass, Ingress, IngressConfigMap
@@ -37,6 +45,9 @@ class RoutingPlan:
     classes: Sequence[ControllerClass]
     gateways: Sequence[GatewayState]
     routes: Sequence[RouteState]
+    ingress_classes: Mapping[str, ClassState]
+    addresses: OwnAddresses
+    policies: Sequence[PolicyState]
 
 
 def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = None) -> RoutingPlan:
@@ -47,12 +58,15 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
     """
     cache = cache or ReuseCache()
     cache.begin_pass()
-    ingresses = translate_ingresses(cluster, cache)
-    gateways = translate_gateways(cluster)
-    routes = translate_routes(cluster, gateways, cache)
+    addresses = OwnAddresses(cluster)
+    ingress_classes = place_classes(cluster.ingress_classes, addresses)
+    ingresses = translate_ingresses(cluster, cache, ingress_classes)
+    gateways = translate_gateways(cluster, addresses)
+    policies, demands = translate_tls_policies(cluster)
+    routes = translate_routes(cluster, gateways, demands, cache)
     hosts = host_ownership.HostOwners(cluster, ingresses, routes)
     host_ownership.enforce_namespace_fences(hosts, ingresses, gateways.values(), routes)
-    host_ownership.limit_password_hashing(ingresses)
+    host_ownership.limit_password_hashing([*ingresses, *routes])
     certificates = host_ownership.certificates_by_precedence(hosts, ingresses, gateways.values())
     listeners = [
         each for gateway in gateways.values() for each in gateway.listeners if each.can_serve
@@ -61,12 +75,23 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
     rules += [rule for each in routes for rule in each.rules]
     host_ownership.warn_host_owners(hosts, ingresses, rules, certificates)
     proxies, invalid_settings = _parse_settings(cluster.settings)
+    separate = list(filter(addresses.is_separate, addresses.desired.values()))
+    challenged = [
+        port.number
+        for each in separate
+        for port in each.ports.values()
+        if each.service.status.load_balancer.ingress
+        and port.service_port in (HTTP, HTTPS)
+        and not port.stream
+    ]
     entries: list[Entry] = [
         proxies,
         *STANDARD_PORTS,
-        *(each.port for each in listeners),
+        *(each.port for each in listeners if not each.port.service_port),
+        *(port for each in separate for port in each.ports.values()),
+        *_listener_hosts(gateways.values()),
         *certificates,
-        *challenge_rules(cluster),
+        *challenge_rules(cluster, challenged),
         *sort_by_precedence(rules),
     ]
     return RoutingPlan(
@@ -85,7 +110,20 @@ def build_routing_plan(cluster: IngressClusterView, cache: ReuseCache | None = N
         ],
         gateways=list(gateways.values()),
         routes=routes,
+        ingress_classes=ingress_classes,
+        addresses=addresses,
+        policies=policies,
     )
+
+
+def _listener_hosts(gateways: Iterable[GatewayState]) -> Iterator[ListenerHosts]:
+    by_port = defaultdict[int, set[str]](set)
+    for each in (each for state in gateways if not state.is_fenced for each in state.listeners):
+        if each.can_serve and each.spec.protocol == "HTTPS":
+            by_port[each.port.number].add(each.spec.hostname)
+    for port, hosts in by_port.items():
+        if len(hosts) > 1:
+            yield ListenerHosts(port, tuple(sorted(hosts, key=lambda h: (host_specificity(h), h))))
 
 
 def _parse_settings(settings: IngressConfigMap) -> tuple[TrustedProxies, list[str]]:

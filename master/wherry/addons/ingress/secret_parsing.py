@@ -82,6 +82,35 @@ def parse_tls_secret(data: SecretData) -> str:
     return pem.decode()
 
 
+@functools.lru_cache(maxsize=4096)
+def certificate_names(pem: str) -> tuple[str, ...]:
+    """Return the DNS names of the first certificate in `pem`, or else its common name."""
+    try:
+        leaf = x509.load_pem_x509_certificate(pem.encode())
+        names = [str(e.value) for e in leaf.subject.get_attributes_for_oid(x509.OID_COMMON_NAME)]
+        for each in leaf.extensions:
+            if isinstance(each.value, x509.SubjectAlternativeName):
+                names = each.value.get_values_for_type(x509.DNSName)
+    except (*_UNREADABLE, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return ()
+    return tuple(each.lower() for each in names)
+
+
+@functools.lru_cache(maxsize=256)
+def parse_ca_bundle(text: str) -> str:
+    """Return the certificates in `text`, encoded anew; raise ValueError if there are none."""
+    try:
+        found = x509.load_pem_x509_certificates(normalize_chain(text.encode()))
+        return b"".join(each.public_bytes(Encoding.PEM) for each in found).decode()
+    except _UNREADABLE as error:
+        raise ValueError("ca.crt is not a PEM certificate") from error
+
+
+def parse_ca_secret(data: SecretData) -> str:
+    """Return the certificates in a Secret's key `ca.crt`; raise ValueError if there are none."""
+    return parse_ca_bundle(_decode_base64_text(data.ca))
+
+
 def _is_consistent_rsa_key(key: rsa.RSAPrivateNumbers) -> bool:
     """Check that the numbers of an RSA key fit together, but not that its factors are prime.
 

@@ -4,11 +4,16 @@ from typing import Any, Final
 
 import msgspec
 
-from wherry.api.gateway import Object
+from wherry.api.gateway import Object, Reference
+from wherry.api.kinds import Kind
 from wherry.api.objects.acme import CHALLENGES_KEY
+from wherry.api.objects.meta import LabelSelector
 from wherry.api.objects.view import View
 
 CONTROLLER: Final = "wherry.io/ingress"
+SECURITY_POLICY: Final = Kind(
+    "gateway.envoyproxy.io", "v1alpha1", "SecurityPolicy", "securitypolicies"
+)
 
 
 class SecretData(View, frozen=True, kw_only=True):
@@ -16,6 +21,7 @@ class SecretData(View, frozen=True, kw_only=True):
 
     certificate: str | None = msgspec.field(name="tls.crt", default=None)
     key: str | None = msgspec.field(name="tls.key", default=None)
+    ca: str | None = msgspec.field(name="ca.crt", default=None)
     auth: str | None = None
     challenges: str | None = msgspec.field(name=CHALLENGES_KEY, default=None)
     part: str | None = msgspec.field(name="haproxy.tgz.part", default=None)
@@ -109,3 +115,70 @@ class ControllerClass(Object, frozen=True, kw_only=True):
     """An IngressClass or GatewayClass."""
 
     spec: ControllerClassSpec = ControllerClassSpec()
+
+
+class CaData(View, frozen=True, kw_only=True):
+    """The only key of users' ConfigMaps that the controller keeps in memory."""
+
+    ca: str = msgspec.field(name="ca.crt", default="")
+
+
+class CaConfigMap(Object, frozen=True, kw_only=True):
+    """A ConfigMap that a BackendTLSPolicy may name."""
+
+    data: CaData = CaData()
+
+
+class TlsValidation(View, frozen=True, kw_only=True):
+    """A BackendTLSPolicy's `.spec.validation`."""
+
+    hostname: str = ""
+    ca_certificate_refs: list[Reference] = []
+    well_known: str = msgspec.field(name="wellKnownCACertificates", default="")
+    subject_alt_names: list[dict[str, str]] = []
+
+
+class TargetSelector(LabelSelector, frozen=True, kw_only=True):
+    """Entry of a SecurityPolicy's `.spec.targetSelectors`."""
+
+    kind: str = ""
+    namespaces: Any = None
+
+
+class PolicySpec(View, frozen=True, kw_only=True):
+    """`.spec` of a BackendTLSPolicy, or the targets of Envoy Gateway's SecurityPolicy."""
+
+    target_ref: Reference | None = None
+    target_refs: list[Reference] = []
+    target_selectors: list[TargetSelector] = []
+    validation: TlsValidation = TlsValidation()
+
+    @property
+    def targets(self) -> list[Reference]:
+        """Return `targetRefs`, and the `targetRef` of earlier versions."""
+        return [*self.target_refs, *filter(None, [self.target_ref])]
+
+
+class Policy(Object, frozen=True, kw_only=True):
+    """A BackendTLSPolicy or SecurityPolicy."""
+
+    spec: PolicySpec = PolicySpec()
+
+
+class DefinedVersion(View, frozen=True, kw_only=True):
+    """Entry of a CustomResourceDefinition's `.spec.versions`."""
+
+    name: str = ""
+    served: bool = False
+
+
+class DefinitionSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a CustomResourceDefinition."""
+
+    versions: list[DefinedVersion] = []
+
+
+class Definition(Object, frozen=True, kw_only=True):
+    """A CustomResourceDefinition."""
+
+    spec: DefinitionSpec = DefinitionSpec()

@@ -2,8 +2,7 @@
 
 import logging
 from collections.abc import Iterator
-from importlib.resources import files
-from typing import Any, Final
+from typing import Final
 
 from wherry.addons.mesh import crds
 from wherry.api import Json, kinds
@@ -11,17 +10,16 @@ from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GROUP, HTTP_ROUTE
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.api.objects import Meta
-from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.control.driver import fetch_all
 from wherry.control.framework import Action, Apply, Delete, Environment, Result, Source
+from wherry.control.gateway_definitions import definition_actions, is_json_subset
 from wherry.control.guarded import warning
 
 log = logging.getLogger(__name__)
 KEY: Final = "definitions"
 _OWNER: Final = "wherry:mesh"
 """A ClusterRole of the manifest. The admission policies end with it, and so with the add-on."""
-_UPSTREAMS: Final = f"{GROUP}/bundle-version"
 _REPEAT_S: Final = 1800.0
 """How often the definitions are checked and Events are repeated; they expire after an hour."""
 
@@ -48,18 +46,9 @@ async def _is_up_to_date(env: Environment, kind: Kind, body: Json) -> bool:
     Rewriting an admission policy costs a second.
     """
     try:
-        return _is_json_subset(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
+        return is_json_subset(body, await env.fetch_object(kind, body["metadata"]["name"], ""))
     except NotFoundError:
         return False
-
-
-def _is_json_subset(part: Any, whole: Any) -> bool:
-    """Tell whether the JSON `whole` equals `part`, except for extra fields such as defaults."""
-    if isinstance(part, dict) and isinstance(whole, dict):
-        return all(_is_json_subset(value, whole.get(key)) for key, value in part.items())
-    if isinstance(part, list) and isinstance(whole, list):
-        return len(part) == len(whole) and all(map(_is_json_subset, part, whole))
-    return bool(part == whole)
 
 
 class MeshCrdController:
@@ -102,10 +91,6 @@ class MeshCrdController:
             if not await _is_up_to_date(env, kind, body):
                 actions.append(Apply(kind, "", body["metadata"]["name"], body))
         bodies = list(crds.build_crds())
-        if not any(e.name == HTTP_ROUTE.qualified and _UPSTREAMS in e.annotations for e in found):
-            document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
-            bodies += [
-                e for e in document["items"] if e["metadata"]["name"] == HTTP_ROUTE.qualified
-            ]
         actions += [Apply(CUSTOM_RESOURCE_DEFINITION, "", e["metadata"]["name"], e) for e in bodies]
+        actions += await definition_actions(env, [HTTP_ROUTE])
         return Result(actions, again_s=_REPEAT_S)

@@ -21,6 +21,7 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Node, Service, cluster_ports
+from wherry.api.own_addresses import OWNER_ANNOTATION, RECORD_KEY, AddressRecord
 from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     annotated_addresses,
@@ -68,7 +69,9 @@ class AddressAllocator:
         services: Sequence[Service],
         nodes: Sequence[Node],
         masters: Collection[str],
+        records: Mapping[str, AddressRecord],
     ) -> None:
+        self._records = records
         self._settings = settings
         self._nodes = sorted(nodes, key=lambda node: node.metadata.name)
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
@@ -101,11 +104,13 @@ class AddressAllocator:
         held = [address for address in addresses_of(service) if address in self._pool]
         if not wanted:
             shared = [a for a in self._pool if self._sharers[a]] if sharing_key(service) else []
-            free = (address for address in self._pool if address not in self._requested)
+            free, withheld = self._unrequested_addresses(service)
             for address in (*held, *shared, *free):
                 if not self._why_address_unavailable(service, address):
                     return self._claim_address(service, address)
             obstacle = f"no address is free in the pool of ConfigMap {CONFIG_MAP_KEY}"
+            if kept := next((each for each in withheld if not self._sharers[each]), ""):
+                obstacle += f"; ConfigMap {RECORD_KEY} keeps {kept}, unless it is asked for"
             return AddressDecision("NoPoolAddress", obstacle=obstacle)
         if wanted[0] in self._settings.reserved_addresses:
             why = "it is the --api-address of the masters"
@@ -121,6 +126,29 @@ class AddressAllocator:
             if not self._why_address_unavailable(service, address):
                 return self._claim_address(service, address, obstacle)
         return AddressDecision("NoPoolAddress", obstacle=obstacle)
+
+    def _unrequested_addresses(self, service: Service) -> tuple[list[str], list[str]]:
+        """Return the addresses to try for the Service, the best first, and those withheld from it.
+
+        A router may still forward to the address of a deleted Gateway `external`. It goes out last,
+        and never to a Gateway `internal` that existed beside it.
+        """
+        own = None
+        if OWNER_ANNOTATION in service.metadata.annotations:
+            own = self._records.get(service.metadata.name, AddressRecord())
+        recorded = {each.address: each for each in self._records.values()}
+        former, unused, inherited, withheld = [], [], [], []
+        for address in (each for each in self._pool if each not in self._requested):
+            if own and own.address == address:
+                former.append(address)
+            elif address not in recorded:
+                unused.append(address)
+            elif own is None or recorded[address].precedes(own):
+                inherited.append(address)
+            else:
+                withheld.append(address)
+        inherited.sort(key=lambda address: recorded[address].deleted_s)
+        return [*former, *unused, *inherited], withheld
 
     def _why_address_unavailable(self, service: Service, address: str) -> str:
         """Return why the Service cannot have the pool address `address`; "" if it can."""

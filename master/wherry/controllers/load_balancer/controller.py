@@ -33,6 +33,7 @@ from wherry.api.load_balancer import (
 from wherry.api.objects import Condition, Node, Pod, Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL, PortStatus
 from wherry.api.objects.view import null_free
+from wherry.api.own_addresses import OWNER_ANNOTATION, RECORD_KEY, parse_records
 from wherry.control.framework import (
     Action,
     Caches,
@@ -129,7 +130,10 @@ class LoadBalancerController:
     name = "service-lb-controller"
     sources = (
         Source(SERVICE, _keys_on_change(lambda service: _load_balancer_index(service) and service)),
-        Source(CONFIG_MAP, _keys_on_change(lambda c: c.metadata.key == CONFIG_MAP_KEY and c.data)),
+        Source(
+            CONFIG_MAP,
+            _keys_on_change(lambda c: c.metadata.key in (CONFIG_MAP_KEY, RECORD_KEY) and c.data),
+        ),
         Source(NODE, _keys_on_change(_relevant_node_fields), delay_s=0.2),
         Source(POD, _keys_on_change(_host_ports)),
         Source(ENDPOINT_SLICE, _slice_keys),
@@ -175,7 +179,10 @@ class LoadBalancerController:
         masters = [
             a for e in _service_endpoints(env.caches, "default/kubernetes") for a in e.addresses
         ]
-        allocator = AddressAllocator(settings, services, env.caches[NODE].values(), masters)
+        records = parse_records((env.caches[CONFIG_MAP].get(RECORD_KEY) or ConfigMap()).data)
+        allocator = AddressAllocator(
+            settings, services, env.caches[NODE].values(), masters, records
+        )
         actions: list[Action] = []
         for service in services:
             chosen = _effective_class(service, settings, metallb=bool(metallb))
@@ -226,6 +233,8 @@ def _effective_class(
         return ""
     if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
         return POOL
+    if OWNER_ANNOTATION in service.metadata.annotations and settings.default_class in (NODES, POOL):
+        return service.spec.load_balancer_class or POOL
     unfit = settings.default_class == POOL and IPV4 not in service_ip_families(service)
     return service.spec.load_balancer_class or (NODES if unfit else settings.default_class)
 

@@ -64,7 +64,7 @@ rules:
   - {apiGroups: [apps], resources: [deployments], verbs: [list, watch]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterrolebindings], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [list, watch]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, httproutes], verbs: [list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, httproutes, grpcroutes, tlsroutes], verbs: [list, watch]}
   - {apiGroups: [cert-manager.io], resources: [clusterissuers], verbs: [list, watch]}
   - {apiGroups: [cert-manager.io], resources: [certificates], verbs: [list]}
   - {apiGroups: [cert-manager.io], resources: [clusterissuers/status], verbs: [patch]}

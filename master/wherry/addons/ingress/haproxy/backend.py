@@ -56,10 +56,40 @@ def render_backend(name: str, owner: str, action: RoutingAction) -> Iterator[str
     `owner` identifies the Ingress or HTTPRoute that the action comes from.
     """
     yield f"backend {name}"
+    if action.stream:
+        yield from (f"  {line}" for line in _stream_lines(action))
+        return
     steps = [session_persistence.save_token_lines(action.session)] if action.session else []
     steps += [_access_control_lines(owner, action), _filter_lines(action)]
     steps += [] if action.status or action.redirect else [render_servers(action)]
     yield from (f"  {line}" for lines in steps for line in lines)
+
+
+def _stream_lines(action: RoutingAction) -> Iterator[str]:
+    yield from ("mode tcp", "retry-on conn-failure")
+    yield from (f"acl denied src {escape_argument(each)}" for each in action.deny)
+    yield from (f"acl allowed src {escape_argument(each)}" for each in action.allow)
+    if action.deny:
+        yield "tcp-request content reject if denied"
+    if action.allow:
+        yield "tcp-request content reject unless allowed"
+    for at in (escape_argument(f"{address}:{port}") for address, port in action.endpoints):
+        yield f"server {at} {at}{_tls_options(action)}"
+
+
+def ca_file_name(pem: str) -> str:
+    """Return the name of the file with the CAs of a BackendTLSPolicy."""
+    return f"{short_hash(pem)}.ca"
+
+
+def _tls_options(action: RoutingAction) -> str:
+    if verify := action.verify:
+        cas = f"files/{ca_file_name(verify.ca_pem)}" if verify.ca_pem else "@system-ca"
+        name = escape_argument(verify.hostname)
+        return f" ssl verify required ca-file {cas} sni str({name}) verifyhost {name}"
+    if action.tls and action.server_name:
+        return f" ssl verify none sni str({escape_argument(action.server_name)})"
+    return " ssl verify none" if action.tls else ""
 
 
 def render_auth_backend(name: str, server: RoutingAction) -> Iterator[str]:
@@ -257,9 +287,7 @@ def render_servers(action: RoutingAction) -> Iterator[str]:
         yield f"timeout tunnel {max(action.silence_ms, 3_600_000)}"
     if action.cookie:
         yield f"cookie {escape_argument(action.cookie)} insert indirect nocache httponly"
-    options = " ssl verify none" if action.tls else ""
-    if action.server_name and action.tls:
-        options += f" sni str({escape_argument(action.server_name)})"
+    options = _tls_options(action)
     if action.http2:
         options += " alpn h2" if action.tls else " proto h2"
     if action.server_name or action.outside:

@@ -102,12 +102,13 @@ def render_object(rules: Sequence[tuple[Rule, int]]) -> ObjectConfig:
     lines = [line for each, name in backends.items() for line in render_backend(name, owner, each)]
     servers = {auth_backend_name(owner, a.forward): a.forward.to for a in actions if a.forward}
     lines += (line for each in servers.items() for line in render_auth_backend(*each))
+    mode = "\n  mode tcp\n  retry-on conn-failure" if first.action.stream else ""
     block = Block(
         kind="backends",
         namespace=namespace,
         report_name=reported,
         text=join_lines(lines),
-        closed=join_lines(f"backend {name}" for name in backends.values()),  # no server: 503
+        closed=join_lines(f"backend {name}{mode}" for name in backends.values()),  # no server: 503
         needs=(*acls.values(), *userlists.values()),
     )
     return ObjectConfig(acls, routing_lines, block, userlists)

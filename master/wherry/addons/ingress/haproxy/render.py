@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from wherry.addons.ingress.haproxy.backend import AUTH_BACKEND, render_backend
+from wherry.addons.ingress.haproxy.backend import AUTH_BACKEND, ca_file_name, render_backend
 from wherry.addons.ingress.haproxy.blocks import Block, config_files, join_lines
 from wherry.addons.ingress.haproxy.escaping import escape_argument, short_hash
 from wherry.addons.ingress.haproxy.object_config import (
@@ -35,6 +35,7 @@ from wherry.addons.ingress.routing_table import (
     MAX_HEADER_BYTES,
     STATUS_PORT,
     Certificate,
+    ListenerHosts,
     Port,
     RoutingAction,
     Rule,
@@ -144,8 +145,15 @@ def render(table: Table, setup: HaproxySettings, cache: ReuseCache) -> dict[str,
         head += ["resolvers dns", f"  {source}", "  accepted_payload_size 4096"]
     parts: list[Block | str] = [*head, *_status_frontend_lines(setup)]
     routing = _routing_by_port(rules, objects)
+    listeners = {each.port: each.hosts for each in table if isinstance(each, ListenerHosts)}
+    bundles = dict.fromkeys(each.action.verify.ca_pem for each in rules if each.action.verify)
+    files |= {ca_file_name(pem): pem for pem in bundles if pem}
     for port in (each for each in table if isinstance(each, Port)):
-        parts += [*_frontend_lines(port, setup, proxies), ANY_PATH_ACL, *routing[port.number]]
+        if port.stream:
+            parts += _stream_frontend_lines(port, setup)
+        else:
+            parts += _frontend_lines(port, setup, proxies, listeners.get(port.number, ()))
+        parts += routing[port.number]
         if port.tls:
             files |= _certificate_files(port, table, setup.default_pem)
     parts += (each.backends for each in objects.values())
@@ -203,7 +211,9 @@ def _status_frontend_lines(setup: HaproxySettings) -> Iterator[str]:
     yield "  default_backend not_found"
 
 
-def _frontend_lines(port: Port, setup: HaproxySettings, proxies: Sequence[str]) -> Iterator[str]:
+def _frontend_lines(
+    port: Port, setup: HaproxySettings, proxies: Sequence[str], listeners: Sequence[str]
+) -> Iterator[str]:
     """Yield HAProxy's `frontend` section for `port`, without the routing rules.
 
     After a reload, the old process hands further requests of its open connections to its successor
@@ -223,14 +233,50 @@ def _frontend_lines(port: Port, setup: HaproxySettings, proxies: Sequence[str]) 
         yield from ("  log fd@3 format raw local0 info", "  option httplog", "  option dontlognull")
     yield _FRONTEND.strip("\n")
     yield "  http-request capture var(txn.host) len 253"  # `wherry why` reads it in the access log
+    yield from (f"  {each}" for each in _misdirection_lines(port, listeners) if listeners)
     yield f"  http-request set-var(txn.scheme) str({'https' if port.tls else 'http'})"
-    yield f"  http-request set-header X-Forwarded-Port {number}"
+    yield f"  http-request set-header X-Forwarded-Port {port.public_number}"
     yield from (f"  {each}" for each in _trusted_proxy_lines(proxies) if proxies)
     yield _FORWARDED.strip("\n")
     yield f"  http-request set-var(txn.random) rand({ALL})"
     yield "  http-request set-var(txn.now) date(0,ms)"
     yield f"  use_backend handover_{number} if {{ var(txn.late) -m bool }}"
     yield "  default_backend not_found"
+    yield ANY_PATH_ACL
+
+
+def _misdirection_lines(port: Port, listeners: Sequence[str]) -> Iterator[str]:
+    """Yield the lines that answer 421 if SNI and host belong to different listeners.
+
+    At the shared address only HTTP/2 gets it, whose clients reuse a connection for other hosts and
+    know the status. Earlier releases served proxies there that send one SNI for all hosts.
+    """
+    for name, sample in (("by_sni", "ssl_fc_sni,lower"), ("by_host", "var(txn.host)")):
+        for at, host in enumerate(listeners):
+            digits = host.removeprefix("*").encode().hex().upper()  # no text of users in braces
+            test = f"{'end' if host.startswith('*') else 'str'} {digits}" if host else "found"
+            yield f"http-request set-var(txn.{name}) int({at}) if {{ {sample},hex -m {test} }}"
+    when = "{ var(txn.by_sni),xor(txn.by_host) -m int gt 0 }"
+    if not port.service_port:
+        when += " { fc_http_major ge 2 }"
+    yield f"http-request return status 421 if {when}"
+
+
+def _stream_frontend_lines(port: Port, setup: HaproxySettings) -> Iterator[str]:
+    """Yield the `frontend` of a TLS or TCP listener; it closes a connection that no rule takes."""
+    number = port.number
+    yield from (f"frontend port_{number}", "  mode tcp")
+    yield from _bind_lines(number, setup, f" ssl crt-list files/{number}.list" if port.tls else "")
+    if setup.access_log:
+        yield from ("  log fd@3 format raw local0 info", "  option tcplog", "  option dontlognull")
+    if port.tls:
+        yield "  tcp-request content set-var(txn.host) ssl_fc_sni,lower"
+    elif port.stream == "TLS":
+        yield "  tcp-request inspect-delay 10s"
+        yield "  tcp-request content reject unless { req.ssl_hello_type 1 }"
+        yield "  tcp-request content set-var(txn.host) req.ssl_sni,lower"
+    yield f"  tcp-request content set-var(txn.random) rand({ALL})"
+    yield "  acl any_path always_true"
 
 
 def _trusted_proxy_lines(proxies: Sequence[str]) -> Iterator[str]:

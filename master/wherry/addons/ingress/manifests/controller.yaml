@@ -7,17 +7,22 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "wherry:ingress"}
 rules:
-  - {apiGroups: [""], resources: [namespaces, secrets, services], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [configmaps, namespaces, secrets, services], verbs: [list, watch]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingressclasses, ingresses], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingresses/status], verbs: [patch]}
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, httproutes, referencegrants]
+    resources: [gatewayclasses, gateways, httproutes, grpcroutes, tlsroutes, tcproutes, referencegrants,
+                backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, httproutes/status]
+    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status,
+                tlsroutes/status, tcproutes/status, backendtlspolicies/status]
     verbs: [patch]
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways], verbs: [get]}
+  - {apiGroups: [networking.k8s.io], resources: [ingressclasses], verbs: [get]}
+  - {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies], verbs: [list, watch]}
   - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [list, watch]}
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
@@ -25,6 +30,10 @@ rules:
       - gatewayclasses.gateway.networking.k8s.io
       - gateways.gateway.networking.k8s.io
       - httproutes.gateway.networking.k8s.io
+      - grpcroutes.gateway.networking.k8s.io
+      - tlsroutes.gateway.networking.k8s.io
+      - tcproutes.gateway.networking.k8s.io
+      - backendtlspolicies.gateway.networking.k8s.io
       - referencegrants.gateway.networking.k8s.io
     verbs: [get, create, patch]
 ---
@@ -40,8 +49,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: "wherry:ingress", namespace: kube-system}
 rules:
-  - {apiGroups: [""], resources: [services], resourceNames: [wherry-ingress], verbs: [patch]}
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [wherry-ingress], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [services], verbs: [create, patch, delete]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [wherry-ingress-addresses], verbs: [create, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

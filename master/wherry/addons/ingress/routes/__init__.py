@@ -1,1 +1,1 @@
-"""The HTTPRoutes of the Gateway API as rules of the table: matches, filters and sessions."""
+"""The routes of Gateway API as rules of the table: matches, filters, sessions and policies."""

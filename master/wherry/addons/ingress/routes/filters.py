@@ -16,7 +16,7 @@ from wherry.addons.ingress.routing_table import (
     UrlRewrite,
     path_pattern,
 )
-from wherry.api.gateway import Filter, HeaderModifier, PathModifier, UrlModifier
+from wherry.api.gateway import Filter, HeaderModifier, PathModifier, UrlModifier, Value
 
 
 def apply_filters(
@@ -58,13 +58,20 @@ def _header_changes(given: HeaderModifier) -> list[HeaderChange]:
         *(
             HeaderChange("set", name(each.name), input_validation.validate_single_line(each.value))
             for each in given.set
+            if not _is_keep_alive(each)
         ),
         *(
             HeaderChange("add", name(each.name), input_validation.validate_single_line(each.value))
             for each in given.add
+            if not _is_keep_alive(each)
         ),
         *(HeaderChange("del", name(each)) for each in given.remove),
     ]
+
+
+def _is_keep_alive(header: Value) -> bool:
+    """Tell whether the header only asks for what HAProxy does anyway."""
+    return (header.name.lower(), header.value.lower()) == ("connection", "keep-alive")
 
 
 def _translate_rewrite(given: PathModifier | None, match: RequestMatch) -> UrlRewrite | None:
@@ -84,7 +91,7 @@ def _translate_rewrite(given: PathModifier | None, match: RequestMatch) -> UrlRe
 def _translate_redirect(given: UrlModifier, listener: Port) -> Redirect:
     """Translate a RequestRedirect; its port defaults to the scheme's, or else the listener's."""
     tls = given.scheme == "https" if given.scheme else listener.tls
-    port = given.port or (0 if given.scheme else listener.number)
+    port = given.port or (0 if given.scheme else listener.public_number)
     return Redirect(
         code=given.status_code,
         scheme="https" if tls else "http",

@@ -12,7 +12,7 @@ import orjson
 
 from wherry.api import Object, kinds
 from wherry.api.errors import InvalidQuantityError
-from wherry.api.gateway import HTTP_ROUTE
+from wherry.api.gateway import GRPC_ROUTE, HTTP_ROUTE, TLS_ROUTE
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.api.quantity import format_bytes, parse_quantity
@@ -34,6 +34,7 @@ MAX_BYTES: Final = "wherry.io/fence-max-bytes"
 _DEFAULT_BYTES: Final = 32 << 20
 _LEAST_BYTES: Final = 4 << 10
 """A smaller object counts as this large, which also bounds the number of objects."""
+_ROUTES: Final = (HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE)
 _MAX_PORTS: Final = 100
 _MAX_PORTS_OF_A_NAME: Final = 4
 """A named port in a NetworkPolicy becomes a rule for each container that has this name."""
@@ -120,7 +121,7 @@ def _fence_violations(attempt: AdmissionAttempt, view: AdmissionView) -> Iterato
         names = _port_names(new["spec"])
         if names.total() > _MAX_PORTS or max(names.values(), default=0) > _MAX_PORTS_OF_A_NAME:
             yield f"a pod may have {_MAX_PORTS} named ports, and {_MAX_PORTS_OF_A_NAME} of one name"
-    if kind == kinds.INGRESS or kind.qualified == HTTP_ROUTE.qualified:
+    if kind == kinds.INGRESS or any(kind.qualified == each.qualified for each in _ROUTES):
         yield from _foreign_host_refusals(attempt, view)
 
 
@@ -130,7 +131,7 @@ def _port_names(spec: Object) -> Counter[str]:
 
 
 def _foreign_host_refusals(attempt: AdmissionAttempt, view: AdmissionView) -> Iterator[str]:
-    """Yield why the hosts that the request adds to an Ingress or HTTPRoute are refused.
+    """Yield why the hosts that the request adds to an Ingress or route are refused.
 
     The ingress controller decides by the age of the objects. That alone would let an old Ingress
     take a host by an update.
@@ -142,8 +143,8 @@ def _foreign_host_refusals(attempt: AdmissionAttempt, view: AdmissionView) -> It
         yield "no host may be a wildcard, and each rule of an Ingress needs a host"
         return
     claims: dict[str, tuple[str, str]] = {}  # the oldest for each host: time and namespace
-    routes = view.catalogue.find_by_api_kind(HTTP_ROUTE.api_version, HTTP_ROUTE.kind)
-    for resource in filter(None, (BUILT_IN[kinds.INGRESS], routes)):
+    routes = (view.catalogue.find_by_api_kind(each.api_version, each.kind) for each in _ROUTES)
+    for resource in filter(None, (BUILT_IN[kinds.INGRESS], *routes)):
         for claim, hosts in view.list_parsed(resource, _host_claim):
             for host in hosts:
                 if not (host.startswith("*") and _is_fenced(view, claim[1])):
@@ -168,12 +169,12 @@ def _routed_and_tls_hosts(obj: Object) -> set[str]:
 
 def _routed_hosts(obj: Object) -> set[str]:
     spec = obj.get("spec", {})
-    rules = () if obj.get("kind") == HTTP_ROUTE.kind else spec.get("rules", ())
+    rules = () if any(obj.get("kind") == each.kind for each in _ROUTES) else spec.get("rules", ())
     return {*spec.get("hostnames", ()), *(rule.get("host", "") for rule in rules)}
 
 
 def _host_claim(obj: Object) -> tuple[tuple[str, str], set[str]]:
-    """Return the age and namespace of an Ingress or HTTPRoute, and the hosts that it routes."""
+    """Return the age and namespace of an Ingress or route, and the hosts that it routes."""
     meta = obj["metadata"]
     return (meta.get("creationTimestamp", ""), meta["namespace"]), _routed_hosts(obj)
 

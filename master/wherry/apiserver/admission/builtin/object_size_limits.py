@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from wherry.api import Object, kinds
-from wherry.api.gateway import HTTP_ROUTE
+from wherry.api.gateway import GRPC_ROUTE, HTTP_ROUTE
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation, AdmissionPlugin
 from wherry.apiserver.admission.object_reader import AdmissionView
@@ -72,6 +72,7 @@ _ROUTES: Final = {
     ("security.istio.io", "authorizationpolicies"),
     ("security.istio.io", "peerauthentications"),
     (HTTP_ROUTE.group, HTTP_ROUTE.plural),
+    (GRPC_ROUTE.group, GRPC_ROUTE.plural),
 }
 
 
