@@ -11,7 +11,6 @@ from importlib.resources import files
 from typing import Any, Final
 
 from wherry.api import Json
-from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GROUP
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.api.yaml_text import decode
@@ -40,13 +39,14 @@ async def definition_actions(env: Environment, kinds: Collection[Kind]) -> list[
     found: list[Action] = []
     for name in (kind.qualified for kind in kinds):
         desired = own_definitions()[name]
-        try:
-            actual = await env.fetch_object(CUSTOM_RESOURCE_DEFINITION, name, "")
-        except NotFoundError:
+        # A list, since the mesh's role has no `get`.
+        actual = await env.fetch_objects(
+            CUSTOM_RESOURCE_DEFINITION, "", fields=f"metadata.name={name}"
+        )
+        if not actual:
             found.append(Apply(CUSTOM_RESOURCE_DEFINITION, "", name, desired))
-            continue
-        if body := _next_patch(desired, actual):
-            revision = actual["metadata"]["resourceVersion"]
+        elif body := _next_patch(desired, actual[0]):
+            revision = actual[0]["metadata"]["resourceVersion"]
             found.append(Patch(CUSTOM_RESOURCE_DEFINITION, "", name, body, revision=revision))
     return found
 

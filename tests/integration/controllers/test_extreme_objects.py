@@ -10,6 +10,7 @@ from support.clusters.kit import named
 from support.extremes.run import Run
 from support.ports import claim_row
 from support.search import sized
+from wherry.control.gateway_definitions import own_definitions
 from wherry.machine.process_plan import PORTS
 from wherry.testing.client import Client
 
@@ -30,10 +31,8 @@ def test_extreme_objects_crash_no_process_and_spare_other_namespaces(tmp_path):
     ):
         settings = {"urls": mock.url, "for": "1s"}
         admin.apply(named("Secret", "wherry-alerts", stringData=settings), namespace="kube-system")
-        admin.wait("crd/httproutes.gateway.networking.k8s.io", "condition=Established", timeout=180)
-        admin.wait(
-            "crd/referencegrants.gateway.networking.k8s.io", "condition=Established", timeout=180
-        )
+        for name in own_definitions():
+            admin.wait(f"crd/{name}", "condition=Established", timeout=180)
         run = Run(admin, children(up.pid), mock, tmp_path, seed=1)
         try:
             report = run.run(sized(120, release=1200), per_round=60)

@@ -1,8 +1,10 @@
 """Hosts of a lab, with its registry and containerd, that run `wherry up` and `wherry join`."""
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from lablib import bringup, containerd, mounts, network, ranges, state, teardown
 from lablib.layout import Layout
@@ -40,7 +42,7 @@ def _layout(name: str, masters: int) -> Iterator[Layout]:
 
 
 @contextmanager
-def _machines(layout: Layout, count: int) -> Iterator[Machines]:
+def _machines(layout: Layout, count: int, python: Path | str) -> Iterator[Machines]:
     masters = [host.name for host in layout.of(Role.MASTER)][:count]
     hosts = {
         host.name: Host(
@@ -56,7 +58,16 @@ def _machines(layout: Layout, count: int) -> Iterator[Machines]:
     }
     made, first = Machines(layout.data, LabHosts(hosts)), masters[0]
     try:
-        made.up(first, "--role", "master", "--name", first, "--address", made.address(first))
+        made.up(
+            first,
+            "--role",
+            "master",
+            "--name",
+            first,
+            "--address",
+            made.address(first),
+            python=python,
+        )
         for name in masters[1:]:
             made.become_master(name, first)
         for host in layout.of(Role.NODE):
@@ -68,6 +79,7 @@ def _machines(layout: Layout, count: int) -> Iterator[Machines]:
                 f"--kubelet-arg=registry-config-path={containerd.certs(layout, host)}",
                 f"--overlay-arg=cni-conf-dir={containerd.cni_conf(layout, host)}",
                 f"--overlay-arg=cni-data-dir={containerd.cni_data(layout, host)}",
+                python=python,
             )
         until(lambda: not made.not_ready(first), "both nodes are Ready")
         yield made
@@ -78,10 +90,13 @@ def _machines(layout: Layout, count: int) -> Iterator[Machines]:
 
 
 @contextmanager
-def lab_hosts(name: str, masters: int) -> Iterator[Machines]:
-    """Yield a cluster of so many masters and two nodes with real containers."""
+def lab_hosts(name: str, masters: int, python: Path | str = sys.executable) -> Iterator[Machines]:
+    """Yield a cluster of so many masters and two nodes with real containers.
+
+    `python` runs the first master and the nodes.
+    """
     odd = masters | 1  # a lab has no other size; the last host may stay empty
-    with _layout(name, odd) as layout, _machines(layout, masters) as made:
+    with _layout(name, odd) as layout, _machines(layout, masters, python) as made:
         yield made
 
 

@@ -105,6 +105,20 @@
       - matches: [{path: {type: RegularExpression, value: /a}, headers: [{name: a, value: a}]}]
         backendRefs: [{name: seed, port: 80, weight: 1}]
 - {kind: HTTPRoute, spec: {<<: *route, hostnames: [], parentRefs: [{group: "", kind: Service, name: seed}]}}
+- kind: Gateway
+  spec:
+    gatewayClassName: wherry
+    addresses: [{type: IPAddress, value: 192.0.2.9}]
+    infrastructure: {labels: {a: a}, annotations: {a: a}}
+    listeners: [{name: a, port: 443, protocol: TLS, hostname: a.test, tls: {mode: Passthrough}}, {name: b, port: 22, protocol: TCP}]
+- kind: GRPCRoute
+  spec: {<<: *route, rules: [{matches: [{method: {type: Exact, service: a, method: a}}], backendRefs: &backends [{name: seed, port: 80, weight: 1}]}]}
+- {kind: TLSRoute, spec: {<<: *route, rules: [{backendRefs: *backends}]}}
+- {kind: TCPRoute, spec: {parentRefs: [{name: seed}], rules: [{backendRefs: *backends}]}}
+- kind: BackendTLSPolicy
+  spec:
+    targetRefs: [{group: "", kind: Service, name: seed, sectionName: a}]
+    validation: {hostname: a.test, caCertificateRefs: [{group: "", kind: ConfigMap, name: seed}], subjectAltNames: [{type: Hostname, hostname: a.test}]}
 - {kind: ReferenceGrant, spec: {from: [{group: "", kind: A, namespace: a}], to: [{group: "", kind: Service}]}}
 - kind: VirtualService
   spec:

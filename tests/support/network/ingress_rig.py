@@ -24,14 +24,24 @@ from wherry.addons.ingress.haproxy.archive import generate_default_certificate
 from wherry.addons.ingress.haproxy.in_pod_runner import LocalHaproxy
 from wherry.addons.ingress.haproxy.render import HaproxySettings
 from wherry.api import kinds
-from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE, REFERENCE_GRANT
+from wherry.api.gateway import (
+    BACKEND_TLS_POLICY,
+    GATEWAY,
+    GATEWAY_CLASS,
+    GRPC_ROUTE,
+    HTTP_ROUTE,
+    REFERENCE_GRANT,
+    TCP_ROUTE,
+    TLS_ROUTE,
+)
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.certificates import identity
 
 CLOCK: Final = SystemClock()
 DEADLINE_S: Final = 120
-_CUSTOM: Final = (GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, REFERENCE_GRANT)
+_OPTIONAL: Final = (GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE, BACKEND_TLS_POLICY, views.SECURITY_POLICY)
+_CUSTOM: Final = (GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, REFERENCE_GRANT, *_OPTIONAL)
 KINDS: Final = {kind.kind: kind for kind in (*kinds.KINDS, *_CUSTOM)}
 Seen = dict[str, str]
 """Of one request: `status`, the answer's headers, the `certificate`; and the backend it went `to`,
@@ -145,19 +155,29 @@ class Rig:
             o for o in self.api.objects(KINDS[kind], namespace) if o["metadata"]["name"] == name
         )
 
+    async def gateway(
+        self, name: str, *listeners: Any, address: str = "shared", **spec: Any
+    ) -> None:
+        """Put a Gateway; a listener without a name gets its index as one."""
+        named = [{"name": str(at)} | each for at, each in enumerate(listeners)]
+        spec |= {"gatewayClassName": "wherry", "listeners": named}
+        await self.put(
+            "Gateway", name, metadata={"annotations": {"wherry.io/address": address}}, spec=spec
+        )
+
     async def secret(self, key: str, data: Mapping[str, bytes]) -> None:
         await self.put(
             "Secret", key, data={k: base64.b64encode(v).decode() for k, v in data.items()}
         )
 
     async def backend(
-        self, key: str, service: str = "", *, tls: bool = False, **conditions: bool
+        self, key: str, service: str = "", *, tls: bool | bytes = False, **conditions: bool
     ) -> None:
-        """Start a server, as an endpoint of the Service of its name or of `service`."""
+        """Start a server, as an endpoint of the Service of its name or of `service`; `tls` may be PEM."""
         context = None
         if tls:
             context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self.directory / "pem"
-            pem.write_text(self.setup.default_pem)
+            pem.write_bytes(self.setup.default_pem.encode() if tls is True else tls)
             context.load_cert_chain(pem)
         server = await asyncio.start_server(
             partial(echo, key), "127.0.0.1", 0, ssl=context, limit=1 << 20
@@ -231,6 +251,12 @@ async def ingress_rig(*addresses: str) -> AsyncIterator[Rig]:
             "IngressClass", "wherry", metadata=default, spec={"controller": views.CONTROLLER}
         )
         await rig.put("GatewayClass", "wherry", spec={"controllerName": views.CONTROLLER})
+        for kind in _OPTIONAL:
+            await rig.put(
+                "CustomResourceDefinition",
+                kind.qualified,
+                spec={"versions": [{"name": kind.version, "served": True}]},
+            )
         for name in "abc":
             await rig.backend(name)
         yield rig

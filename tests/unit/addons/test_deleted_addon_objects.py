@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 
 from support.apiserver.mesh_identity import running
-from support.apiserver.registry_world import World, in_world
+from support.apiserver.registry_world import ADMIN, World, in_world
 from support.waiting import eventually
 from wherry.addons.acme.controller import Controller as AcmeController
 from wherry.addons.ingress.controller import Controller, DeliveryResult
@@ -17,6 +17,7 @@ from wherry.api.errors import NotFoundError
 from wherry.api.gateway import GATEWAY_CLASS
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, INGRESS_CLASS, Kind
 from wherry.api.objects.acme import CLUSTER_ISSUER
+from wherry.apiserver.registry.local_api import LocalApi
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.machine.addons import find_addons, write_manifests
@@ -58,7 +59,10 @@ def test_the_gateway_class_returns_with_its_definition(tmp_path: Path) -> None:
         (tmp_path / "own.json").write_bytes(orjson.dumps(own))
         manager = await enable(w, tmp_path, "ingress")
         async with running(
-            manager.run(), Controller(w.api, deliver, clock=w.clock, rng=Random(1)).run()
+            manager.run(),
+            Controller(
+                LocalApi(w.registry, ADMIN, "ingress"), deliver, clock=w.clock, rng=Random(1)
+            ).run(),
         ):
             first = await next_uid(w, GATEWAY_CLASS, "wherry")
             await w.api.delete(kinds.CONFIG_MAP, "own", "default")

@@ -8,7 +8,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
-from wherry.api.gateway import HTTP_ROUTE
+from wherry.api.gateway import GRPC_ROUTE, HTTP_ROUTE, TLS_ROUTE
 from wherry.api.objects import fence
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.registry.config import RegistryConfig
@@ -225,22 +225,23 @@ def test_a_wrong_quota_configuration_stops_the_start():
         in_world(prepare, config=limited(resource="pods", matchScopes=[{"scopeName": "Prio"}]))
 
 
-def test_fenced_http_route_cannot_claim_a_domain_or_another_namespaces_host():
+@pytest.mark.parametrize("kind", [HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE], ids=lambda kind: kind.kind)
+def test_fenced_route_cannot_claim_a_domain_or_another_namespaces_host(kind):
     async def route(w: World, name, host):
-        body = {"apiVersion": HTTP_ROUTE.api_version, "kind": HTTP_ROUTE.kind}
+        body = {"apiVersion": kind.api_version, "kind": kind.kind}
         body |= {"metadata": {"name": name}, "spec": {"hostnames": [host], "rules": [{}]}}
-        await w.api.create(HTTP_ROUTE, orjson.dumps(body), "eve")
+        await w.api.create(kind, orjson.dumps(body), "eve")
 
     async def story(w: World) -> None:
         schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
-        version = {"name": HTTP_ROUTE.version, "served": True, "storage": True}
+        version = {"name": kind.version, "served": True, "storage": True}
         spec = {
-            "group": HTTP_ROUTE.group,
+            "group": kind.group,
             "scope": "Namespaced",
-            "names": {"plural": HTTP_ROUTE.plural, "kind": HTTP_ROUTE.kind},
+            "names": {"plural": kind.plural, "kind": kind.kind},
             "versions": [version | {"schema": {"openAPIV3Schema": schema}}],
         }
-        meta = {"name": HTTP_ROUTE.qualified}
+        meta = {"name": kind.qualified}
         meta["annotations"] = {"api-approved.kubernetes.io": "unapproved"}
         await w.create(kinds.CUSTOM_RESOURCE_DEFINITION, metadata=meta, spec=spec)
         await w.create(kinds.NAMESPACE, name="eve")

@@ -157,6 +157,17 @@ def test_long_plan_lists_are_truncated_except_for_restored_access():
     assert (text.count("pods/"), "20 more" in text, text.count("roles/")) == (10, True, 30)
 
 
+def test_rollback_plan_says_that_gateways_lose_their_own_addresses():
+    present = ClusterState(
+        store=store_of({"configmaps/kube-system/wherry-ingress-addresses": stored()})
+    )
+    for version, lines in (("0.4.0", ["protection ends: own addresses"]), ("0.5.0", [])):
+        assert (
+            lines_of(plan_step_back(present, replace(present, release=InstalledRelease(version))))
+            == lines
+        )
+
+
 def test_rollback_plan_lists_lost_fences_and_rejects_unknown_settings():
     present = ClusterState(store=store_of(FENCED | user("bob")), flags={"enable": ["acme", "helm"]})
     plans = [

@@ -176,7 +176,7 @@ def _close_hosts_of_oversized(ingresses: Sequence[TranslatedIngress]) -> None:
     These rules need a bound too. Beyond it, only the hosts that the namespace serves are closed.
     """
     served = {rule.match.host for each in ingresses for rule in each.rules}
-    closed: set[tuple[str | int, ...]] = set()
+    closed: set[tuple[object, ...]] = set()
     for each in ingresses:
         for host in each.hosts_to_close:
             place = (host, *each.ports.values())

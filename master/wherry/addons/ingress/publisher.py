@@ -133,9 +133,8 @@ async def _is_owner_cached(deletion: Delete, env: Environment) -> bool:
 async def _install_definitions(env: Environment) -> Result:
     """Add no further kinds to upstream's definitions: its admission policy would refuse them."""
     actions = await definition_actions(env, _BASIC_KINDS)
-    if not actions:
-        found = await env.fetch(CUSTOM_RESOURCE_DEFINITION, gateway.GATEWAY.qualified)
-        has_upstreams = found is not None and BUNDLE_VERSION in found.metadata.annotations
-        further = await definition_actions(env, _FURTHER_KINDS)
-        actions = [each for each in further if not (has_upstreams and isinstance(each, Apply))]
-    return Result(actions, again_s=0.05 if actions else None, independent=True)
+    found = await env.fetch(CUSTOM_RESOURCE_DEFINITION, gateway.GATEWAY.qualified)
+    has_upstreams = found is not None and BUNDLE_VERSION in found.metadata.annotations
+    further = await definition_actions(env, _FURTHER_KINDS)
+    actions += (each for each in further if not (has_upstreams and isinstance(each, Apply)))
+    return Result(actions, again_s=0.2 if actions else None, independent=True)

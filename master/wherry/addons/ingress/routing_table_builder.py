@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from wherry.addons.ingress import host_ownership, input_validation
 from wherry.addons.ingress.challenge import challenge_rules
@@ -46,7 +46,7 @@ class RoutingPlan:
     gateways: Sequence[GatewayState]
     routes: Sequence[RouteState]
     ingress_classes: Mapping[str, ClassState]
-    addresses: OwnAddresses
+    addresses: OwnAddresses = field(compare=False)
     policies: Sequence[PolicyState]
 
 

@@ -23,6 +23,11 @@ from wherry.explain.packet import network_policy
 from wherry.explain.packet.connection_ends import ConnectionEnd, address_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import HTTP_ROUTE, find_references
+from wherry.explain.traffic.gateway_address import (
+    explain_by_parents,
+    explain_class_address,
+    explain_gateway_address,
+)
 from wherry.explain.traffic.ingress_controller_warnings import (
     AUTH_SECRET,
     OLD_CLASS,
@@ -72,6 +77,8 @@ _UNSHARE: Final = (
     "wherry.io/fenced=true"
 )
 _ROUTE_REMEDIES: Final = {
+    "Closed": "correct or remove what the message names; until then the route answers 503",
+    "InvalidBackendTLS": "correct that BackendTLSPolicy, or the object that it names",
     "NotAllowedByListeners": "allow this namespace in allowedRoutes of the Gateway's listener",
     "NoMatchingListenerHostname": "set spec.hostnames to a name that a listener of the Gateway has",
     "NoMatchingParent": "correct sectionName or port in parentRefs",
@@ -149,6 +156,9 @@ def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader
             return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
     if unserved := explain_unserved(told, reader):
         return unserved
+    by_class = explain_class_address(told, ingress, reader)
+    if by_class and by_class.state == BROKEN:
+        return by_class
     for message in (text for word, text in warnings if word == "SharedHost"):
         cause = f"shares its host: {message}"
         return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
@@ -166,7 +176,7 @@ def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader
         if event.reason == "SharedHost":
             return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
         return replace(told, state=HINT, reason="ConditionFailed", cause=cause)
-    return told
+    return by_class or told
 
 
 def _is_event_only_warning(event: Event, ingress: Json, reader: CachedReader) -> bool:
@@ -308,16 +318,24 @@ def explain_route(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
                 cause=cause,
                 helps=helps,
             )
+    if by_address := explain_gateway_address(told, obj.status):
+        return by_address
     if told.state == HINT and parts:  # an Event is older than the conditions
         told = replace(told, state=FINE, reason="Ready", cause="is accepted")
     if told.state != FINE or obj.conditions:
         return told
+    own = [
+        p for p in _get_dict_list(obj.status, "parents") if p.get("controllerName") == CONTROLLER
+    ]
+    by_parents = explain_by_parents(told, own, reader)
+    if by_parents and by_parents.state != HINT:
+        return by_parents
     if parts and kind == HTTP_ROUTE and (rival := find_overriding_route(obj.metadata, reader)):
         cause = f"is accepted, but loses requests: {rival[0]!r} is served by {rival[1]}"
         helps = "change spec.hostnames or the rule's matches, or delete one of the two"
         return replace(told, state=BROKEN, reason="Conflict", cause=cause, helps=helps)
     if parts:
-        return replace(
+        return by_parents or replace(
             told, reason="Ready", cause=f"is accepted {', '.join(where for where, _ in parts)}"
         )
     helps = "check that the controller of the Gateway's class is running"

@@ -11,13 +11,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from wherry.addons.ingress import views
-from wherry.addons.ingress.cluster_view import IngressClusterView, ResolvedBackend
+from wherry.addons.ingress.cluster_view import NAMESPACE, IngressClusterView, ResolvedBackend
 from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.gateways import sharing
+from wherry.addons.ingress.gateways.ingress_classes import (
+    ClassState,
+    place_classes,
+    sharing_classes,
+)
+from wherry.addons.ingress.gateways.own_address import OwnAddresses
 from wherry.addons.ingress.routing_table import Rule
 from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.objects import ObjectMeta, Service, View
 from wherry.api.objects.fence import patterns_of
+from wherry.api.own_addresses import RECORD_NAME
 from wherry.explain.reader import CachedReader
 
 if TYPE_CHECKING:
@@ -113,8 +121,12 @@ def _build_ingress_cluster(reader: CachedReader, **objects: Any) -> IngressClust
     nothing: dict[str, Any] = {
         name: {} for name in ("gateway_classes", "gateways", "routes", "grants")
     }
+    record = reader.get_if_permitted(
+        kinds.CONFIG_MAP, views.IngressConfigMap, RECORD_NAME, NAMESPACE
+    )
     return _UserVisibleCluster(
         settings=views.IngressConfigMap(),
+        address_record=record or views.IngressConfigMap(),
         secrets=_LazySecrets(kinds.SECRET, views.Secret, reader),
         services=_LazyObjectMap(kinds.SERVICE, Service, reader),
         namespaces=_LazyNamespaces(kinds.NAMESPACE, gateway.Object, reader),
@@ -197,6 +209,24 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
     translated = reader.memoize(("ingress table", namespace, keys), compute_warnings)
     found = translated.get(f"{namespace}/{meta['name']}")
     return None if found is None else list(dict.fromkeys(found))
+
+
+def class_placement(
+    name: str, namespace: str, reader: CachedReader
+) -> tuple[ClassState | None, str]:
+    """Return Wherry's IngressClass `name`, and what it exposes by sharing its address, or ""."""
+
+    def place_all() -> tuple[dict[str, ClassState], str]:
+        cluster = _build_ingress_cluster(reader, ingress_classes={}, ingresses={})
+        classes = place_classes(_ingress_classes(reader), OwnAddresses(cluster))
+        ingresses = _list_by_key(kinds.INGRESS, views.Ingress, namespace, reader).values()
+        return classes, sharing.describe_exposure(
+            kinds.INGRESS_CLASS, sharing_classes(classes, ingresses)
+        )
+
+    classes, exposure = reader.memoize(("ingress classes", namespace), place_all)
+    state = classes.get(name)
+    return state, exposure if state and not state.address else ""
 
 
 def find_overriding_route(route: ObjectMeta, reader: CachedReader) -> tuple[str, str] | None:

@@ -14,6 +14,7 @@ from enum import Enum, auto
 from typing import Final
 
 from wherry.api.objects import fence
+from wherry.api.own_addresses import RECORD_KEY
 from wherry.machine.datastore.flags import ENDPOINT
 from wherry.machine.settings.flag_merging import as_list, is_same_list
 from wherry.machine.shared.encryption_key_mismatch import keys_for
@@ -77,6 +78,7 @@ class PlanTopic(Enum):
     ENCRYPTION = auto()
     ENCRYPTION_KEY = auto()
     FENCE = auto()
+    OWN_ADDRESSES = auto()
     POD_SECURITY = auto()
     VOLUME = auto()
     KEPT_VOLUME = auto()
@@ -307,6 +309,11 @@ def _find_missing_features(present: ClusterState, result: ClusterState) -> Itera
         yield from _consequences_for(PlanEffect.PROTECTION_ENDS, PlanTopic.KEPT_VOLUME, kept)
     if present.retired and stateful_features.RETIRED_CREDENTIALS.is_missing_in(release):
         yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.RETIRED_CREDENTIALS)
+    has_own_addresses = (
+        result.store and f"/registry/configmaps/{RECORD_KEY}" in result.store.objects
+    )
+    if has_own_addresses and stateful_features.OWN_ADDRESSES.is_missing_in(release):
+        yield Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.OWN_ADDRESSES)
     if result.store and stateful_features.FENCES.is_missing_in(release):
         namespaces = result.store.objects_with_prefix(NAMESPACES)
         if fenced := [name for name, each in namespaces.items() if fence.is_fenced(each.labels)]:

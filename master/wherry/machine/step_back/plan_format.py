@@ -57,6 +57,9 @@ _EXPLANATIONS: Final = {
     (PlanEffect.PROTECTION_ENDS, PlanTopic.KEPT_VOLUME): (
         "that release neither restores nor erases it, even if the disk fills"
     ),
+    (PlanEffect.PROTECTION_ENDS, PlanTopic.OWN_ADDRESSES): (
+        "that release has one address for all Gateways and IngressClasses, so delete private ones first"
+    ),
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
 _NEWER: Final = " (the one created since)"

@@ -68,7 +68,10 @@ TOKEN_SETTINGS: Final = StatefulFeature("0.4.1", RestoreEffect.REVERTS)
 KEPT_VOLUMES: Final = StatefulFeature(
     "0.4.1", RestoreEffect.REVERTS, settings="keep-deleted-volumes"
 )
+OWN_ADDRESSES: Final = StatefulFeature("0.4.1", RestoreEffect.REVERTS)
+"""Of Gateways and IngressClasses."""
 FEATURES: Final = (
+    OWN_ADDRESSES,
     KEPT_VOLUMES,
     ETCD,
     FENCES,

@@ -16,7 +16,25 @@ HOST = "grpc.test"
 OPTIONS = [("grpc.enable_http_proxy", 0), ("grpc.ssl_target_name_override", HOST)]
 
 
-@pytest.mark.parametrize(("client_tls", "backend"), [(True, "GRPC"), (False, "GRPCS")])
+async def put_grpc_route(rig) -> None:
+    """Every rule without a backend must miss the calls, or lose to one with a backend."""
+    regex = {"type": "RegularExpression", "service": "^E$", "method": "U.|Both"}
+    winners = [{"service": "E", "method": "One"}, regex, {"method": "Down"}, {"method": "Refuse"}]
+    losers = [{}, {"method": "One"}, {"service": "F"}, {"service": "E", "method": "Dow"}]
+    rules = [
+        {"matches": [{"method": each} for each in losers]},
+        {
+            "matches": [{"method": each} for each in winners],
+            "backendRefs": [{"name": "a", "port": 80}],
+        },
+    ]
+    await rig.gateway("g", {"port": 80, "protocol": "HTTP"})
+    await rig.put("GRPCRoute", "a", spec={"parentRefs": [{"name": "g"}], "rules": rules})
+
+
+@pytest.mark.parametrize(
+    ("client_tls", "backend"), [(True, "GRPC"), (False, "GRPCS"), (False, "GRPCRoute")]
+)
 def test_unary_and_streaming_grpc_calls_pass_through_haproxy(client_tls: bool, backend: str):
     ca = create_ca("test", now_s=CLOCK.now())
     pair = issue(ca, Subject(HOST, hosts=(HOST,), server=True), now_s=CLOCK.now())
@@ -39,7 +57,10 @@ def test_unary_and_streaming_grpc_calls_pass_through_haproxy(client_tls: bool, b
                 "tls": [{"hosts": [HOST], "secretName": "tls"}],
             }
             meta = {"annotations": {f"{PREFIX}backend-protocol": backend}}
-            await rig.put("Ingress", "a", metadata=meta, spec=spec)
+            if backend == "GRPCRoute":
+                await put_grpc_route(rig)
+            else:
+                await rig.put("Ingress", "a", metadata=meta, spec=spec)
             async with rig.running():
                 await asyncio.to_thread(check, rig.ports)
 

@@ -9,12 +9,17 @@ from random import Random
 
 import pytest
 
-from support.network.ingress_rig import ingress_rig
+from support.apiserver.mesh_identity import running
+from support.network.ingress_rig import CLOCK, ingress_rig
 from support.search import sized
 from wherry.addons.ingress import path_regex
+from wherry.addons.ingress.controller import Controller, DeliveryResult
 from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.haproxy.archive import pack_config_archive
 from wherry.addons.ingress.haproxy.escaping import bounded_regex
 from wherry.addons.ingress.routing_table import RequestMatch, path_pattern
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.subject import Subject
 
 pytestmark = pytest.mark.needs("haproxy")
 PIECES = (
@@ -146,3 +151,96 @@ def test_haproxy_keywords_are_plain_text_as_user_names_headers_and_annotations()
                         assert (await rig.ask(f"h{number}/", headers=headers))["status"] == status
 
     asyncio.run(main())
+
+
+async def put_odd_gateway(rig, rng: Random, name: str) -> None:
+    """Put a Gateway with a route of each kind and both policies; a few of their fields are odd."""
+
+    def odd(*usual: str) -> str:
+        text = rng.choice(usual)
+        return text if rng.random() < 0.93 else rng.choice([text, ""]) + rng.choice(ODD + KEYWORDS)
+
+    names = tuple(odd("a", "*.b").encode("ascii", "replace").decode() + ".test" for _ in range(3))
+    pair = issue(create_ca("ca", now_s=CLOCK.now()), Subject("x", hosts=names), now_s=CLOCK.now())
+    await rig.secret(name, {"tls.crt": pair.certificate, "tls.key": pair.key})
+    await rig.put("ConfigMap", name, data={"ca.crt": odd(pair.certificate.decode())})
+    await rig.backend(name)
+    tls = {
+        "mode": odd("Terminate", "Passthrough"),
+        "certificateRefs": [{"name": name}, {"name": "h0"}],
+    }
+    await rig.gateway(
+        name,
+        {"port": rng.choice([1, 80, 443, 10254, 65535]), "protocol": odd("TCP")},
+        {"port": 8443, "protocol": "TLS", "hostname": odd("", "*.test"), "tls": tls},
+        *(
+            {"port": 443, "protocol": "HTTPS", "hostname": odd(h), "tls": tls}
+            for h in ("", "*.test")
+        ),
+        address=odd("own", "own", "shared"),
+        addresses=[{"type": odd("IPAddress"), "value": odd("192.0.2.7", "fd00::7")}],
+        infrastructure={"labels": {odd("a"): odd("b")}, "annotations": {odd("a"): odd("b")}},
+    )
+    for kind in ("HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute"):
+        rule = {
+            "backendRefs": [{"name": name, "port": 80, "weight": rng.choice([0, 1, 10**6])}] * 2
+        }
+        asked = {"allowlist-source-range": odd("::1"), "denylist-source-range": odd("10.0.0.0/8")}
+        if kind == "GRPCRoute":
+            method = {
+                "type": odd("Exact", "RegularExpression"),
+                "service": odd("", "a.B"),
+                "method": odd("", "C"),
+            }
+            rule["matches"] = [
+                {"method": method, "headers": [{"name": odd("a"), "value": odd("b")}]}
+            ]
+        if kind in ("HTTPRoute", "GRPCRoute"):
+            asked |= {
+                key: odd(ANNOTATIONS[key]) for key in ("auth-url", "auth-signin", "limit-rpm")
+            }
+        hosts = [] if kind == "TCPRoute" else [odd("a.test", "*.test")]
+        spec = {"parentRefs": [{"name": name}], "hostnames": hosts, "rules": [rule]}
+        meta = {"annotations": {PREFIX + key: value for key, value in asked.items()}}
+        await rig.put(kind, name, metadata=meta, spec=spec)
+    validation = {
+        "hostname": (host := odd("a.test", "if", "-m")),
+        "caCertificateRefs": [{"kind": odd("ConfigMap"), "name": odd(name)}],
+        "wellKnownCACertificates": odd(""),
+        "subjectAltNames": [{"type": odd("Hostname"), "hostname": odd(host)}],
+    }
+    targets = [{"kind": odd("Service"), "name": name, "sectionName": odd("", "web")}]
+    await rig.put("BackendTLSPolicy", name, spec={"targetRefs": targets, "validation": validation})
+    selector = {
+        "kind": "TCPRoute",
+        "matchExpressions": [{"key": odd("a"), "operator": odd("Exists")}],
+    }
+    await rig.put("SecurityPolicy", name, spec={"targetSelectors": [selector]})
+
+
+def test_haproxy_accepts_odd_text_in_every_field_of_gateways_routes_and_policies(tmp_path):
+    async def main() -> bytes:
+        tables = asyncio.Queue()
+
+        async def deliver(table, _):
+            tables.put_nowait(table)
+            return DeliveryResult({})
+
+        async with ingress_rig() as rig:
+            for number in range(60):
+                await put_odd_gateway(rig, rng, f"h{number}")
+            async with running(Controller(rig.api, deliver, clock=CLOCK, rng=Random(1)).run()):
+                return pack_config_archive(
+                    await asyncio.wait_for(tables.get(), 120), rig.setup
+                ).data
+
+    rng = Random(1)
+    (tmp_path / "files").mkdir()
+    for _ in range(sized(1, release=15)):
+        subprocess.run(["tar", "-xzC", tmp_path / "files"], input=asyncio.run(main()), check=True)
+        config = (tmp_path / "files/haproxy.cfg").read_text()
+        assert all(
+            each in config
+            for each in ("verify required", "req.ssl_sni", "status 421", "GRPCRoute", "TCPRoute")
+        )
+        subprocess.run(["haproxy", "-c", "-f", "files/haproxy.cfg"], cwd=tmp_path, check=True)

@@ -95,23 +95,30 @@ async def add_surroundings(rig: Rig) -> None:
     )
 
 
+def annotated(case: dict) -> dict:
+    given = case.get("with", {})
+    return {"annotations": {key if "/" in key else PREFIX + key: given[key] for key in given}}
+
+
 async def start(stack: AsyncExitStack) -> Rig:
     rig = await stack.enter_async_context(ingress_rig())
     await add_secrets(rig)
     await add_surroundings(rig)
     for name, case in INGRESSES.items():
-        meta = {
-            "annotations": {
-                PREFIX * ("/" not in key) + key: text for key, text in case.get("with", {}).items()
-            }
-        }
         rules = [ingress_rule(name, each) for each in case["paths"]]
-        await rig.put("Ingress", name, metadata=meta, spec={"rules": rules, **case.get("spec", {})})
+        await rig.put(
+            "Ingress", name, metadata=annotated(case), spec={"rules": rules, **case.get("spec", {})}
+        )
     for name, case in GATEWAYS.items():
-        await rig.put("Gateway", name, spec={"gatewayClassName": "wherry"} | case)
+        await rig.put(
+            "Gateway",
+            name,
+            metadata={"annotations": {"wherry.io/address": "shared"}},
+            spec={"gatewayClassName": "wherry"} | case,
+        )
     for key, case in ROUTES.items():
         usual = {"parentRefs": [{"name": "web"}], "hostnames": [key.split("/")[-1]]}
-        await rig.put("HTTPRoute", key, spec=usual | case)
+        await rig.put("HTTPRoute", key, metadata=annotated(case), spec=usual | case)
     await stack.enter_async_context(rig.running())
     await eventually(lambda: all("status" in rig.get("HTTPRoute", key) for key in ROUTES))
     return rig
@@ -151,14 +158,18 @@ def problems(status: dict) -> set[str]:
     return {
         each["type"] if each["type"] == "PartiallyInvalid" else each["reason"]
         for each in status["conditions"]
-        if each["reason"] not in (each["type"], "Invalid")
+        if each["reason"] not in (each["type"], "Invalid", "Shared")
     }
 
 
 @pytest.mark.parametrize("name", INGRESSES)
 def test_ingress_cases_route_requests_and_report_status_and_events(run, rig, name):
     run(check_requests(rig, name, INGRESSES[name]))
-    about = (e for e in rig.api.objects(kinds.EVENT) if e["involvedObject"]["name"] == name)
+    about = (
+        e
+        for e in rig.api.objects(kinds.EVENT)
+        if e["involvedObject"].items() >= {"kind": "Ingress", "name": name}.items()
+    )
     events = {each["reason"]: each["message"] for each in about}
     wanted = INGRESSES[name].get("events", {})
     assert events.keys() == wanted.keys(), events
@@ -183,7 +194,7 @@ def test_gateway_cases_report_conditions_and_addresses(rig, name):
     }
     assert problems(status) | of_listeners == set(GATEWAYS[name].get("reasons", ()))
     serves = name != "own-address"
-    assert {each["status"] for each in status["conditions"]} == {str(serves)}
+    assert {each["status"] for each in status["conditions"][:2]} == {str(serves)}
     assert [each["value"] for each in status["addresses"]] == ["192.0.2.1"] * serves
 
 

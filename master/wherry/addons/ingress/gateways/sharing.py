@@ -21,7 +21,8 @@ HOW_TO_PART: Final = (
     f"is intended, annotate each with {ANNOTATION}={SHARED}"
 )
 HOW_TO_GET_ONE: Final = (
-    "add a free address to the pool, the key addresses of ConfigMap kube-system/wherry-load-balancer; "
+    "add a free address to the pool, the key addresses of ConfigMap kube-system/wherry-load-balancer "
+    "(with a first pool, defaultClass=wherry.io/nodes keeps other Services at their addresses); "
     f"or annotate it with {ANNOTATION}={SHARED}, which serves its routes at the shared address"
 )
 

@@ -17,17 +17,17 @@ gateways:
   partly:
     listeners:
       - *http
-      - {name: tcp, port: 9000, protocol: TCP}
+      - {name: udp, port: 9000, protocol: UDP}
       - {name: clash, port: 443, protocol: HTTP}
       - {name: busy, port: 10254, protocol: HTTP}
       - {name: taken, port: 6443, protocol: HTTP}
-      - {name: kinds, port: 80, protocol: HTTP, hostname: k, allowedRoutes: {kinds: [{kind: GRPCRoute}]}}
+      - {name: kinds, port: 80, protocol: HTTP, hostname: k, allowedRoutes: {kinds: [{kind: TCPRoute}]}}
       - {name: bad, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: garbage}]}}
       - {name: far, port: 443, protocol: HTTPS, hostname: f, tls: {certificateRefs: [{namespace: far, name: d}]}}
-    reasons: [ListenersNotValid, tcp UnsupportedProtocol, clash ProtocolConflict, busy PortUnavailable,
+    reasons: [ListenersNotValid, udp UnsupportedProtocol, clash ProtocolConflict, busy PortUnavailable,
               taken PortUnavailable, kinds InvalidRouteKinds, bad InvalidCertificateRef, far RefNotPermitted]
   own-address:
-    addresses: [{value: 192.0.2.7}]
+    addresses: [{type: Hostname, value: door.example}]
     listeners: [*http]
     reasons: [UnsupportedAddress, http UnsupportedAddress]
 
@@ -62,7 +62,7 @@ routes:
         backendRefs:
           - name: a
             port: 80
-            filters: [{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: x, value: z}]}}]
+            filters: [{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: x, value: z}, {name: Connection, value: keep-alive}]}}]
     ask: {/ s=1 a=1 r=1: {">s": if, ">a": "1,50%", ">r": null, x: z}}
   rewrites:
     rules:
@@ -110,7 +110,7 @@ routes:
     ask: {"https://x:8443/": {to: c, certificate: one}, "https://two:8443/": {to: c, certificate: two}}
   too-large:
     hostnames: [h0, h1, h2, h3, h4, h5, h6, h7]
-    rules:
+    rules: &many
       - matches: [&m {path: {value: /}}, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m]
         backendRefs: [&r {name: a, port: 80}, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r]
     ask: {h0/: 404}
@@ -126,3 +126,24 @@ routes:
   granted: {rules: [{backendRefs: [{namespace: far, name: d, port: 80}]}], ask: {/: far/d}}
   not-granted: {rules: [{backendRefs: [{namespace: far, name: e, port: 80}]}], ask: {/: 500}, reasons: [RefNotPermitted]}
   bucket: {rules: [{backendRefs: [{group: example.org, kind: Bucket, name: a}]}], ask: {/: 500}, reasons: [InvalidKind]}
+
+  guarded:
+    with: {auth-type: basic, auth-secret: users}
+    rules: [*a]
+    ask: {/: 401, "/ authorization='Basic c2FtOnNlY3JldA=='": a}
+  sso: {with: {auth-url: "http://b/verify"}, rules: [*a], ask: {/: 401, / cookie=200: a}}
+  lan-only: {with: {allowlist-source-range: 192.0.2.0/24}, rules: [*a], ask: {/: 403}}
+  lan-open: {with: {allowlist-source-range: 127.0.0.1, proxy-body-size: 1m}, rules: [*a], ask: {/: a}}
+  no-users: {with: {auth-type: basic, auth-secret: nope}, rules: [*a], ask: {/: 503}, reasons: [Closed]}
+  chained: {with: {traefik.ingress.kubernetes.io/router.middlewares: x}, rules: [*a], ask: {/: 503}, reasons: [Closed]}
+  public: {hostnames: [public, g0], rules: [*a], ask: {/: a, /admin/x: 503, g0/: 503}}
+  guarded-bad-regex:
+    with: {allowlist-source-range: 192.0.2.0/24}
+    hostnames: [public]
+    rules: [{matches: [{path: {type: RegularExpression, value: /admin/(}}], <<: *a}]
+    reasons: [UnsupportedValue]
+  guarded-too-large:
+    with: {allowlist-source-range: 192.0.2.0/24}
+    hostnames: [g0, g1, g2, g3, g4, g5, g6, g7]
+    rules: *many
+    reasons: [UnsupportedValue]

@@ -1,0 +1,106 @@
+"""What follows for a Gateway, a route or an Ingress from the address that serves it. Pure."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from wherry.addons.ingress.gateways import sharing
+from wherry.api import Json
+from wherry.api.gateway import GATEWAY, Gateway
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref
+from wherry.explain.answer import Answer
+from wherry.explain.reader import CachedReader
+from wherry.explain.traffic.ingress_controller_warnings import OLD_CLASS, class_placement
+
+
+def _condition(status: Json, name: str) -> Json:
+    return next((each for each in status.get("conditions") or () if each.get("type") == name), {})
+
+
+def _shared_hint(told: Answer, exposure: str) -> Answer:
+    cause = f"is not private: {exposure}"
+    return replace(told, state=HINT, reason="SharedAddress", cause=cause, helps=sharing.HOW_TO_PART)
+
+
+def explain_gateway_address(told: Answer, status: Json) -> Answer | None:
+    """Say that a Gateway of Wherry lacks its own address or shares one; None if neither is so."""
+    place, message = (
+        _condition(status, sharing.CONDITION),
+        _condition(status, "Programmed").get("message", ""),
+    )
+    if message.endswith(sharing.HOW_TO_GET_ONE):
+        lack = message.removesuffix(f"; {sharing.HOW_TO_GET_ONE}")
+        cause = f"needs its own address, because {place.get('message')}, but {lack}"
+        return replace(
+            told, state=BROKEN, reason="NoAddress", cause=cause, helps=sharing.HOW_TO_GET_ONE
+        )
+    if told.state in (FINE, HINT) and place.get("reason") == sharing.AT_SHARED_WITH_OTHERS:
+        return _shared_hint(told, place["message"])
+    return None
+
+
+def _parent_gateways(
+    told: Answer, parents: Sequence[Json], reader: CachedReader
+) -> Iterator[tuple[Json, Gateway]]:
+    for ref in (each.get("parentRef") or {} for each in parents):
+        if ref.get("name") and ref.get("kind", GATEWAY.kind) == GATEWAY.kind:
+            namespace = ref.get("namespace") or told.about.namespace
+            if found := reader.get_if_permitted(GATEWAY, Gateway, ref["name"], namespace):
+                yield ref, found
+
+
+def explain_by_parents(
+    told: Answer, parents: Sequence[Json], reader: CachedReader
+) -> Answer | None:
+    """Say that a Gateway has accepted a route but does not serve it, or serves it to others too."""
+    hint = None
+    for ref, gateway in _parent_gateways(told, parents, reader):
+        meta = gateway.metadata
+        if unprogrammed := _unprogrammed_condition(gateway, ref):
+            state = WAITING if unprogrammed.get("reason") == "Pending" else BROKEN
+            about = Ref(GATEWAY, meta.name, meta.namespace)
+            root = Answer(
+                about, state, "NotAccepted", f"is not Programmed: {unprogrammed.get('message')}"
+            )
+            because = (explain_gateway_address(root, gateway.status) or root,)
+            cause = f"is not served at Gateway {meta.name}"
+            return replace(
+                told, state=state, reason="BrokenReference", cause=cause, helps="", because=because
+            )
+        hint = hint or explain_gateway_address(told, gateway.status)
+    return hint
+
+
+def _unprogrammed_condition(gateway: Gateway, ref: Json) -> Json | None:
+    """Return the false Programmed of the listeners that `ref` names, or else of the Gateway."""
+    named = {
+        each.name
+        for each in gateway.spec.listeners
+        if ref.get("sectionName", each.name) == each.name
+        and ref.get("port", each.port) == each.port
+    }
+    listeners = [
+        each for each in gateway.status.get("listeners") or () if each.get("name") in named
+    ]
+    for parts in (listeners, [gateway.status]):
+        found = [_condition(each, "Programmed") for each in parts]
+        if found and all(each.get("status") == "False" for each in found):
+            return found[0]
+    return None
+
+
+def explain_class_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer | None:
+    """Say that the class of an Ingress lacks its own address or shares one; None if neither is so."""
+    meta = ingress["metadata"]
+    name = ingress["spec"].get("ingressClassName") or (meta.get("annotations") or {}).get(
+        OLD_CLASS, ""
+    )
+    state, exposure = class_placement(name, meta["namespace"], reader)
+    if (
+        state
+        and state.address
+        and not ingress.get("status", {}).get("loadBalancer", {}).get("ingress")
+    ):
+        cause = f"is not served: IngressClass {state.meta.name} needs its own address, and has none"
+        helps = f"for that class, {state.invalid or sharing.HOW_TO_GET_ONE}"
+        return replace(told, state=BROKEN, reason="NoAddress", cause=cause, helps=helps)
+    return _shared_hint(told, exposure) if exposure else None

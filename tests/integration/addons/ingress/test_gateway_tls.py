@@ -1,0 +1,195 @@
+"""TLS on both sides of a Gateway, TLSRoutes and TCPRoutes, against a real HAProxy."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from support.network.ingress_rig import CLOCK, Rig, ingress_rig
+from support.waiting import eventually
+from wherry.addons.ingress.foreign_annotations import PREFIX
+from wherry.addons.ingress.gateways.own_address import PRIVATE_PORTS
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.subject import Subject
+
+pytestmark = pytest.mark.needs("haproxy")
+CA = create_ca("test", now_s=CLOCK.now())
+
+
+def pem_for(host: str) -> bytes:
+    pair = issue(CA, Subject(host, hosts=(host,), server=True), now_s=CLOCK.now())
+    return pair.certificate + pair.key
+
+
+async def tls_for(rig: Rig, *hosts: str) -> dict:
+    for host in hosts:
+        await rig.secret(host, dict.fromkeys(("tls.crt", "tls.key"), pem_for(host)))
+    return {"certificateRefs": [{"name": host} for host in hosts]}
+
+
+async def route(rig: Rig, kind: str, host: str, backend: str, annotations=()) -> None:
+    spec = {"parentRefs": [{"name": "g"}], "hostnames": [host] if host else []}
+    spec["rules"] = [{"backendRefs": [{"name": backend, "port": 80}]}]
+    meta = {"annotations": {PREFIX + key: value for key, value in dict(annotations).items()}}
+    await rig.put(kind, host or "any", metadata=meta, spec=spec)
+
+
+async def outcome(rig: Rig, url: str) -> str:
+    try:
+        seen = await rig.ask(url)
+    except (OSError, asyncio.IncompleteReadError):
+        return "closed"
+    return seen.get("to", seen["status"])
+
+
+def test_each_name_gets_its_certificate_and_a_misdirected_request_gets_421():
+    async def main():
+        async with ingress_rig() as rig:
+            several = await tls_for(
+                rig, "blog.home.test", "shop.home.test", "*.lab.home.test", "own.home.test"
+            )
+            https = {"port": 443, "protocol": "HTTPS"}
+            await rig.gateway(
+                "g",
+                https | {"hostname": "*.home.test", "tls": several},
+                https
+                | {"hostname": "own.home.test", "tls": await tls_for(rig, "x.test", "*.home.test")},
+                address="own",
+            )
+            await route(rig, "HTTPRoute", "", "a")
+            rig.ports |= dict.fromkeys(PRIVATE_PORTS, rig.ports[8443])
+            async with rig.running():
+                for name, sent in {
+                    "blog": "blog",
+                    "shop": "shop",
+                    "nas.lab": "*.lab",
+                    "own": "*",
+                }.items():
+                    seen = await rig.ask(f"https://{name}.home.test:8443/")
+                    assert (seen["certificate"], seen[">x-forwarded-port"]) == (
+                        f"{sent}.home.test",
+                        "443",
+                    )
+                for host, status in {
+                    "shop.home.test": "200",
+                    "own.home.test": "421",
+                    "x": "404",
+                }.items():
+                    with closing(await rig.connect(8443, "blog.home.test")) as connection:
+                        assert (await connection.ask(host))["status"] == status
+                shared = await rig.ask("https://blog.home.test/")
+                assert (shared["status"], shared["certificate"]) == (
+                    "404",
+                    "Wherry default certificate",
+                )
+
+    asyncio.run(main())
+
+
+POLICIES = {  # what differs from a correct policy, the outcome, and the reason of its Accepted
+    "good": ({}, "good", "Accepted"),
+    "secret": ({"caCertificateRefs": [{"kind": "Secret", "name": "ca"}]}, "secret", "Accepted"),
+    "plain": ({}, "503", "Accepted"),
+    "other-name": ({"hostname": "other.test"}, "503", "Accepted"),
+    "other-ca": ({"caCertificateRefs": [{"name": "other"}]}, "503", "Accepted"),
+    "system": ({"caCertificateRefs": [], "wellKnownCACertificates": "System"}, "503", "Accepted"),
+    "no-ca": ({"caCertificateRefs": [{"name": "nope"}]}, "500", "NoValidCACertificate"),
+    "uri": ({"subjectAltNames": [{"type": "URI", "uri": "spiffe://a"}]}, "500", "Invalid"),
+    "typo": ({}, "500", "TargetNotFound"),
+}
+
+
+def test_backend_tls_policy_verifies_or_closes():
+    async def main():
+        async with ingress_rig() as rig:
+            await rig.gateway("g", {"port": 80, "protocol": "HTTP"})
+            await rig.put("ConfigMap", "ca", data={"ca.crt": CA.certificate.decode()})
+            await rig.put("ConfigMap", "other", data={"ca.crt": rig.setup.default_pem})
+            await rig.secret("ca", {"ca.crt": CA.certificate})
+            for name, (changes, _, _) in POLICIES.items():
+                await rig.backend(name, tls=name != "plain" and pem_for("pod.test"))
+                await route(rig, "HTTPRoute", name, name)
+                target = {"name": name, "sectionName": "wep" if name == "typo" else ""}
+                validation = {
+                    "hostname": "pod.test",
+                    "caCertificateRefs": [{"name": "ca"}],
+                } | changes
+                await rig.put(
+                    "BackendTLSPolicy",
+                    name,
+                    spec={"targetRefs": [target], "validation": validation},
+                )
+            await rig.put(
+                "Service", "alias", spec={"type": "ExternalName", "externalName": "good.shop.svc"}
+            )
+            await rig.backend("named", tls=True)
+            await rig.put(
+                "Service",
+                "named",
+                spec={"ports": [{"name": "web", "port": 80, "appProtocol": "https"}]},
+            )
+            for name in ("alias", "named"):
+                await route(rig, "HTTPRoute", name, name)
+            async with rig.running():
+                wanted = {name: each[1] for name, each in POLICIES.items()} | {
+                    "alias": "good",
+                    "named": "named",
+                }
+                got = await asyncio.gather(*(outcome(rig, f"{name}/") for name in wanted))
+                assert dict(zip(wanted, got, strict=True)) == wanted
+                await eventually(
+                    lambda: all("status" in rig.get("BackendTLSPolicy", n) for n in POLICIES)
+                )
+                for name, (_, _, reason) in POLICIES.items():
+                    (ancestor,) = rig.get("BackendTLSPolicy", name)["status"]["ancestors"]
+                    assert ancestor["conditions"][0]["reason"] == reason
+                assert "refused" not in (rig.directory / "report").read_text()
+                await rig.put("ConfigMap", "ca", data={"ca.crt": ""})
+
+                async def is_closed() -> bool:
+                    return await outcome(rig, "good/") == "500"
+
+                await eventually(is_closed)
+
+    asyncio.run(main())
+
+
+def test_tls_and_tcp_routes_forward_connections_or_close_them():
+    async def main():
+        async with ingress_rig() as rig:
+            await rig.gateway(
+                "g",
+                {"port": 8080, "protocol": "TCP"},
+                {
+                    "port": 8443,
+                    "protocol": "TLS",
+                    "hostname": "*.pass",
+                    "tls": {"mode": "Passthrough"},
+                },
+                {
+                    "port": 6443,
+                    "protocol": "TLS",
+                    "hostname": "end",
+                    "tls": await tls_for(rig, "end"),
+                },
+            )
+            await rig.backend("pod", tls=pem_for("pod.test"))
+            await route(rig, "TCPRoute", "", "a", {"allowlist-source-range": "127.0.0.1"})
+            await route(rig, "TLSRoute", "end", "b")
+            await route(rig, "TLSRoute", "*.pass", "pod")
+            await route(rig, "TLSRoute", "gone.pass", "nope")
+            await route(
+                rig, "TLSRoute", "lan.pass", "pod", {"allowlist-source-range": "192.0.2.0/24"}
+            )
+            await route(
+                rig, "TLSRoute", "denied.pass", "pod", {"denylist-source-range": "127.0.0.1"}
+            )
+            await route(rig, "TLSRoute", "login.pass", "pod", {"auth-url": "http://b/verify"})
+            async with rig.running():
+                assert await outcome(rig, "x:8080/") == "a"
+                assert await outcome(rig, "https://end:6443/") == "b"
+                assert (await rig.ask("https://a.B.pass:8443/"))["certificate"] == "pod.test"
+                for host in ("gone.pass", "lan.pass", "denied.pass", "login.pass", "end"):
+                    assert await outcome(rig, f"https://{host}:8443/") == "closed", host
+
+    asyncio.run(main())
