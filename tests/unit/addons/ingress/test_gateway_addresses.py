@@ -1,6 +1,7 @@
 """Where Gateways and IngressClasses are served: both controllers on the real registry."""
 
 import asyncio
+import base64
 import copy
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -13,6 +14,7 @@ from support.apiserver.mesh_identity import running
 from support.apiserver.registry_world import ADMIN, World, in_world
 from support.controllers.why_reader import MemoryReader
 from wherry.addons.ingress.controller import Controller, DeliveryResult
+from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.gateways.sharing import ANNOTATION
 from wherry.addons.ingress.routing_table import Port, Rule
 from wherry.addons.ingress.views import CONTROLLER, SECURITY_POLICY
@@ -27,6 +29,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import fence
+from wherry.api.objects.acme import ISSUER_ANNOTATION
 from wherry.api.own_addresses import RECORD_NAME
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.control.driver import Driver
@@ -321,6 +324,23 @@ async def test_ingress_classes_that_share_an_address_are_warned_and_can_be_parte
         await h.put(INGRESS_CLASS, "y", spec=ours)
         assert await h.reached() == {SHARED: "x", THIRD: "y"}
         assert (await h.why(INGRESS, "y")).cause == f"has the address {THIRD}"
+
+
+@story
+async def test_port_80_opens_for_http01_and_slow_passwords_close_a_route(h: Home) -> None:
+    async with h.controller():
+        await h.gateway("x", HTTP | {"port": 8080}, address="own")
+        users = "".join(f"u{n}:$2y$08${'a' * 53}\n" for n in range(200))
+        await h.put(kinds.SECRET, "users", data={"auth": base64.b64encode(users.encode()).decode()})
+        login = {f"{PREFIX}auth-type": "basic", f"{PREFIX}auth-secret": "users"}
+        for kind, notes in ((GATEWAY, {ISSUER_ANNOTATION: "a"}), (HTTP_ROUTE, login)):
+            await h.w.api.patch(
+                kind, "x", orjson.dumps({"metadata": {"annotations": notes}}), "home"
+            )
+        await asyncio.sleep(3)
+        own, _ = await h.w.objects(SERVICE, "kube-system")
+        assert [each["port"] for each in own["spec"]["ports"]] == [80, 8080]
+        assert (await h.reached(), await h.warned("Closed")) == ({}, {"x"})
 
 
 async def define(h: Home, kind: Kind) -> None:

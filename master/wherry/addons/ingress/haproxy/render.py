@@ -265,7 +265,7 @@ def _misdirection_lines(port: Port, listeners: Sequence[str]) -> Iterator[str]:
 def _stream_frontend_lines(port: Port, setup: HaproxySettings) -> Iterator[str]:
     """Yield the `frontend` of a TLS or TCP listener; it closes a connection that no rule takes."""
     number = port.number
-    yield from (f"frontend port_{number}", "  mode tcp")
+    yield from (f"frontend port_{number}", "  mode tcp", "  no option idle-close-on-response")
     yield from _bind_lines(number, setup, f" ssl crt-list files/{number}.list" if port.tls else "")
     if setup.access_log:
         yield from ("  log fd@3 format raw local0 info", "  option tcplog", "  option dontlognull")
