@@ -62,8 +62,8 @@ _EXPLANATIONS: Final = {
     ),
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
-_NEWER: Final = " (the one created since)"
-_OLDER: Final = " (the deleted one of that name, with another uid)"
+_NEWER: Final = "; the one created since"
+_OLDER: Final = "; the deleted one of that name, with another uid"
 _INCARNATIONS: Final = {
     PlanEffect.LOST: _NEWER,
     PlanEffect.PROTECTION_ENDS: _NEWER,
