@@ -16,18 +16,34 @@ RECORD_KEY: Final = f"kube-system/{RECORD_NAME}"
 """The ConfigMap, with a key for each Service's name."""
 OWNER_ANNOTATION: Final = "wherry.io/address-of"
 """Marks a Service that must not get the nodes' addresses; the value is as `Gateway/home/internal`."""
+_MAX_LIFETIMES: Final = 8
 
 
 class AddressRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The last address of an object, when its name was first seen, and since when it is deleted."""
+    """The last address of a name, the lifetime of its latest object, and those of `earlier` ones."""
 
     address: str = ""
     since_s: float = 0
     deleted_s: float = 0
+    earlier: tuple[tuple[float, float], ...] = ()
 
-    def precedes(self, other: "AddressRecord") -> bool:
-        """Tell whether this object was deleted before the name of `other` first appeared."""
-        return 0 < self.deleted_s < other.since_s
+    def recreated(self, now_s: float) -> "AddressRecord":
+        """Return the record with a new lifetime; beyond a bound, the oldest ones count as one."""
+        earlier = self._lifetimes()
+        if len(earlier) > _MAX_LIFETIMES:
+            earlier = ((earlier[0][0], earlier[1][1]), *earlier[2:])
+        return AddressRecord(self.address, now_s, 0, earlier)
+
+    def has_coexisted(self, other: "AddressRecord") -> bool:
+        """Tell whether objects of the two names have ever existed at the same time."""
+        return any(
+            begin <= other_end and other_begin <= end
+            for begin, end in self._lifetimes()
+            for other_begin, other_end in other._lifetimes()
+        )
+
+    def _lifetimes(self) -> tuple[tuple[float, float], ...]:
+        return (*self.earlier, (self.since_s, self.deleted_s or float("inf")))
 
 
 def parse_records(data: Mapping[str, str]) -> dict[str, AddressRecord]:

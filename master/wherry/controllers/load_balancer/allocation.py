@@ -143,7 +143,7 @@ class AddressAllocator:
                 former.append(address)
             elif address not in recorded:
                 unused.append(address)
-            elif own is None or recorded[address].precedes(own):
+            elif own is None or not (own.deleted_s or own.has_coexisted(recorded[address])):
                 inherited.append(address)
             else:
                 withheld.append(address)

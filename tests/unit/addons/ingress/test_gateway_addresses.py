@@ -219,6 +219,16 @@ async def test_without_a_free_address_a_gateway_is_closed_and_each_remedy_works(
 
 
 @story
+async def test_gateways_that_take_turns_can_use_one_address(h: Home) -> None:
+    await h.pool(SECOND)
+    async with h.controller():
+        for name in "xyxy":
+            await h.gateway(name, address="own")
+            assert await h.reached() == {SECOND: name}
+            await h.delete(GATEWAY, name)
+
+
+@story
 async def test_addresses_and_infrastructure_configure_the_service(h: Home) -> None:
     async with h.controller():
         given = {"labels": {"a": "b"}, "annotations": {"c": "d"}}

@@ -31,7 +31,7 @@ def address_writes(
 ) -> Iterator[Apply | Patch | Delete]:
     """Yield the writes that are due. A name is recorded before it gets its Service."""
     actual = parse_records(addresses.record.data)
-    desired = _desired_records(addresses, actual, now)
+    desired = _desired_records(addresses, actual, round(now, 2))
     if desired != actual:
         yield _record_write(addresses.record.metadata, actual, desired)
     for name, each in addresses.desired.items():
@@ -54,6 +54,8 @@ def _desired_records(
     needed = (name for name, each in addresses.desired.items() if each.ports)
     for name in sorted({*actual, *needed, *addresses.services} - addresses.released):
         old = actual.get(name, AddressRecord(since_s=now))
+        if old.deleted_s and name in addresses.desired:
+            old = old.recreated(now)
         found[name] = replace(
             old,
             address=held.get(name, "" if old.address in taken else old.address),
