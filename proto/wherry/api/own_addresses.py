@@ -29,7 +29,7 @@ class AddressRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def recreated(self, now_s: float) -> "AddressRecord":
         """Return the record with a new lifetime; beyond a bound, the oldest ones count as one."""
-        earlier = self._lifetimes()
+        earlier = self.lifetimes()
         if len(earlier) > _MAX_LIFETIMES:
             earlier = ((earlier[0][0], earlier[1][1]), *earlier[2:])
         return AddressRecord(self.address, now_s, 0, earlier)
@@ -38,11 +38,12 @@ class AddressRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         """Tell whether objects of the two names have ever existed at the same time."""
         return any(
             begin <= other_end and other_begin <= end
-            for begin, end in self._lifetimes()
-            for other_begin, other_end in other._lifetimes()
+            for begin, end in self.lifetimes()
+            for other_begin, other_end in other.lifetimes()
         )
 
-    def _lifetimes(self) -> tuple[tuple[float, float], ...]:
+    def lifetimes(self) -> tuple[tuple[float, float], ...]:
+        """Return begin and end of each object of this name."""
         return (*self.earlier, (self.since_s, self.deleted_s or float("inf")))
 
 
