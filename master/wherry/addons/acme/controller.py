@@ -56,7 +56,6 @@ from wherry.api.gateway import (
     HttpRoute,
     Object,
 )
-from wherry.api.grpc_route import decode_grpc_route
 from wherry.api.kinds import SECRET, Kind
 from wherry.api.objects import Meta, Service, View
 from wherry.api.objects.acme import (
@@ -66,6 +65,7 @@ from wherry.api.objects.acme import (
     MANAGED_CERTIFICATE,
     CertificateStatus,
 )
+from wherry.api.objects.grpc_route import decode_grpc_route
 from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.client.informer import Informer

@@ -38,8 +38,8 @@ from wherry.api.gateway import (
     ReferenceGrant,
 )
 from wherry.api.objects import EndpointSlice, Service, View
+from wherry.api.objects.own_addresses import RECORD_KEY, RECORD_NAME
 from wherry.api.objects.service import SERVICE_NAME_LABEL
-from wherry.api.own_addresses import RECORD_KEY, RECORD_NAME
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder

@@ -18,9 +18,9 @@ from wherry.api.gateway import (
     HttpRoute,
     Object,
 )
-from wherry.api.grpc_route import decode_grpc_route
 from wherry.api.kinds import Kind
 from wherry.api.objects import Decoder
+from wherry.api.objects.grpc_route import decode_grpc_route
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 

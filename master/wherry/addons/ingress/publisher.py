@@ -12,7 +12,7 @@ from wherry.addons.ingress.gateways.services import address_writes
 from wherry.addons.ingress.status import ServedPlan
 from wherry.api import gateway
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, INGRESS_CLASS, SERVICE, Kind
-from wherry.api.own_addresses import OWNER_ANNOTATION
+from wherry.api.objects.own_addresses import OWNER_ANNOTATION
 from wherry.control.framework import (
     Apply,
     Delete,

@@ -21,7 +21,7 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Node, Service, cluster_ports
-from wherry.api.own_addresses import OWNER_ANNOTATION, RECORD_KEY, AddressRecord
+from wherry.api.objects.own_addresses import OWNER_ANNOTATION, RECORD_KEY, AddressRecord
 from wherry.controllers.load_balancer.requested_addresses import (
     ENABLE_LABEL,
     annotated_addresses,

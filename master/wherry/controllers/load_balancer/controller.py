@@ -31,9 +31,9 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Condition, Node, Pod, Service
+from wherry.api.objects.own_addresses import OWNER_ANNOTATION, RECORD_KEY, parse_records
 from wherry.api.objects.service import SERVICE_NAME_LABEL, PortStatus
 from wherry.api.objects.view import null_free
-from wherry.api.own_addresses import OWNER_ANNOTATION, RECORD_KEY, parse_records
 from wherry.control.framework import (
     Action,
     Caches,

@@ -12,8 +12,11 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.traffic.ingress_controller_warnings import OLD_CLASS, class_placement
 
 
-def _condition(status: Json, name: str) -> Json:
-    return next((each for each in status.get("conditions") or () if each.get("type") == name), {})
+def _condition(status: object, name: str) -> Json:
+    """Return the condition `name`; empty if it is missing, or `status` has another shape."""
+    found = status.get("conditions") if isinstance(status, dict) else None
+    listed = found if isinstance(found, list) else ()
+    return next((e for e in listed if isinstance(e, dict) and e.get("type") == name), {})
 
 
 def _shared_hint(told: Answer, exposure: str) -> Answer:
@@ -21,7 +24,7 @@ def _shared_hint(told: Answer, exposure: str) -> Answer:
     return replace(told, state=HINT, reason="SharedAddress", cause=cause, helps=sharing.HOW_TO_PART)
 
 
-def explain_gateway_address(told: Answer, status: Json) -> Answer | None:
+def explain_gateway_address(told: Answer, status: object) -> Answer | None:
     """Say that a Gateway of Wherry lacks its own address or shares one; None if neither is so."""
     place, message = (
         _condition(status, sharing.CONDITION),

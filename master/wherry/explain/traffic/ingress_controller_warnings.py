@@ -25,7 +25,7 @@ from wherry.api import Json, gateway, kinds
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
 from wherry.api.objects import ObjectMeta, Service, View
 from wherry.api.objects.fence import patterns_of
-from wherry.api.own_addresses import RECORD_NAME
+from wherry.api.objects.own_addresses import RECORD_NAME
 from wherry.explain.reader import CachedReader
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from typing import Final
 
 from wherry.api.objects import fence
-from wherry.api.own_addresses import RECORD_KEY
+from wherry.api.objects.own_addresses import RECORD_KEY
 from wherry.machine.datastore.flags import ENDPOINT
 from wherry.machine.settings.flag_merging import as_list, is_same_list
 from wherry.machine.shared.encryption_key_mismatch import keys_for

@@ -256,7 +256,7 @@ def test_deleted_gateway_is_cleaned_up_and_third_party_objects_are_kept():
                 await rig.api.delete(GATEWAY, "g", "shop")
                 await eventually(lambda: rig.get("HTTPRoute", "r")["status"] == others)
                 await eventually(lambda: len(rig.get("Service", service)["spec"]["ports"]) == 1)
-            assert len(rig.api.objects(kinds.CUSTOM_RESOURCE_DEFINITION)) == 4
+            assert len(rig.api.objects(kinds.CUSTOM_RESOURCE_DEFINITION)) == 8 + 1  # SecurityPolicy
             assert rig.get("CustomResourceDefinition", crd)["spec"] == {}
 
     asyncio.run(main())

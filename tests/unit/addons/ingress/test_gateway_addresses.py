@@ -30,7 +30,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import fence
 from wherry.api.objects.acme import ISSUER_ANNOTATION
-from wherry.api.own_addresses import RECORD_NAME
+from wherry.api.objects.own_addresses import RECORD_NAME
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.control.driver import Driver
 from wherry.control.gateway_definitions import BUNDLE_VERSION, own_definitions

@@ -20,7 +20,7 @@ from wherry.addons.ingress.routing_table import Port
 from wherry.api.kinds import Kind
 from wherry.api.load_balancer import NODE_ADDRESSES, addresses_of, origin_of
 from wherry.api.objects import ObjectMeta, Service
-from wherry.api.own_addresses import OWNER_ANNOTATION
+from wherry.api.objects.own_addresses import OWNER_ANNOTATION
 
 PRIVATE_PORTS: Final = range(61000, 65536)
 """Above those that Linux takes for HAProxy's outgoing connections."""

@@ -16,7 +16,12 @@ from wherry.api.gateway import GATEWAY, GROUP
 from wherry.api.kinds import CONFIG_MAP, SERVICE
 from wherry.api.load_balancer import METALLB_ADDRESSES, METALLB_PREFIXES, addresses_of, condition_of
 from wherry.api.objects import ObjectMeta, Service
-from wherry.api.own_addresses import OWNER_ANNOTATION, RECORD_NAME, AddressRecord, parse_records
+from wherry.api.objects.own_addresses import (
+    OWNER_ANNOTATION,
+    RECORD_NAME,
+    AddressRecord,
+    parse_records,
+)
 from wherry.control.framework import Apply, Delete, Patch
 from wherry.control.guarded import delete, patch
 

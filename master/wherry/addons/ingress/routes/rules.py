@@ -42,9 +42,9 @@ from wherry.api.gateway import (
     RouteRule,
     Value,
 )
-from wherry.api.grpc_route import ANY_SERVICE
 from wherry.api.kinds import SERVICE, Kind
 from wherry.api.objects import ObjectMeta
+from wherry.api.objects.grpc_route import ANY_SERVICE
 
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _TLS_PROTOCOLS: Final = ("https", "kubernetes.io/wss")
