@@ -6,7 +6,7 @@ from dataclasses import replace
 from wherry.addons.ingress.gateways import sharing
 from wherry.api import Json
 from wherry.api.gateway import GATEWAY, Gateway
-from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, State
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 from wherry.explain.traffic.ingress_controller_warnings import OLD_CLASS, class_placement
@@ -59,7 +59,7 @@ def explain_by_parents(
     for ref, gateway in _parent_gateways(told, parents, reader):
         meta = gateway.metadata
         if unprogrammed := _unprogrammed_condition(gateway, ref):
-            state = WAITING if unprogrammed.get("reason") == "Pending" else BROKEN
+            state: State = WAITING if unprogrammed.get("reason") == "Pending" else BROKEN
             about = Ref(GATEWAY, meta.name, meta.namespace)
             root = Answer(
                 about, state, "NotAccepted", f"is not Programmed: {unprogrammed.get('message')}"
