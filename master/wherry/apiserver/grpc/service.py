@@ -31,7 +31,7 @@ from wherry.apiserver.grpc.conversion import (
 from wherry.apiserver.grpc.discovery import list_masters, list_resources
 from wherry.apiserver.grpc.errors import abort_call
 from wherry.apiserver.grpc.logs import as_get_request, read_log
-from wherry.apiserver.grpc.reply_size import CLIENT_DEFAULT_BYTES, truncate_replies
+from wherry.apiserver.grpc.reply_size import truncate_replies
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import Dialer, TcpDialer
 from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
@@ -50,7 +50,6 @@ from wherry.apiserver.verbs import (
 )
 from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MAX_WRITES
-from wherry.client.grpc_failure import LARGE_ERRORS
 from wherry.kinds.catalogue import Catalogue, normalize
 from wherry.system.memory import HeapTrimmer
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -276,9 +275,6 @@ class ClusterService(ClusterServicer):
         reply = pb.WriteManyReply(replies=[write.result() for write in writes])
         if message.max_bytes > 0:
             truncate_replies(reply, message.max_bytes)
-        elif caller.bounds is not None and LARGE_ERRORS not in caller.metadata:
-            # `GrpcApi` sends that metadata. It accepts any size, and needs each object.
-            truncate_replies(reply, CLIENT_DEFAULT_BYTES)
         return reply
 
     async def _authenticate_stream(self, context: Call, method: str) -> CallCredentials:
