@@ -159,7 +159,7 @@ def _choose(
     if RESTORED_FROM in annotations and not wanted:
         return None
     what = f"a volume {wanted}" if wanted else f"files of a deleted PVC {claim}"
-    raise ConfigError(f"no node keeps {what}: see {listing}")
+    raise ConfigError(f"no node keeps {what}: see {listing}; --id also takes another PVC's files")
 
 
 async def restore_claims(
