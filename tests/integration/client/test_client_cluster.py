@@ -383,10 +383,18 @@ def test_selectors_typed_results_and_bad_arguments(client):
         "whole number": lambda: client.scale("deploy/web", None),
         "does not fit": lambda: client.get("ns/default", as_type=Data),
         "outside its namespace": lambda: client.apply(config_map("x"), owner=last, namespace="y"),
+        "is in namespace": lambda: client.delete(last, namespace="kube-system"),
+        "write ConfigMap in v1": lambda: client.create(config_map("x") | {"kind": "Configmap"}),
+        "number of seconds": lambda: client.wait(last, timeout="30s"),
+        "tail_lines='5'": lambda: client.logs("web", tail_lines="5"),
+        "namespace=5": lambda: client.list("cm", namespace=5),
+        "expected a dict": lambda: client.label(last, "a=b"),
         "has no uid": lambda: client.apply(config_map("x"), owner=config_map("c")),
     }.items():
         with pytest.raises(errors.ConfigError, match=message):
             call()
+    with pytest.raises(errors.InvalidError, match=r'^invalid patch: [^{]*unknown field "dta"'):
+        client.patch(last, {"dta": {}})
 
 
 def test_wait_sees_a_state_that_no_poll_could(client, monkeypatch):

@@ -6,6 +6,7 @@ import inspect
 import json
 import logging
 import os
+import re
 from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
@@ -57,6 +58,7 @@ from wherry.client.cluster.target import (
     format_fields,
     format_labels,
     is_path,
+    require_type,
 )
 from wherry.client.cluster.wait import WAIT_S, Until, Wait, WaitTimeoutError
 from wherry.client.cluster.watch import TRANSIENT, Event, ResumingWatch
@@ -72,6 +74,7 @@ FIELD_MANAGER: Final = "wherry-client"
 TIMEOUT_S: Final = 30.0
 _PATCH_TYPES: Final = {each.name.lower(): each for each in PatchType}
 _DEFINITIONS: Final = "customresourcedefinitions.apiextensions.k8s.io"
+_QUOTED_PATCH: Final = re.compile(r'^ ?"" is invalid: patch: Invalid value: "(?:[^"\\]|\\.)*": ')
 _WATCH_LISTS: Final = 16
 
 
@@ -391,7 +394,11 @@ class AsyncClient:
             ConflictError: it has changed since it was read; `modify` retries by itself.
         """
         return await self._replace(
-            obj, manifests.validate_object("update", obj), namespace, subresource, dry_run=dry_run
+            obj,
+            manifests.validate_object(f"cannot update this {type(obj).__name__}", obj),
+            namespace,
+            subresource,
+            dry_run=dry_run,
         )
 
     async def modify(
@@ -449,7 +456,11 @@ class AsyncClient:
         write = Write(
             "Patch", target, encode(patch), subresource, dry_run, _PATCH_TYPES[type], force
         )
-        return decode(await self._api.write(write))
+        try:
+            return decode(await self._api.write(write))
+        except InvalidError as error:  # as in Kubernetes, it quotes the whole patched object
+            error.args = (_QUOTED_PATCH.sub("invalid patch: ", error.message),)
+            raise
 
     async def scale(
         self, what: What, replicas: int, *, namespace: str | None = None, dry_run: bool = False
@@ -471,6 +482,7 @@ class AsyncClient:
         dry_run: bool = False,
     ) -> Object:
         """Set some labels of an object, and return it. None removes a label."""
+        require_type("labels", labels, Mapping, "a dict")
         patch = {"metadata": {"labels": {**labels}}}
         return await self.patch(what, patch, namespace=namespace, dry_run=dry_run)
 
@@ -483,6 +495,7 @@ class AsyncClient:
         dry_run: bool = False,
     ) -> Object:
         """Like `label`, for annotations."""
+        require_type("annotations", annotations, Mapping, "a dict")
         patch = {"metadata": {"annotations": {**annotations}}}
         return await self.patch(what, patch, namespace=namespace, dry_run=dry_run)
 
@@ -739,6 +752,8 @@ class AsyncClient:
         known = LogOptions.__annotations__
         if unknown := options.keys() - known.keys():
             raise TypeError(f"logs have no option {min(unknown)!r}: expected {', '.join(known)}")
+        for name in ("tail_lines", "since_seconds", "limit_bytes"):
+            require_type(name, options.get(name), int | None, "a whole number")
         target = await self._resolve_pod(pod, namespace, "read the log of")
         return self._api.log(target, options, follow=follow)
 
@@ -754,7 +769,10 @@ class AsyncClient:
         subresource: str = "",
     ) -> Object:
         parent = None if owner is None else await self._resolve(owner, None)
-        within = namespace or (parent.namespace if parent else None)
+        # For manifests, `namespace` is only a default.
+        within = (
+            obj["metadata"].get("namespace") or namespace or (parent and parent.namespace) or None
+        )
         target = await self._resolve(obj, within, unnamed_ok=not subresource)
         if parent is not None:
             obj = objects.with_owner(obj, target, parent)
@@ -849,9 +867,13 @@ class AsyncClient:
                 return each.kind
         if (obj["apiVersion"], obj["kind"]) == ("autoscaling/v1", "Scale"):
             raise ConfigError("a Scale does not name its workload's type: use scale() or modify()")
+        remedy = "apply its CustomResourceDefinition first"
+        for each in self.discovered:
+            if each.kind.kind.lower() == str(obj["kind"]).lower():
+                remedy = f"write {each.kind.kind} in {each.kind.api_version}, or {remedy}"
+                break
         raise ConfigError(
-            f'no matches for kind "{obj["kind"]}" in version "{obj["apiVersion"]}": '
-            "apply its CustomResourceDefinition first"
+            f'no matches for kind "{obj["kind"]}" in version "{obj["apiVersion"]}": {remedy}'
         )
 
     async def _resolve(
@@ -864,6 +886,7 @@ class AsyncClient:
         unnamed_ok: bool = False,
     ) -> Target:
         """Find what `what` names. With `one` it may not be a collection."""
+        require_type("namespace", namespace, str | None, "text")
         within, uid = "" if all_namespaces else namespace or self.namespace, ""
         if isinstance(what, str):
             word, slash, name = what.partition("/")
@@ -885,6 +908,10 @@ class AsyncClient:
                 meta.get("namespace") or within,
                 meta.get("uid") or "",
             )
+            if namespace and kind.namespaced and within != namespace:
+                raise ConfigError(
+                    f"{kind.kind} {name} is in namespace {within}, but namespace={namespace!r} was given"
+                )
             if not name and not unnamed_ok:
                 raise ConfigError(f"this {kind.kind} has no metadata.name")
         return Target(kind, name, within, uid)

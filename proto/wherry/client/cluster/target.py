@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Collection, Mapping
+from types import UnionType
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -66,6 +67,12 @@ def format_fields(fields: Fields, name: str = "") -> str:
     if name:
         terms.append(f"metadata.name={_escape(name)}")
     return ",".join(filter(None, terms))
+
+
+def require_type(argument: str, value: object, allowed: type | UnionType, expected: str) -> None:
+    """Name a mistyped argument, which would otherwise fail somewhere in a library."""
+    if not isinstance(value, allowed):
+        raise ConfigError(f"{argument}={value!r}: expected {expected}")
 
 
 def _require_mapping(argument: str, value: object) -> Mapping[str, Any]:

@@ -8,7 +8,7 @@ from wherry.api import Object
 from wherry.api.errors import ConfigError, NotFoundError, WherryError
 from wherry.client.clock import SystemClock
 from wherry.client.cluster.manifests import validate_object
-from wherry.client.cluster.target import What
+from wherry.client.cluster.target import What, require_type
 
 Until = str | Callable[[Any], object]
 WAIT_S: Final = 60.0
@@ -24,6 +24,7 @@ class Wait:
     """One call of `wait`: its condition, its deadline, and what it saw last."""
 
     def __init__(self, what: What, until: Until, timeout_s: float, poll_s: float = POLL_S) -> None:
+        require_type("timeout", timeout_s, int | float, "a number of seconds")
         self._uid = ""
         if not isinstance(what, str):
             meta = validate_object("the object", what)["metadata"]
