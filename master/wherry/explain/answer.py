@@ -37,7 +37,7 @@ class Evidence:
     fails, where the answer's `cause` says only that it does.
     """
 
-    source: Literal["sockets", "change", "connection", "output", "requests"]
+    source: Literal["sockets", "change", "connection", "output", "requests", "link"]
     text: str
     about: Ref | None = None
     deleted: bool = False
@@ -69,6 +69,7 @@ class Answer:
         logs: The command that prints its output, if only that can tell the cause.
         error: The line of `output` that seems to tell the cause, if no evidence does.
         fix: The commands for `helps`, if they are known.
+        is_own_cause: Its operator has a diagnosis, which `because` does not replace.
         is_weighed: The rules of evidence have been applied to it.
         is_followed: The objects that it names have been looked at.
     """
@@ -92,6 +93,7 @@ class Answer:
     logs: str = ""
     error: str = ""
     fix: Fix | None = None
+    is_own_cause: bool = False
     is_weighed: bool = field(default=False, compare=False)
     is_followed: bool = field(default=False, compare=False)
 

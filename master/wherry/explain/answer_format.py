@@ -1,11 +1,11 @@
 """Formats an answer of `wherry why` for people: the cause first, then what it affects. Pure."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from wherry.api.kinds import CONFIG_MAP, POD, SECRET
+from wherry.api.kinds import CONFIG_MAP, KINDS, POD, SECRET
 from wherry.control.explanation import FINE, HINT, SEVERITY, Fix
 from wherry.explain.answer import (
     Answer,
@@ -17,6 +17,7 @@ from wherry.explain.answer import (
 )
 from wherry.explain.fix import format_fix_command
 from wherry.explain.intended_annotation import OWN_CAUSES
+from wherry.explain.reader import NEVER_REPORTED
 from wherry.process.text_table import format_columns
 
 _LABELS: Final = {
@@ -25,7 +26,9 @@ _LABELS: Final = {
     "connection": "Connection",
     "output": "From the output",
     "requests": "Requests",
+    "link": "Related",
 }
+_MIN_REPEAT: Final = 40
 _ECHOES: Final = (
     "CreateContainerConfigError",
     "FailedMount",
@@ -88,7 +91,11 @@ def _repeats_quoted_error(answer: Answer, shown: Sequence[tuple[str, Answer]]) -
 
 
 def _is_cause(answer: Answer) -> bool:
-    if not answer.because or answer.reason in (*OWN_CAUSES, "NoIngressClass"):
+    if (
+        not answer.because
+        or answer.is_own_cause
+        or answer.reason in (*OWN_CAUSES, "NoIngressClass")
+    ):
         return True
     if answer.reason == "Unschedulable" and all(
         each.about.kind in (CONFIG_MAP, SECRET) for each in answer.because
@@ -131,6 +138,8 @@ def output_lines(answer: Answer) -> Iterator[str]:
 
 def evidence_line(evidence: Evidence) -> str:
     """Return an observation as a labelled sentence."""
+    if evidence.source == "link" and evidence.is_guess:
+        return f"Possibly related (a guess by name): {as_sentence(evidence.text)}"
     return f"{_LABELS[evidence.source]}: {as_sentence(evidence.text)}"
 
 
@@ -145,10 +154,36 @@ def evidence_lines(answer: Answer) -> Iterator[str]:
         yield f"The cause is not known{unless}. Checked: {as_sentence(', '.join(answer.checked))}"
 
 
-def unchecked_lines(answer: Answer) -> Iterator[str]:
+def unchecked_lines(answer: Answer, *, verbose: bool = True) -> Iterator[str]:
     """Yield one line, if any, with all that could not be checked for an answer and its causes."""
-    if found := dict.fromkeys(text for each in walk_answers(answer) for text in each.unchecked):
+    notes = (text for each in walk_answers(answer) for text in each.unchecked)
+    return format_unchecked(notes, verbose=verbose)
+
+
+def format_unchecked(notes: Iterable[str], *, verbose: bool) -> Iterator[str]:
+    """Yield the line for `notes`, if any; what Kubernetes never reports needs `verbose`."""
+    if found := dict.fromkeys(e for e in notes if verbose or not e.endswith(NEVER_REPORTED)):
         yield f"Not checked: {as_sentence('; '.join(found))}"
+
+
+def _without_repeats(answers: Iterable[Answer]) -> Iterator[Answer]:
+    """Shorten each message that an operator has copied from one object to the next."""
+    told: list[str] = []
+
+    def shorten(text: str) -> str:
+        for message in sorted(told, key=len, reverse=True):
+            text = text.replace(message, "(see above)")
+        for phrase in text.split("; "):
+            ends = (phrase[colon.end() :].rstrip(". ") for colon in re.finditer(": ", phrase))
+            told.extend(each for each in ends if len(each) >= _MIN_REPEAT)
+        return text
+
+    for each in answers:
+        cause = shorten(each.cause) if each.reason == "ConditionFailed" else each.cause
+        said = (
+            replace(e, text=shorten(e.text)) if e.source == "link" else e for e in each.evidence
+        )
+        yield replace(each, cause=cause, evidence=tuple(said))
 
 
 def fix_notes(fix: Fix) -> Iterator[str]:
@@ -171,6 +206,10 @@ def remedy_lines(helps: str, fix: Fix | None, flags: Sequence[str] = ()) -> Iter
 def answer_lines(answer: Answer, flags: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines of an answer, without its tables; `flags` are for its commands."""
     causes, effects = split_causes_and_effects(answer)
+    if answer.about.kind not in KINDS:  # a part that only passes on a hint is not affected by it
+        effects = [e for e in effects if e.state != HINT or e.about == answer.about or e.helps]
+    shortened = list(_without_repeats((*causes, *effects)))
+    causes, effects = shortened[: len(causes)], shortened[len(causes) :]
     for each in causes:
         mark = "Intended: " if each.intended else "Hint: " if each.state == HINT else ""
         yield f"{mark}{headline(each)}"
@@ -189,7 +228,7 @@ def format_text(answer: Answer, *, verbose: bool = False, flags: Sequence[str] =
     lines = list(answer_lines(answer, flags))
     if answer.next:
         lines.append(f"What comes next: {as_sentence(answer.next)}")
-    lines += unchecked_lines(answer)
+    lines += unchecked_lines(answer, verbose=verbose)
     for each in walk_answers(answer) if verbose else ():
         for table in each.details:
             title = (

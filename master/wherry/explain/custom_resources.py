@@ -1,4 +1,4 @@
-"""Finds the custom resources of a cluster, and the objects that one of them owns. Pure."""
+"""Finds the custom resources of a cluster. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -11,14 +11,9 @@ import msgspec
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError, NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import Kind
-from wherry.api.objects import Meta
-from wherry.control.explanation import Ref
-from wherry.explain.owners import WORKLOADS
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
-_OWNED: Final = (*WORKLOADS, k.POD, k.PERSISTENT_VOLUME_CLAIM, k.SERVICE, k.INGRESS)
-_MAX_OWNED: Final = 10
 _BUILT_IN_GROUPS: Final = {kind.group for kind in k.KINDS if not kind.group.endswith("wherry.io")}
 
 
@@ -97,22 +92,3 @@ def _list_or_empty(kind: Kind, namespace: str, reader: CachedReader) -> Sequence
     except (StatusError, UnavailableError) as error:  # its conversion webhook may be down
         reader.odd[f"{kind.qualified} ({error})"] = None
         return ()
-
-
-def list_owned_objects(owner: Ref, reader: CachedReader) -> list[Ref]:
-    """Return some dependents of a custom object: workloads and the like, and its operator's kinds."""
-    kinds = [
-        *_OWNED,
-        *(kind for kind in custom_kinds(reader) if share_group_domain(kind, owner.kind)),
-    ]
-    reader.prefetch_lists(kinds, owner.namespace)
-    found = []
-    for kind in kinds:
-        with suppress(StatusError, UnavailableError):
-            mine = reader.index_by(kind, Meta, owner.namespace, _owner_uids).get(owner.uid, ())
-            found += [Ref.of(kind, each.metadata) for each in mine[:_MAX_OWNED]]
-    return found
-
-
-def _owner_uids(obj: Meta) -> list[str]:
-    return [each.uid for each in obj.metadata.owner_references]

@@ -10,6 +10,7 @@ from wherry.api.kinds import (
     DEPLOYMENT,
     INGRESS,
     JOB,
+    KINDS,
     NODE,
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
@@ -65,7 +66,7 @@ def explain_finalizers(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> An
         return Answer(about, WAITING, "Terminating", "is being deleted")
     if kind == PERSISTENT_VOLUME and (bound := _explain_held_by_pvc(meta, reader)):
         return bound
-    is_slow = kind in _IN_A_CLOUD and not reader.is_wherry
+    is_slow = (kind in _IN_A_CLOUD or kind not in KINDS) and not reader.is_wherry
     patience_s = _CLOUD_PATIENCE_S if is_slow else _PATIENCE_S
     overdue = reader.now - parse_time(meta.deletion_timestamp or "") > patience_s
     for name in (each for each in meta.finalizers if each not in _BUILT_IN):
@@ -120,6 +121,12 @@ def _explain_built_in_finalizer(
     pods = [Ref.of(POD, each.metadata) for each in users if not each.metadata.deleting]
     if not (overdue and pods):
         return Answer(about, WAITING, "Terminating", cause, next=_BUILT_IN[name])
+    if any(pod.status.phase == "Running" and not pod.metadata.deleting for pod in users):
+        helps = (
+            "the PVC is deleted as soon as its pods are gone. To keep the data, first set its "
+            "volume's spec.persistentVolumeReclaimPolicy to Retain"
+        )
+        return Answer(about, BROKEN, "Terminating", cause, helps, _BUILT_IN[name])
     helps = "delete the pods that use it; a completed pod holds it too"
     caution = (
         "the PVC is then deleted, and with it the volume's data unless its reclaim policy is Retain"

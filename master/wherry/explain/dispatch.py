@@ -1,5 +1,6 @@
 """From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -43,7 +44,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
 from wherry.api.objects.acme import MANAGED_CERTIFICATE, ManagedCertificate
 from wherry.api.objects.storage import PersistentVolumeClaim
-from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, Ref
+from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Ref
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
@@ -62,25 +63,31 @@ from wherry.explain.checks_by_kind import run_checks
 from wherry.explain.claim import explain_claim
 from wherry.explain.cluster import cni_csi_failure, webhooks
 from wherry.explain.cluster.drain import explain_budget, explain_node_and_drain, with_drain_blockers
-from wherry.explain.custom_resources import list_owned_objects
 from wherry.explain.deletion import blocking_dependents, explain_finalizers
 from wherry.explain.evidence import with_evidence
-from wherry.explain.foreign import dependencies, other_writers
-from wherry.explain.foreign.evidence_rules import apply_evidence_rules, drop_conflicting_fixes
+from wherry.explain.foreign import dependencies, links, other_writers
+from wherry.explain.foreign.advice import drop_conflicting_fixes
+from wherry.explain.foreign.evidence_rules import NO_ANSWER_YET, apply_evidence_rules
 from wherry.explain.foreign.generic_status import describe_bad_conditions
+from wherry.explain.foreign.neighbours import with_neighbours
+from wherry.explain.foreign.operators import stopped_operator
 from wherry.explain.intended_annotation import apply_intended_annotation
 from wherry.explain.mesh import with_stale_sidecar_finding
 from wherry.explain.missing_references import explain_missing_references
 from wherry.explain.observe.deleted_objects import not_found_hint
 from wherry.explain.other_kinds import (
     IDLE,
+    NO_PROBLEM,
+    NOT_UNDERSTOOD,
     UNREPORTED,
     explain_any_kind,
     explain_namespace,
     explain_quota,
     explain_signing_request,
+    judge_status,
     undiscoverable_api_services,
 )
+from wherry.explain.owners import WORKLOADS
 from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
@@ -131,6 +138,8 @@ _HAS_OWN_DELETION: Final = (POD, NAMESPACE)
 _HALTED: Final = ("ScaledToZero", "Suspended", "Completed", "NoMatchingNode", IDLE)
 """Reasons of a workload that starts no pods, so that its missing references do no harm now."""
 _OF_MAKER: Final = ("NotFound", "KeyNotFound", "CertificateExpired", "CertificateExpiring")
+_ONLY_WAITED: Final = re.compile(r"time(d )?out|deadline|not ready|health check|attempt", re.I)
+"""Messages by which an operator says only that its parts have not become ready."""
 _MAX_CAUSES: Final = 2
 MAX_LINKS: Final = 5
 """How many owned or referenced objects are followed in a row: from an Ingress, cert-manager's
@@ -181,7 +190,7 @@ def explain_with_evidence(kind: Kind, name: str, namespace: str, reader: CachedR
     """
     try:
         answer = _with_autoscalers(explain_state(kind, name, namespace, reader), reader)
-        answer = with_evidence(answer, reader)
+        answer = with_all_evidence(answer, reader)
     except msgspec.ValidationError as error:
         raise InternalError(
             f"cannot read {kind.qualified} {name}, or what it uses: {error}"
@@ -191,6 +200,12 @@ def explain_with_evidence(kind: Kind, name: str, namespace: str, reader: CachedR
     return replace(
         answer, unchecked=(*answer.unchecked, *reader.unchecked_notes, *reader.forbidden_notes())
     )
+
+
+def with_all_evidence(answer: Answer, reader: CachedReader) -> Answer:
+    """Add logs, sockets and history to an answer, and what the neighbours of its causes say."""
+    explain = partial(_explain_dependency, reader=reader, chain=())
+    return with_neighbours(with_evidence(answer, reader), reader, explain)
 
 
 def _with_autoscalers(answer: Answer, reader: CachedReader) -> Answer:
@@ -236,15 +251,16 @@ def _explain_object(
     if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
         held = _explain_finalizer_block(kind, obj.metadata, reader, chain)
         told = describe_bad_conditions(obj.conditions) if view is AnyObject else []
-        return apply_evidence_rules(replace(held, cause="; ".join([held.cause, *told])), reader)
+        held = apply_evidence_rules(replace(held, cause="; ".join([held.cause, *told])), reader)
+        return replace(held, because=(*held.because, *_operator_problems(kind, reader, chain)))
     answer = apply_evidence_rules(explain(obj, reader), reader)
     if kind == POD:
         answer = with_stale_sidecar_finding(answer, obj, reader)
     if not obj.metadata.deleting and (whole := reader.get_json(kind, name, namespace)) is not None:
         if kind not in KINDS and kind not in _KNOWN and answer.reason != IDLE:
-            answer = _with_reference_problems(
-                _with_dependents(answer, reader, chain), whole, reader, chain
-            )
+            answer = _with_linked_problems(answer, obj, reader, chain)
+        elif answer.reason in NO_ANSWER_YET:
+            answer = _with_problems_from_events(answer, reader, chain)
         answer = _with_related_problems(answer, kind, whole, reader)
         answer = _with_dependency_problems(answer, whole, reader, chain)
     return _follow_causes(answer, reader, chain)
@@ -265,35 +281,85 @@ def _explain_dependency(ref: Ref, reader: CachedReader, chain: Chain) -> Answer 
 def _worst_failing_answers(refs: Iterable[Ref], reader: CachedReader, chain: Chain) -> list[Answer]:
     """Return the answers for the worst few of `refs` that are not fine."""
     found = (_explain_dependency(ref, reader, chain) for ref in refs)
-    bad = [each for each in found if each is not None and each.state != FINE]
+    bad = [each for each in found if each and each.state != FINE and each.reason != NOT_UNDERSTOOD]
     return sorted(bad, key=lambda each: -SEVERITY.index(each.state))[:_MAX_CAUSES]
 
 
-def _with_dependents(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
-    """Add the problems of what a custom object owns; a finished Job or pod is its operator's matter."""
-    owned = list_owned_objects(answer.about, reader) if len(chain) <= MAX_LINKS else []
-    if answer.reason == "Ready":
-        owned = [each for each in owned if each.kind not in (JOB, POD)]
-    found = _worst_failing_answers(owned, reader, chain)
-    return _with_causes(answer, found, "DependentNotReady", "owns objects that have problems")
-
-
-def _with_reference_problems(
-    answer: Answer, whole: Json, reader: CachedReader, chain: Chain
+def _with_linked_problems(
+    answer: Answer, obj: AnyObject, reader: CachedReader, chain: Chain
 ) -> Answer:
-    """Add the problems of what a custom object that is not ready refers to."""
-    if answer.state in (FINE, HINT):
+    """Add the problems of a custom object's parts and operator, and of what it refers to."""
+    about, is_unwell = answer.about, answer.state not in (FINE, HINT)
+    if len(chain) > MAX_LINKS:
         return answer
-    above = {(each["kind"], each["name"]) for each in whole["metadata"].get("ownerReferences", ())}
-    known = {replace(each.about, uid="") for each in walk_answers(answer)}
-    refs = [
-        ref
-        for ref in dependencies.referenced_objects(answer.about.kind, whole, reader)
-        if (ref.kind.kind, ref.name) not in above and ref not in known
-    ]
-    found = [each for each in _worst_failing_answers(refs, reader, chain) if each.state != HINT]
-    found += dependencies.explain_missing_refs(refs, answer, reader)
-    return _with_causes(answer, found, "BrokenReference", UNREPORTED)
+    parts = links.owned_by(about, reader)
+    if is_unwell:
+        parts += links.made_by(about, reader)
+    elif (
+        answer.reason == "Ready" or answer.reason == "ConditionFailed"
+    ):  # what has ended is the operator's matter
+        parts = [each for each in parts if each.kind not in (JOB, POD)]
+    found = _worst_failing_answers(dict.fromkeys(parts), reader, chain)
+    result = _with_causes(answer, found, "DependentNotReady", "owns objects that have problems")
+    inputs = _input_problems(result, obj.metadata, reader, chain) if is_unwell else []
+    result = _with_causes(result, inputs, "BrokenReference", UNREPORTED)
+    operator = _operator_problems(about.kind, reader, chain)
+    if not operator and (is_unwell or not obj.status):
+        operator = _webhook_problems(about.kind, reader, chain)
+    if operator and answer.state == FINE and obj.status:
+        result = replace(result, cause="has a status that may be out of date")
+    result = _with_causes(result, operator, "OperatorDown", "has no status")
+    diagnosis = judge_status(about.kind, obj, reader).diagnosis if answer.state == BROKEN else ""
+    is_passed_on = inputs or any(each.about.kind not in KINDS for each in found)
+    is_own = bool(diagnosis) and not is_passed_on and not _ONLY_WAITED.search(diagnosis)
+    return replace(result, is_own_cause=is_own)
+
+
+def _input_problems(
+    answer: Answer, meta: ObjectMeta, reader: CachedReader, chain: Chain
+) -> list[Answer]:
+    """Return the problems of what a custom object refers to, other than its owners and parts."""
+    known = {(each.kind, each.name, meta.namespace) for each in meta.owner_references}
+    parts = (*links.owned_by(answer.about, reader), *(e.about for e in walk_answers(answer)))
+    known.update((each.kind.kind, each.name, each.namespace) for each in parts)
+
+    def new_refs(*, prose: bool) -> list[Ref]:
+        refs = links.referred_to_by(answer.about, reader, prose=prose)
+        return [ref for ref in refs if (ref.kind.kind, ref.name, ref.namespace) not in known]
+
+    failing = _worst_failing_answers(new_refs(prose=True), reader, chain)
+    missing = dependencies.explain_missing_refs(new_refs(prose=False), answer, reader)
+    return [*(each for each in failing if each.state != HINT), *missing]
+
+
+def _with_problems_from_events(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Put a broken workload that a controller's Event names in the place of stock advice."""
+    named = (ref for ref in links.referred_to_by(answer.about, reader) if ref.kind in WORKLOADS)
+    found = [each for each in _worst_failing_answers(named, reader, chain) if each.state == BROKEN]
+    return (
+        replace(answer, helps="", fix=None, because=(*answer.because, *found)) if found else answer
+    )
+
+
+def _operator_problems(kind: Kind, reader: CachedReader, chain: Chain) -> list[Answer]:
+    """Return an answer for a kind's operator if it has no ready pod."""
+    if (operator := stopped_operator(kind, reader)) is None:
+        return []
+    ref = operator.workload
+    role = "may be, by its name," if operator.is_guess else "is"
+    cause = (
+        f"in namespace {ref.namespace} has no ready pod, and {role} the operator of {kind.group}"
+    )
+    helps = f"unless it was stopped on purpose, ask about {ref} in namespace {ref.namespace}"
+    if operator.is_guess:
+        return [Answer(ref, HINT, "OperatorDown", cause, helps)]
+    found = tuple(_worst_failing_answers([ref], reader, chain))
+    return [Answer(ref, WAITING, "OperatorDown", cause, "" if found else helps, because=found)]
+
+
+def _webhook_problems(kind: Kind, reader: CachedReader, chain: Chain) -> list[Answer]:
+    found = _worst_failing_answers(webhooks.webhooks_of_kind(kind, reader), reader, chain)
+    return [each for each in found if each.state != HINT][:1]
 
 
 def _with_dependency_problems(
@@ -346,7 +412,12 @@ def _follow_causes(answer: Answer, reader: CachedReader, chain: Chain) -> Answer
 def _with_secret_producer(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
     """Point from a missing or outdated Secret to the custom object that writes it."""
     if (maker := dependencies.find_secret_writer(answer.about, reader)) is None:
-        return answer
+        kind = dependencies.requested_secret_writer(chain[-1], reader)
+        if kind is None or answer.reason != "NotFound":
+            return answer
+        down = _operator_problems(kind, reader, chain) or _webhook_problems(kind, reader, chain)
+        helps = f"an annotation asks {kind.group} for it, but no {kind.kind} is found: check that operator"
+        return replace(answer, helps=helps, fix=None, because=tuple(down))
     answer = replace(answer, helps=f"{maker} manages it, so check there", fix=None)
     if found := _worst_failing_answers([maker], reader, chain):
         return replace(answer, helps="", because=tuple(found))
@@ -399,7 +470,9 @@ def _with_causes(answer: Answer, causes: Sequence[Answer], reason: str, cause: s
     return replace(
         answer,
         reason=reason if answer.state == FINE else answer.reason,
-        cause=cause if answer.cause == UNREPORTED else answer.cause,
+        cause=cause
+        if answer.cause == UNREPORTED or (answer.cause == NO_PROBLEM and cause != UNREPORTED)
+        else answer.cause,
         because=(*answer.because, *causes),
     )
 

@@ -15,7 +15,7 @@ from wherry.api.kinds import POD, STATEFUL_SET
 from wherry.control.explanation import BROKEN, FINE, Ref
 from wherry.controllers.views import StatefulSet
 from wherry.explain.answer import Answer, Evidence
-from wherry.explain.foreign.evidence_rules import drop_conflicting_fixes
+from wherry.explain.foreign.advice import drop_conflicting_fixes
 from wherry.explain.observe import container_log, sockets
 from wherry.explain.observe.blocked_connections import NETWORK_ERROR, find_blocked_call
 from wherry.explain.observe.last_change import last_changes

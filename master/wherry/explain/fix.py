@@ -24,7 +24,9 @@ from wherry.explain.views import Pod
 
 _POD_SPECS: Final = {k.POD: "spec", k.CRON_JOB: "spec.jobTemplate.spec.template.spec"}
 _JOB_LABELS: Final = ("controller-uid", "batch.kubernetes.io/controller-uid")
-_GENERATED: Final = re.compile(r"(-hash|-generation|pod-name|pod-index|-uid|completion-index)$")
+_GENERATED: Final = re.compile(
+    r"(-hash|-generation|pod-name|pod-index|-uid|completion-index|-token|/http-domain)$"
+)
 _MAX_DELETED: Final = 5
 _MANAGERS: Final = (
     ("meta.helm.sh/release-name", "the Helm release {} manages {ref}: also change the chart's values"),

@@ -46,7 +46,7 @@ def apply_intended_annotation(
     if because == answer.because:
         return answer
     inherited = any(each.state == answer.state for each in answer.because)
-    if not inherited or answer.reason in OWN_CAUSES:
+    if not inherited or answer.is_own_cause or answer.reason in OWN_CAUSES:
         return replace(answer, because=because)
     answer = replace(answer, state=FINE, because=because)
     return (

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -26,14 +27,33 @@ from wherry.explain.answer import Answer, DetailTable, event_table
 from wherry.explain.custom_resources import custom_kinds
 from wherry.explain.deletion import explain_finalizers
 from wherry.explain.fix import Remedy
-from wherry.explain.foreign.events import quote_events, unresolved_warnings
-from wherry.explain.foreign.generic_status import read_status
+from wherry.explain.foreign.events import failing_since, quote_events, unresolved_warnings
+from wherry.explain.foreign.generic_status import StatusReport, read_status
+from wherry.explain.foreign.kind_table import row_for
 from wherry.explain.reader import CachedReader
+from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
 from wherry.explain.views import AnyObject
 
 UNREPORTED: Final = "exists, and no component reports anything about it"
 IDLE: Final = "Idle"
+NO_PROBLEM: Final = "reports no problem in its conditions"
+NOT_UNDERSTOOD: Final = "NotUnderstood"
 _SIGNING_S: Final = 60.0
+
+
+def judge_status(kind: Kind, obj: AnyObject, reader: CachedReader) -> StatusReport:
+    """Judge an object's status; for an operator's kind, with its row and the object's Events."""
+    if (
+        kind in KINDS
+        or kind in (GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
+        or kind.group.endswith("wherry.io")
+    ):
+        return read_status(obj, reader.now)
+    events = reader.events_for(obj.metadata)
+    since = failing_since(events, reader.now)
+    report = read_status(obj, reader.now, row_for(kind, reader), since)
+    is_retrying = report.state == WAITING and unresolved_warnings(events)
+    return replace(report, is_listed=True) if is_retrying or since is not None else report
 
 
 def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
@@ -44,7 +64,7 @@ def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer
     meta, conditions = obj.metadata, obj.conditions
     if meta.deleting:
         return explain_finalizers(kind, meta, reader)
-    events, report = reader.events_for(meta), read_status(obj, reader.now)
+    events, report = reader.events_for(meta), judge_status(kind, obj, reader)
     tell = partial(
         Answer, Ref.of(kind, meta), details=(*condition_table(conditions), *event_table(events))
     )
@@ -57,10 +77,11 @@ def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer
     if report.text:
         more = [each for each in warnings if each.message.rstrip(". ") not in report.text]
         said = f"; {quote_events(more)}" if more else ""
-        return tell(report.state, "ConditionFailed", f"{report.text}{said}")
+        reason = "ConditionFailed" if report.is_understood or more else NOT_UNDERSTOOD
+        return tell(report.state, reason, f"{report.text}{said}")
     if warnings:
         return tell(HINT, "ConditionFailed", f"has a Warning Event: {quote_events(warnings)}")
-    cause = "reports no problem in its conditions" if conditions else UNREPORTED
+    cause = NO_PROBLEM if conditions else UNREPORTED
     cause = f"is in phase {obj.phase}" if obj.phase else cause
     return tell(FINE, "Ready" if conditions else "Exists", cause)
 

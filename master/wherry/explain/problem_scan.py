@@ -36,7 +36,6 @@ from wherry.control.explanation import BROKEN, FINE, HINT, SEVERITY, WAITING, Re
 from wherry.explain import mesh, missing_leader
 from wherry.explain.answer import (
     Answer,
-    as_sentence,
     printable_line,
     ref_json,
     to_json,
@@ -44,17 +43,18 @@ from wherry.explain.answer import (
 )
 from wherry.explain.answer_format import (
     answer_lines,
+    format_unchecked,
     headline,
     split_causes_and_effects,
     unchecked_lines,
 )
 from wherry.explain.custom_resources import custom_kinds
-from wherry.explain.dispatch import explain_state
-from wherry.explain.evidence import with_evidence
+from wherry.explain.dispatch import explain_state, with_all_evidence
 from wherry.explain.foreign.events import RECENT_S
-from wherry.explain.foreign.generic_status import is_worth_listing
+from wherry.explain.foreign.operators import stopped_operator
 from wherry.explain.intended_annotation import INTENDED, OWN_CAUSES, apply_intended_annotation
 from wherry.explain.observe import prefetch
+from wherry.explain.other_kinds import judge_status
 from wherry.explain.owners import WORKLOADS, owner_chain
 from wherry.explain.pods.pod import describe_unavailable_node
 from wherry.explain.reader import ODD, CachedReader
@@ -284,17 +284,17 @@ def _noting_explain_errors(ref: Ref, reader: CachedReader) -> Iterator[None]:
 
 def _with_evidence(answer: Answer, reader: CachedReader) -> Answer:
     with _noting_explain_errors(answer.about, reader):
-        answer = with_evidence(answer, reader)
+        answer = with_all_evidence(answer, reader)
     return answer  # noqa: RET504  # also after an error
 
 
 def _is_failing(kind: Kind, obj: AnyObject, reader: CachedReader) -> bool:
-    """Tell whether an object's status alone makes it worth explaining."""
+    """Tell whether an object's status, or its stopped operator, makes it worth explaining."""
     if kind == k.CERTIFICATE_SIGNING_REQUEST:
         return not (obj.status or {}).get("certificate")
     if deleted := obj.metadata.deletion_timestamp:
         return reader.now - parse_time(deleted) > RECENT_S
-    return is_worth_listing(obj, reader.now)
+    return judge_status(kind, obj, reader).is_listed or stopped_operator(kind, reader) is not None
 
 
 def _listable_custom_kinds(
@@ -416,7 +416,7 @@ class _RootCauseCollector:
                 return self._of_pod[ref]
         below = [key for cause in answer.because for key in self._root_cause_keys(cause)]
         as_bad = any(cause.state == answer.state for cause in answer.because)
-        if as_bad and answer.reason not in OWN_CAUSES:
+        if as_bad and answer.reason not in OWN_CAUSES and not answer.is_own_cause:
             return below
         own = self._add_cause(answer)
         if answer.state == BROKEN:  # a rollout is overdue: its pods are no longer just starting
@@ -483,8 +483,7 @@ def format_survey(
     if found.exhausted:
         sources = ", ".join(found.exhausted)
         lines.append(f"Not checked for every object: {sources}. Ask for a namespace or an object.")
-    if found.unchecked:
-        lines.append(f"Not checked: {as_sentence('; '.join(found.unchecked))}")
+    lines += format_unchecked(found.unchecked, verbose=verbose)
     if found.unread:
         names = [kind.plural for kind in found.unread]
         if not verbose and len(names) > _MAX_UNREAD:

@@ -39,6 +39,7 @@ _HELM_RELEASE: Final = "sh.helm.release."
 _WITHOUT_RELEASES: Final = "type!=helm.sh/release.v1"
 """Helm keeps each revision of a release in a Secret of up to a megabyte."""
 REQUEST_S: Final = 8.0
+NEVER_REPORTED: Final = "(Kubernetes does not report this)"
 _MAX_ODD: Final = 5
 _MAX_REFUSALS: Final = 8
 _REFUSALS: Final[Mapping[Source, str]] = {
@@ -254,11 +255,7 @@ class CachedReader:
     @property
     def unchecked_notes(self) -> tuple[str, ...]:
         """Return what was wanted so far, and is missing for the whole run."""
-        found = (
-            [f"{', '.join(self._lacking)} (Kubernetes does not report this)"]
-            if self._lacking
-            else []
-        )
+        found = [f"{', '.join(self._lacking)} {NEVER_REPORTED}"] if self._lacking else []
         return (*found, *islice(self.odd, _MAX_ODD))
 
     def forbidden_notes(self, but: Container[Kind] = ()) -> tuple[str, ...]:

@@ -124,15 +124,12 @@ def _explain_exhausted_budget(
 ) -> Answer:
     """Explain a budget that allows no eviction: that matters once a node of its pods is drained."""
     about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
-    looser = "lower minAvailable or raise maxUnavailable in the budget"
-    if owner := other_writers.foreign_owner(about, reader):
-        looser = f"{owner} manages the budget: let its operator move the pods, or change it there"
     answer = Answer(
         about,
         WAITING,
         "NoDisruptionsAllowed",
         f"allows no eviction, so a drain waits: {counts}",
-        looser if owner else f"run more replicas, fix those that are not ready, or {looser}",
+        "check what the budget protects, and that its pods are ready",
         "the disruption controller counts again when a pod changes",
     )
     with suppress(ForbiddenError):
@@ -140,6 +137,8 @@ def _explain_exhausted_budget(
         pods = [
             pod for pod in every if budget.selects_labels(pod.metadata.labels) and not pod.finished
         ]
+        operator = _operator_of_budget(about, pods, reader)
+        answer = replace(answer, helps=_budget_advice(operator, pods))
         drained = {
             n.metadata.name for n in reader.list_objects(NODE, Node) if _is_being_drained(n, reader)
         }
@@ -148,6 +147,32 @@ def _explain_exhausted_budget(
         if status.current_healthy < status.expected_pods:
             return replace(answer, because=explain_unhealthy_pods(pods, reader))
         # All its pods are ready, so nothing that could happen by itself makes it give way.
-        helps = looser if owner else f"run more replicas, or {looser}"
-        return replace(answer, state=WAITING if owner else BROKEN, helps=helps)
+        return replace(answer, state=WAITING if operator else BROKEN)
     return answer
+
+
+def _operator_of_budget(budget: Ref, pods: Sequence[Pod], reader: CachedReader) -> str:
+    """Return the operator that owns or has written a budget, or ""."""
+    manager = other_writers.field_manager(budget, ("spec",), reader)
+    owners = (other_writers.foreign_owner(Ref.of(POD, pod.metadata), reader) for pod in pods[:1])
+    return (
+        other_writers.foreign_owner(budget, reader)
+        or ("" if other_writers.is_deployer(manager) else manager)
+        or next(owners, "")
+    )
+
+
+def _budget_advice(operator: str, pods: Sequence[Pod]) -> str:
+    if operator:
+        return (
+            f"{operator} manages the budget or its pods, and may guard data with it: have that "
+            "operator move or replicate what the pods hold"
+        )
+    if not all(pod.ready for pod in pods):
+        return "fix the pods that are not ready"
+    if any(volume.claim_name(pod.metadata) for pod in pods for volume in pod.spec.volumes):
+        return (
+            "its pods have PVCs, so it may guard a quorum or the only copy of data: add a member "
+            "by the application's own procedure, or plan a downtime"
+        )
+    return "run more replicas, or lower minAvailable or raise maxUnavailable in the budget"

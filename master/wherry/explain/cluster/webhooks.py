@@ -51,7 +51,7 @@ _FAILURES: Final = (
     (
         _NOT_UP,
         "its server is not running",
-        "repair the webhook's server, or delete {configuration}",
+        "repair the webhook's server, or delete {configuration} if its add-on was uninstalled",
     ),
     (
         r"",
@@ -151,6 +151,18 @@ def webhooks_blocking_workload(answer: Answer, reader: CachedReader) -> list[Ref
         for ref, hook in found
         if space and hook.namespace_selector.compiled().matches(space.metadata.labels)
     ]
+
+
+def webhooks_of_kind(kind: k.Kind, reader: CachedReader) -> list[Ref]:
+    """Return the configurations that name a kind's group, and that each of its writes must pass."""
+    found = (
+        ref
+        for ref, hook in _list_webhooks(reader)
+        if hook.failure_policy == "Fail"
+        and any(kind.group in rule.api_groups for rule in hook.rules)
+        and _webhook_matches(hook, kind, {})
+    )
+    return reader.memoize(("webhooks", kind), lambda: list(dict.fromkeys(found)))
 
 
 def _webhook_matches(hook: Webhook, kind: k.Kind, labels: Mapping[str, str]) -> bool:

@@ -1,13 +1,8 @@
-"""Finds the objects on which an object depends without owning them. Pure.
-
-Operators name such objects in fields that end in `Ref`, as `spec.sourceRef` does. A Secret's maker
-is found the other way round: by the field in which it names the Secret that it writes.
-"""
+"""Finds what a built-in object depends on without naming it: a Secret's maker, a queue, an API. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Any, Final
 
 from wherry.api import Json
@@ -17,23 +12,14 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer
-from wherry.explain.custom_resources import custom_objects, find_kind, share_group_domain
-from wherry.explain.owners import WORKLOADS
+from wherry.explain.custom_resources import (
+    custom_kinds,
+    custom_objects,
+)
+from wherry.explain.owners import meta_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import find_references
 
-_MAX_LINKS: Final = 12
-_MAX_DEPTH: Final = 6
-_REF_FIELD: Final = re.compile(r"(\w+?)(?:Key)?Refs?")
-_OTHER_FIELDS: Final = {
-    "clusterQueue": "ClusterQueue",
-    "queueName": "LocalQueue",
-    "persistentVolumeClaimName": "PersistentVolumeClaim",
-    "volumeSnapshotClassName": "VolumeSnapshotClass",
-    "storageLocation": "BackupStorageLocation",
-}
-"""Fields that hold only a name, each with the kind that it is of."""
-_IN_MESSAGE: Final = re.compile(r"\b([A-Z]\w+)/([a-z0-9-]+)/([a-z0-9.-]*[a-z0-9])")
 _LACK: Final = re.compile(r"not ?found|n.t (exist|find)|missing", re.I)
 _MAKERS: Final = re.compile(r"^(?!Push|Cluster).*Secret$|^Certificate$|^SecretProviderClass$")
 _QUEUE_ENTRIES: Final = re.compile(r"^(Workload|PodGroup)$")
@@ -44,28 +30,6 @@ _METRICS_APIS: Final = {
     "Pods": "custom.metrics.k8s.io",
     "Object": "custom.metrics.k8s.io",
 }
-
-
-def referenced_objects(kind: Kind, obj: Json, reader: CachedReader) -> list[Ref]:
-    """Return the objects that a custom object names in its spec, or lists as unhealthy."""
-    namespace, status = obj["metadata"].get("namespace", ""), obj.get("status")
-    named = [*_spec_references(kind, obj.get("spec"), _MAX_DEPTH), *_unhealthy_workloads(status)]
-    found: dict[Ref, None] = {}
-    for kind_name, is_guess, entry in islice(named, 4 * _MAX_LINKS):
-        group = (
-            entry.get("group")
-            or entry.get("apiGroup")
-            or str(entry.get("apiVersion") or "").rpartition("/")[0]
-        )
-        other = find_kind(kind_name, str(group), kind, reader)
-        if other is None or (
-            is_guess and other not in k.KINDS and not share_group_domain(other, kind)
-        ):
-            continue
-        space = str(entry.get("namespace") or namespace) if other.namespaced else ""
-        if space or not other.namespaced:
-            found[Ref(other, entry["name"], space)] = None
-    return list(found)[:_MAX_LINKS]
 
 
 def explain_missing_refs(
@@ -83,48 +47,12 @@ def explain_missing_refs(
                 ):
                     cause = f"does not exist, but {holder.about} refers to it"
                     yield Answer(
-                        ref, holder.state, "NotFound", cause, "create it, or correct the name"
+                        ref,
+                        holder.state,
+                        "NotFound",
+                        cause,
+                        "correct the name, or restore or create the object",
                     )
-
-
-def _spec_references(kind: Kind, value: Any, depth: int) -> Iterator[tuple[str, bool, Json]]:
-    """Yield (kind's name, whether that is a guess, entry with `name`) for the references in a spec."""
-    for field, inner in value.items() if depth and isinstance(value, dict) else ():
-        if field in _OTHER_FIELDS and isinstance(inner, str) and inner:
-            yield _OTHER_FIELDS[field], True, {"name": inner}
-        for entry in inner if isinstance(inner, list) else [inner]:
-            usual = kind.kind if field == "dependsOn" else _guess_kind_from_field(field)
-            if (
-                usual
-                and isinstance(entry, dict)
-                and isinstance(entry.get("name"), str)
-                and entry["name"]
-            ):
-                yield str(entry.get("kind") or usual), "kind" not in entry, entry
-            elif field != "template":
-                yield from _spec_references(kind, entry, depth - 1)
-
-
-def _guess_kind_from_field(field: str) -> str:
-    """Return the kind that a field such as `secretStoreRef` or `tokenSecretRef` suggests, or ""."""
-    if (found := _REF_FIELD.fullmatch(field)) is None:
-        return ""
-    name = found[1][0].upper() + found[1][1:]
-    return next((each for each in ("Secret", "ConfigMap") if name.endswith(each)), name)
-
-
-def _unhealthy_workloads(status: Any) -> Iterator[tuple[str, bool, Json]]:
-    """Yield the workloads that a deployer lists in `status.resources`, or names in a condition."""
-    if not isinstance(status, dict):
-        return
-    names = {each.kind for each in WORKLOADS}
-    listed = status.get("resources")
-    for entry in listed if isinstance(listed, list) else ():
-        if isinstance(entry, dict) and str(entry.get("kind")) in names and entry.get("name"):
-            yield entry["kind"], False, entry
-    for kind, namespace, name in _IN_MESSAGE.findall(str(status.get("conditions", ""))):
-        if kind in names:
-            yield kind, False, {"name": name, "namespace": namespace}
 
 
 def well_known_references(kind: Kind, obj: Json) -> list[Ref]:
@@ -154,6 +82,14 @@ def find_secret_writer(secret: Ref, reader: CachedReader) -> Ref | None:
         ):
             return Ref.of(kind, each.metadata)
     return None
+
+
+def requested_secret_writer(user: Ref, reader: CachedReader) -> Kind | None:
+    """Return the kind that is to write a Secret, if an annotation of its user has that kind's group."""
+    meta = meta_of(user, reader)
+    groups = {key.partition("/")[0] for key in meta.annotations} if meta else set()
+    kinds = custom_kinds(reader) if groups else ()
+    return next((e for e in kinds if e.group in groups and _MAKERS.search(e.kind)), None)
 
 
 def _output_secret_names(spec: Any) -> Iterator[str]:

@@ -14,10 +14,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from wherry.api.times import parse_time
+from wherry.explain.foreign.conventions import mentions_failure
 from wherry.explain.views import Event
 
 RECENT_S: Final = 900.0
 """A controller that has reported within this time is still at work; most retry sooner."""
+LASTING_S: Final = 120.0
+_CONFLICT: Final = "the object has been modified"
 _MAX_QUOTED: Final = 2
 _SUCCESS: Final = re.compile(
     r"Succe|^Ensured|(?<!Not)(Ready|Synced|Valid|Available)$|"
@@ -42,14 +45,33 @@ def last_seen_time(event: Event) -> float:
 
 def unresolved_warnings(events: Sequence[Event]) -> list[Event]:
     """Return the Warnings that no success has followed, the most telling first."""
-    successes = (e for e in events if e.type != "Warning" and _SUCCESS.search(e.reason))
-    mended = max(map(last_seen_time, successes), default=0.0)
+    mended = _last_success_time(events)
     warnings = [e for e in events if e.type == "Warning" and last_seen_time(e) >= mended]
     warnings = [each for each in warnings if not _ASIDE.search(each.reason)]
     newest = max(map(last_seen_time, warnings), default=0.0)
     return sort_by_relevance(
         [each for each in warnings if last_seen_time(each) > newest - RECENT_S]
     )
+
+
+def _last_success_time(events: Sequence[Event]) -> float:
+    successes = (e for e in events if e.type != "Warning" and _SUCCESS.search(e.reason))
+    return max(map(last_seen_time, successes), default=0.0)
+
+
+def failing_since(events: Sequence[Event], now: float) -> float | None:
+    """Return since when a controller has failed again and again; None if it has not, or not lately."""
+    warnings = [
+        each
+        for each in unresolved_warnings(events)
+        if mentions_failure(f"{each.reason} {each.message}") and _CONFLICT not in each.message
+    ]
+    last = max(map(last_seen_time, warnings), default=0.0)
+    began = [parse_time(each.first_seen) for each in warnings if each.first_seen]
+    # An Event that began before a success does not tell when the failure came back.
+    mended = _last_success_time(events)
+    first = min((each for each in began if each >= mended), default=last)
+    return first if last > now - RECENT_S and last - first > LASTING_S else None
 
 
 def sort_by_relevance(events: Sequence[Event]) -> list[Event]:

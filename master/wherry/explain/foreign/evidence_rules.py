@@ -5,28 +5,28 @@ what they have found against what others say and do:
 
 1. What the responsible controller has said comes before stock advice, and is quoted.
 2. `broken` needs evidence that nobody else is at work. What is idle on purpose is `fine`.
-3. A command never changes a field that another controller manages.
 
 An answer is never better than its causes, so `apply_evidence_rules` is called for each object before another answer
-takes it as a cause. `drop_conflicting_fixes` changes no state, and is called for the whole tree at the end.
+takes it as a cause. `advice.py` changes no state, and sees the whole tree at the end.
 """
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final
 
 from wherry.api import kinds as k
 from wherry.api.conditions import find
 from wherry.api.errors import ForbiddenError
 from wherry.api.objects import Condition, Node, ObjectMeta
 from wherry.api.times import parse_time
-from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write, worst
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, worst
 from wherry.explain.answer import Answer, event_table, walk_answers
 from wherry.explain.foreign import other_writers
 from wherry.explain.foreign.dependencies import queue_entries
 from wherry.explain.foreign.events import (
+    LASTING_S,
     RECENT_S,
     last_seen_time,
     quote_events,
@@ -39,12 +39,13 @@ from wherry.explain.foreign.generic_status import (
     is_queued,
     is_settled,
 )
+from wherry.explain.foreign.operators import stopped_operator
 from wherry.explain.other_kinds import explain_any_kind
 from wherry.explain.owners import meta_of
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject, Event
 
-_NO_ANSWER_YET: Final = frozenset(
+NO_ANSWER_YET: Final = frozenset(
     {
         "ClaimPending",
         "FinalizerPending",
@@ -61,7 +62,6 @@ _NO_ANSWER_YET: Final = frozenset(
 """Reasons that only say that a controller has not done its work; their advice is a guess."""
 _UNDER_WAY: Final = frozenset({"Progressing", "Running", "Starting", "Terminating"})
 """Reasons that name no cause. A Warning is quoted, and is a fault once it has lasted."""
-_LASTING_S: Final = 120.0
 _SAID_ALREADY: Final = (
     "FailedScheduling",
     "FailedToRetrieveImagePullSecret",
@@ -83,6 +83,7 @@ _FROM_SPEC_ALONE: Final = frozenset(
         "NoSelector",
         "NotListening",
         "Paused",
+        "PortNotFound",
         "SelectorMatchesNoPod",
         "Suspended",
         "TargetPortNotFound",
@@ -143,7 +144,7 @@ def apply_evidence_rules(answer: Answer, reader: CachedReader) -> Answer:
 def _quote_warning(case: _AnswerContext) -> Answer | None:
     """Put a standing Warning in the place of a guess."""
     answer = case.answer
-    is_guess = answer.reason in _NO_ANSWER_YET
+    is_guess = answer.reason in NO_ANSWER_YET
     if not is_guess and (answer.reason not in _UNDER_WAY or answer.because):
         return None
     warnings = [
@@ -169,7 +170,7 @@ def _quote_warning(case: _AnswerContext) -> Answer | None:
 
 def _is_long_lasting(event: Event) -> bool:
     return (
-        bool(event.first_seen) and last_seen_time(event) - parse_time(event.first_seen) > _LASTING_S
+        bool(event.first_seen) and last_seen_time(event) - parse_time(event.first_seen) > LASTING_S
     )
 
 
@@ -192,7 +193,7 @@ def _cause_without_guess(answer: Answer) -> str:
 def _wait_for_active_controller(case: _AnswerContext) -> Answer | None:
     """Wait for a controller that has lately reported progress, instead of calling it absent."""
     answer = case.answer
-    if answer.reason not in _NO_ANSWER_YET or answer.state != BROKEN or case.reader.is_wherry:
+    if answer.reason not in NO_ANSWER_YET or answer.state != BROKEN or case.reader.is_wherry:
         return None
     progress = [e for e in case.recent_events(case.events) if e.reporter not in _OWN_REPORTERS]
     progress = case.events_since_deletion(progress)
@@ -323,38 +324,53 @@ def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
     if answer.state != BROKEN or not (is_attempt or answer.reason == "JobFailed"):
         return None
     for ref, owner in other_writers.custom_owners(answer.about.kind, case.meta, case.reader):
-        if is_settled(owner):
-            cause = f"{answer.cause}; but {ref}, which owns it, is Ready"
+        if (is_settled(owner) or has_succeeded(owner)) and not stopped_operator(
+            ref.kind, case.reader
+        ):
+            how = "is Ready" if is_settled(owner) else "has succeeded"
+            cause = f"{answer.cause}; but {ref}, which owns it, {how}"
             return replace(answer, state=HINT, cause=cause, helps="", fix=None, because=())
     return None
 
 
 def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
-    """Make a hint of a failed run, such as a backup, after which one like it has succeeded."""
-    answer, meta = case.answer, case.meta
-    is_run = answer.reason == "ConditionFailed" and answer.about.kind not in k.KINDS
-    if not (is_run or answer.reason == "JobFailed") or answer.about.kind == k.CRON_JOB:
+    """Make a hint of a failed run, or of a part of one, if a later run of its series has succeeded."""
+    answer, about, reader = case.answer, case.answer.about, case.reader
+    is_run = answer.reason == "ConditionFailed" and about.kind not in k.KINDS
+    if not (is_run or answer.reason == "JobFailed") or about.kind == k.CRON_JOB:
         return None
     with suppress(ForbiddenError):
-        runs = case.reader.index_by(
-            answer.about.kind, AnyObject, meta.namespace, _successful_run_prefixes
-        )
-        for each in runs.get(_run_name_prefix(meta), ()):
-            if (each.metadata.creation_timestamp or "") > (meta.creation_timestamp or ""):
-                later = Ref.of(answer.about.kind, each.metadata)
-                cause = f"{answer.cause}; but {later} has succeeded since"
-                return replace(answer, state=HINT, cause=cause, helps="", fix=None, because=())
+        own = reader.get_object(about.kind, AnyObject, about.name, about.namespace) or AnyObject()
+        for ref, run in ((about, own), *other_writers.custom_owners(about.kind, case.meta, reader)):
+            runs = reader.index_by(ref.kind, AnyObject, ref.namespace, _successful_series)
+            for each in reversed(runs.get(_series_of(run), ())):
+                if (each.metadata.creation_timestamp or "") > (
+                    run.metadata.creation_timestamp or ""
+                ):
+                    cause = (
+                        f"{answer.cause}; but {Ref.of(ref.kind, each.metadata)} has succeeded since"
+                    )
+                    return replace(answer, state=HINT, cause=cause, helps="", fix=None, because=())
     return None
 
 
-def _run_name_prefix(meta: ObjectMeta) -> str:
-    """Return what the names of an object's other runs begin with; "" if it has no such name."""
-    numbered = re.fullmatch(r"(.+-)\w*\d\w*", meta.name)
-    return meta.generate_name or (numbered[1] if numbered else "")
+def _series_of(run: AnyObject) -> str:
+    """Return a key that the runs of one task share.
+
+    Like names are not enough: `backup-s3` and `backup-k8s` are two tasks. Runs also have the same
+    `generateName`, a date in their names, the same owner, or the same spec.
+    """
+    meta = run.metadata
+    owners = ",".join(each.uid for each in meta.owner_references)
+    dated = re.match(r"(.+?-)(\d{8}|\d{4}-\d\d-\d\d)", meta.name)
+    if prefix := meta.generate_name or (dated and dated[1]):
+        return f"{prefix}/{owners}"
+    numbered = re.fullmatch(r"(.+-)(\w*\d\w*|[^\Waeiou]{5})", meta.name)
+    return f"{numbered[1]}/{owners or run.spec}" if numbered else meta.name
 
 
-def _successful_run_prefixes(run: AnyObject) -> list[str]:
-    return [series] if has_succeeded(run) and (series := _run_name_prefix(run.metadata)) else []
+def _successful_series(run: AnyObject) -> list[str]:
+    return [_series_of(run)] if has_succeeded(run) else []
 
 
 _RULES: Final[Sequence[Callable[[_AnswerContext], Answer | None]]] = (
@@ -369,58 +385,3 @@ _RULES: Final[Sequence[Callable[[_AnswerContext], Answer | None]]] = (
     _downgrade_if_owner_ready,
     _downgrade_superseded_run,
 )
-
-
-# Rule 3: commands
-
-
-def drop_conflicting_fixes(answer: Answer, reader: CachedReader) -> Answer:
-    """Replace each command that another controller would fight by the name of that controller."""
-    if answer.because:
-        answer = replace(
-            answer, because=tuple(drop_conflicting_fixes(a, reader) for a in answer.because)
-        )
-    for write in answer.fix.writes if answer.fix and answer.reason != "FinalizerPending" else ():
-        if actor := _manager_of(write, reader):
-            helps = (
-                f"{answer.helps}. {actor} manages that part of {write.about}, so change it there"
-            )
-            return replace(answer, helps=helps, fix=None)
-    return answer
-
-
-def _manager_of(write: Write, reader: CachedReader) -> str:
-    """Return the controller that manages what `write` changes, or ""."""
-    if write.verb not in ("patch", "replace", "undo"):
-        return ""
-    if write.about.kind != k.NODE and (owner := other_writers.foreign_owner(write.about, reader)):
-        return owner
-    paths = (
-        [("spec", "template")] if write.verb == "undo" else list(_patched_field_paths(write.body))
-    )
-    if ("spec", "replicas") in paths and (scaler := _find_autoscaler(write.about, reader)):
-        return scaler
-    return next(
-        filter(None, (other_writers.field_manager(write.about, p, reader) for p in paths)), ""
-    )
-
-
-def _find_autoscaler(workload: Ref, reader: CachedReader) -> str:
-    """Return any autoscaler of a workload; Kubernetes' own does not count at 0 replicas."""
-    whole = reader.get_json(workload.kind, workload.name, workload.namespace) or {}
-    is_running = whole.get("spec", {}).get("replicas") != 0
-    own = other_writers.horizontal_autoscalers(workload, reader) if is_running else iter(())
-    return other_writers.autoscaler_of(workload, reader) or str(next(own, ""))
-
-
-def _patched_field_paths(patch: Any, above: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """Yield the fields that a merge patch or JSON patch sets, each up to its first list."""
-    if isinstance(patch, dict) and patch:
-        for name, value in patch.items():
-            yield from _patched_field_paths(value, (*above, name))
-    elif above:
-        yield above
-    else:
-        for operation in patch or ():
-            names = re.split(r"/(?:\d+|-)(?:/|$)", operation["path"])[0].split("/")[1:]
-            yield tuple(name.replace("~1", "/").replace("~0", "~") for name in names)

@@ -1,323 +1,314 @@
-"""Reads the status of an object of any kind, by the conventions that most operators share. Pure.
+"""Judges the status of an object of any kind. Pure.
 
-There are conditions, words such as `phase: Failed`, and error fields. A condition's type says which
-value is the good one, and its reason whether a bad value is a failure, work under way, or idleness:
+Each statement gets a meaning, from the table of kinds or else from its words. A meaning that comes
+from words is then weighed against the rest of the status: beside Ready=True, a failed part is only
+a hint. Time decides last, because most failures heal at the next retry:
 
-    Ready=False  GitOperationFailed   broken
-    Ready=False  Issuing              waiting, for half an hour
-    Ready=False  NoTraffic            fine: it is idle on purpose
+    meaning   is `waiting` for   and then
+    failing   5 minutes          broken
+    waiting   30 minutes         broken, if a condition says since when it is False
+    working   6 hours            the same
+
+Each retry may renew a condition's date, so the first of the standing Warnings counts too.
 """
 
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final, NamedTuple, get_args
 
-from wherry.api import Json
+import msgspec
+
 from wherry.api.objects import Condition
-from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, State, worst
+from wherry.explain.foreign.conventions import (
+    SUMMARY_TYPES,
+    Meaning,
+    conventional_meaning,
+    is_central,
+    is_only_symptom,
+    mentions_failure,
+    says_done,
+)
+from wherry.explain.foreign.kind_table import KindRow
+from wherry.explain.foreign.statements import Statement, gather_statements, parse_date
 from wherry.explain.views import AnyObject
 
-_GOOD_WHEN_TRUE: Final = (
-    "Accepted",
-    "Active",
-    "Admitted",
-    "Available",
-    "Connected",
-    "Deployed",
-    "Established",
-    "Healthy",
-    "Programmed",
-    "Ready",
-    "Reconciled",
-    "Released",
-    "Reserved",
-    "ResolvedRefs",
-    "Succeeded",
-    "Synced",
-    "Valid",
-)
-_GOOD_WHEN_FALSE: Final = (
-    "Conflicted",
-    "Degraded",
-    "Denied",
-    "Error",
-    "Failed",
-    "Failure",
-    "Invalid",
-    "Limited",
-    "NotReady",
-    "Pressure",
-    "Remaining",
-    "Stalled",
-    "Terminating",
-    "Unavailable",
-    "Unhealthy",
-)
-"""Endings of conditions that are good when they are False, by Kubernetes' custom."""
-_KNOWN: Final = (*_GOOD_WHEN_TRUE, *_GOOD_WHEN_FALSE)
-_FAILURE: Final = re.compile(
-    r"fail|err(or)?(?![a-z])|errored|invalid|denied|degraded|unhealthy|timed?out", re.I
-)
-_UNDER_WAY: Final = re.compile(
-    r"Progress|Pending|Reconciling|Creating|Provisioning|Starting|Issuing|Wait|Deploying|Updating|"
-    r"Upgrading|Installing|Initiali[sz]ing|Running|Queued|Scaling|Syncing|Deleting",
-    re.I,
-)
-_IDLE: Final = re.compile(
-    r"NoTraffic|Idle|ScaledToZero|Hibernat|Suspend|Paused|Stopped|Halted|Disabled|Cancel|Skipped|"
-    r"NotRequired|NotNeeded|NotConfigured|NotEnabled|Unused|Superseded"
-)
-_HALT_TYPES: Final = ("Suspended", "Paused", "Hibernated", "Finished")
-_ADMISSION_TYPES: Final = ("Admitted", "Reserved")
-_HALT_FIELDS: Final = ("suspend", "suspended", "paused")
-_STATE_FIELDS: Final = (
-    ("phase",),
-    ("state",),
-    ("status",),
-    ("currentStatus",),
-    ("certificateStatus",),
-    ("health",),
-    ("health", "status"),
-    ("operationState", "phase"),
-    ("sync", "status"),
-)
-"""Fields of a status that hold one word, such as `Failed`."""
-_FAILED_WORDS: Final = re.compile(
-    r"(?!no[ef])\w*(fail(ed|ure)\w*|error(ed)?)|degraded|invalid|unhealthy|red", re.I
-)
-_PENDING_WORDS: Final = re.compile(r"pending|provisioning|progressing|creating|issuing", re.I)
-_WELL: Final = ((("health", "status"), "Healthy"), (("sync", "status"), "Synced"))
-"""Together these say of a deployer's object what Ready says of others."""
-_DRIFT_WORDS: Final = ("OutOfSync", "Missing")
-_ERROR_FIELDS: Final = ("error", "errorMessage", "failureMessage", "failureReason")
-_MESSAGE_FIELDS: Final = ("message", "reason", "description", "phaseReason", "validationErrors")
-_READY_FIELDS: Final = ("readyToUse", "ready")
-_RECONCILING_S: Final = 1800.0
-"""For this long an object is not broken if its operator says that it is under way."""
+_PATIENCE_S: Final[Mapping[Meaning, float]] = {"failing": 300, "waiting": 1800, "working": 21_600}
+_RANKS: Final = get_args(Meaning)
+_FAILURES: Final = ("failing", "broken")
+_UNDER_WAY: Final = ("working", "waiting")
+_ADMISSION_TYPES: Final = ("Admitted", "QuotaReserved")
+_HALTS: Final[Mapping[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("suspend", "suspended", "pause", "paused"), ("true",)),
+    **dict.fromkeys(("stop", "stopped", "hibernate", "disabled"), ("true",)),
+    **dict.fromkeys(("running", "enabled", "active"), ("false",)),
+    **dict.fromkeys(("desiredState", "runStrategy"), ("inactive", "halted", "stopped")),
+    "shutdown": ("true", "stop", "terminate"),
+    "replicas": ("0",),
+}
+"""Fields of a spec, with the values by which a user halts the object."""
+_MAX_QUOTED: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
 class StatusReport:
-    """What an object's status says; `text` reads on after its name, and is "" if all is well."""
+    """What an object's status says; `text` reads on after its name, and is "" if all is well.
+
+    `is_listed` is off for what is only said on request, such as work that has just begun.
+    `diagnosis` is the operator's own message on a failure.
+    """
 
     state: State = FINE
     text: str = ""
     is_idle: bool = False
+    is_understood: bool = True
+    is_listed: bool = False
+    diagnosis: str = ""
 
 
-def read_status(obj: AnyObject, now: float) -> StatusReport:
-    """Return what the conditions, state words and error fields of `obj` report."""
-    reports = [
-        _report_from_conditions(obj, now),
-        *_reports_from_state_fields(obj, now),
-        _report_from_error_fields(obj),
-    ]
-    found = max(
-        reports, key=lambda each: (each.state == BROKEN, each.state == WAITING, bool(each.text))
-    )
-    if halt := _describe_pause(obj):
-        last = f"; before that it {found.text}" if found.state == BROKEN else ""
-        return StatusReport(HINT if last else FINE, f"{halt}{last}", is_idle=True)
-    return found
+class _Finding(NamedTuple):
+    said: Statement
+    meaning: Meaning
 
 
-def has_succeeded(obj: AnyObject) -> bool:
-    """Tell whether an object stands for work that has ended well, as a backup or a pipeline's run."""
-    ended = (c for c in obj.conditions if c.type in ("Succeeded", "Complete", "Completed"))
-    return (
-        any(each.status == "True" for each in ended)
-        or obj.phase.lower() in ("succeeded", "completed")
-        or _get_path(obj.status, "readyToUse") is True
-    )
+def read_status(
+    obj: AnyObject, now: float, row: KindRow | None = None, failing_since: float | None = None
+) -> StatusReport:
+    """Judge a status. `failing_since` is when the object's repeated Warnings began.
 
-
-def is_settled(obj: AnyObject) -> bool:
-    """Tell whether an object is Ready, and its operator neither works on it nor has failed to."""
-    conditions = obj.conditions
-    is_busy = any(c.status == "True" and _UNDER_WAY.match(c.type) for c in conditions)
-    is_ready = any((c.type, c.status) == ("Ready", "True") for c in conditions)
-    return is_ready and not is_busy and not _unhealthy_conditions(conditions)
-
-
-def is_queued(obj: AnyObject) -> bool:
-    """Tell whether an object lacks only its admission by a queue, which says that it has to wait.
-
-    One such reason is enough: `Admitted=False` may only refer to the reservation that is pending.
-    Other conditions may wait with it, as `PodsReady=False` does until the pods may start.
+    Without `row` the kind is one of Kubernetes' own, whose conditions count at once.
     """
-    bad = _unhealthy_conditions(obj.conditions)
-    admission = [each for each in bad if each.type.endswith(_ADMISSION_TYPES)]
-    return (
-        any(_UNDER_WAY.search(each.reason) for each in admission)
-        and all(_UNDER_WAY.search(each.reason) for each in bad if each not in admission)
-        and not any(_FAILURE.search(each.reason) for each in bad)
+    found = _findings(obj, row)
+    bad = [each for each in found if each.meaning not in ("fine", "idle")]
+    bad.sort(key=lambda each: (-_RANKS.index(each.meaning), each.said.name != "Ready"))
+    failures = [each.said for each in bad if each.meaning in _FAILURES]
+    if halt := _describe_halt(obj, found):
+        last = f"; before that it {_describe(bad, BROKEN)}" if failures else ""
+        return StatusReport(HINT if last else FINE, halt + last, is_idle=True, is_listed=bool(last))
+    if not bad:
+        return StatusReport() if row is None else _report_silence(obj, found)
+    if row is None and any(each.meaning == "failing" or _is_plain_no(each.said) for each in bad):
+        state = BROKEN
+    elif _is_queued(bad):
+        state = HINT
+    else:
+        state = worst(*(_state_by_age(each, obj, now, failing_since) for each in bad))
+    notes = [each for each in found if each.said.form == "message" and not each.said.is_of_part]
+    text, is_understood = _describe([*bad, *notes], state), bad[0].meaning != "unknown"
+    return StatusReport(
+        state,
+        text if is_understood else f"{text.rstrip('.')} (it is not known whether that is healthy)",
+        is_understood=is_understood,
+        is_listed=state == BROKEN
+        or (not _is_queued(bad) and any(_is_notable(each, obj, now) for each in bad)),
+        diagnosis=next((each.message for each in failures), ""),
     )
 
 
-def is_worth_listing(obj: AnyObject, now: float) -> bool:
-    """Tell whether a survey explains an object. `Unknown` alone is the rest state of some kinds."""
-    state = read_status(obj, now).state
-    is_denied = any(each.status == "False" for each in _unhealthy_conditions(obj.conditions))
-    return state == BROKEN or (state == WAITING and is_denied)
+def _findings(obj: AnyObject, row: KindRow | None) -> list[_Finding]:
+    table = row or KindRow()
+    gathered = gather_statements(obj.status, {each.name for each in table.entries})
+    known = {each: table.meaning_of(each) for each in gathered if row or not each.is_of_part}
+    found = [_Finding(each, sure or conventional_meaning(each)) for each, sure in known.items()]
+    whole = _Summary.of([each for each in found if not each.said.is_of_part])
+    return [each if known[each.said] else _Finding(each.said, whole.weigh(each)) for each in found]
 
 
-def _describe_pause(obj: AnyObject) -> str:
+@dataclass(frozen=True, slots=True)
+class _Summary:
+    """What a status says of the object as a whole."""
+
+    is_ready: bool
+    is_done: bool
+    is_working: bool
+    is_unwell: bool
+    has_good_word: bool
+    ready_since: float
+
+    @classmethod
+    def of(cls, found: Sequence[_Finding]) -> "_Summary":
+        good = [said for said, meaning in found if meaning == "fine"]
+        bad = [said for said, meaning in found if meaning in (*_FAILURES, *_UNDER_WAY)]
+        ready = [
+            s for s in good if (s.name in SUMMARY_TYPES and s.value == "True") or s.form == "flag"
+        ]
+        states = {said.value.lower() for said in good if said.form == "state"}
+        is_denied = any(said.name == "Ready" or said.full_name == "phase" for said in bad)
+        is_ready = any(said.name == "Ready" for said in ready) or (
+            (bool(ready) or states >= {"healthy", "synced"} or "ready" in states) and not is_denied
+        )
+        return cls(
+            is_ready=is_ready,
+            is_done=any(says_done(said) and not said.path for said in good),
+            is_working=any(meaning == "working" for _, meaning in found),
+            is_unwell=bool(bad) and not is_ready,
+            has_good_word=bool(states) or any(s.value == "True" and is_central(s) for s in good),
+            ready_since=max((said.since or 0 for said in ready), default=0),
+        )
+
+    def weigh(self, finding: _Finding) -> Meaning:
+        """Lower a meaning that comes from words alone, if the rest of the status contradicts it."""
+        said, meaning = finding
+        is_well = self.is_ready or self.is_done
+        if meaning in _FAILURES:
+            meaning = "working" if self.is_working and is_only_symptom(said) else meaning
+            return meaning if self._is_decisive(said) else "hint"
+        if meaning in ("fine", "hint"):
+            return meaning
+        if said.is_of_part:
+            is_denial = said.value.lower() == "false" and meaning in _UNDER_WAY and not is_well
+            return "unknown" if is_denial or (self.is_unwell and said.message) else "fine"
+        if meaning == "unknown":
+            return meaning if not is_well and self._is_worth_quoting(said) else "fine"
+        if meaning in _UNDER_WAY and is_well:
+            return "hint" if said.value == "False" and not self.is_done else "fine"
+        return "working" if meaning == "waiting" and self.is_working else meaning
+
+    def _is_worth_quoting(self, unknown: Statement) -> bool:
+        if unknown.form != "condition" or mentions_failure(unknown.message):
+            return True
+        if self.is_unwell:
+            return bool(unknown.message) and unknown.value != "True"
+        return not self.has_good_word
+
+    def _is_decisive(self, failure: Statement) -> bool:
+        if failure.is_of_part:
+            is_final = failure.value.startswith("Failed") and "last" not in failure.full_name
+            return self.is_unwell and is_final
+        if self.is_ready:  # some operators never take back the condition of an earlier failure
+            is_left_over = failure.value == "True" and 0 < (failure.since or 0) < self.ready_since
+            return is_central(failure) and not is_left_over
+        if failure.form == "state" or is_central(failure):
+            return True
+        is_minor = failure.value == "False" or failure.form == "error"
+        return not (self.is_done or (self.has_good_word and is_minor))
+
+
+def _age_s(said: Statement, obj: AnyObject, now: float) -> float:
+    """Return for how long a statement has held. A phase has no date, but conditions change with it."""
+    if said.since is not None:
+        return now - said.since
+    dates = [each.last_transition_time for each in obj.conditions]
+    return now - max(parse_date(each) or 0 for each in (obj.metadata.creation_timestamp, *dates))
+
+
+def _state_by_age(
+    found: _Finding, obj: AnyObject, now: float, failing_since: float | None
+) -> State:
+    said, meaning = found
+    if meaning not in _PATIENCE_S:
+        return BROKEN if meaning == "broken" else HINT
+    if failing_since is not None and now - failing_since > _PATIENCE_S["failing"]:
+        return BROKEN
+    can_expire = meaning == "failing" or (said.form == "condition" and said.value == "False")
+    return BROKEN if can_expire and _age_s(said, obj, now) > _PATIENCE_S[meaning] else WAITING
+
+
+def _is_plain_no(said: Statement) -> bool:
+    """Tell whether a central condition is False, and its reason promises no progress."""
+    reason = conventional_meaning(Statement("state", "", "", said.reason))
+    return said.value == "False" and is_central(said) and reason not in _UNDER_WAY
+
+
+def _is_notable(found: _Finding, obj: AnyObject, now: float) -> bool:
+    said, meaning = found
+    if said.form == "condition" and said.value == "Unknown" and not (said.reason or said.message):
+        return False  # the state of rest of some kinds
+    if meaning == "unknown" and said.value == "True":
+        return mentions_failure(said.message)
+    if meaning in _UNDER_WAY and said.value != "False":
+        return _age_s(said, obj, now) > _PATIENCE_S["failing"]
+    return True
+
+
+def _report_silence(obj: AnyObject, found: Sequence[_Finding]) -> StatusReport:
+    """Report on a status that says nothing bad, but may be out of date or say nothing at all."""
+    status = obj.status if isinstance(obj.status, dict) else {}
+    seen, generation = status.get("observedGeneration"), obj.metadata.generation or 0
+    if isinstance(seen, int) and 0 < seen < generation:
+        text = f"has a status for generation {seen}, but its spec is at generation {generation}"
+        return StatusReport(HINT, text, is_understood=False)
+    if found or not status.keys() - {"observedGeneration", "conditions"}:
+        return StatusReport()
+    text = f"has a status that is not understood, with {', '.join(list(status)[:_MAX_QUOTED])}"
+    return StatusReport(HINT, text, is_understood=False)
+
+
+def _describe_halt(obj: AnyObject, found: Sequence[_Finding]) -> str:
     """Say how an object is halted on purpose; "" if it is not."""
-    for name in _HALT_FIELDS:
-        if _get_path(obj.spec, name) is True:
-            return f"is not reconciled, because spec.{name} is true"
-    for each in obj.conditions:
-        is_halt = each.type in _HALT_TYPES and each.status == "True"
-        is_idle = each.type in ("Ready", "Succeeded") and each.status != "True" and _is_idle(each)
-        if (is_halt or is_idle) and not _FAILURE.search(each.reason):
-            return f"is idle: {_format_condition(each)}"
+    spec = obj.spec if isinstance(obj.spec, dict) else {}
+    for name, values in _HALTS.items():
+        if (value := str(spec.get(name)).lower()) in values:
+            return f"is idle, because spec.{name} is {value}"
+    for said, meaning in found:
+        if meaning == "idle":
+            return (
+                f"is idle: {said.full_name} is {said.value}: {said.message or said.reason}".rstrip(
+                    ": "
+                )
+            )
     return ""
 
 
-def _report_from_conditions(obj: AnyObject, now: float) -> StatusReport:
-    bad = _unhealthy_conditions(obj.conditions)
-    if not bad:
-        return StatusReport()
-    state = HINT if is_queued(obj) else worst(*map(_severity, bad))
-    if state == BROKEN and _is_reconciling(obj, bad, now):
-        state = WAITING
-    told = "; ".join(map(_format_condition, bad))
-    return StatusReport(state, f"reports {told}" if state == HINT else f"is not ready: {told}")
+def _describe(found: Sequence[_Finding], state: State) -> str:
+    text = "; ".join(list(_phrases([each.said for each in found]))[:_MAX_QUOTED])
+    first = found[0].said
+    if first.form not in ("condition", "flag"):
+        return text
+    is_unready = state != HINT and (first.form == "flag" or first.name in SUMMARY_TYPES)
+    return f"is not ready: {text}" if is_unready else f"reports {text}"
 
 
-def _is_reconciling(obj: AnyObject, bad: Sequence[Condition], now: float) -> bool:
-    """Tell whether an operator has lately begun to work on an object, and reports no failure."""
-    if any(_FAILURE.search(each.reason) or each.type.endswith(_GOOD_WHEN_FALSE) for each in bad):
-        return False
-    busy = [c for c in obj.conditions if c.status == "True" and _UNDER_WAY.match(c.type)]
-    is_busy = busy or (
-        re.match(rf"{_UNDER_WAY.pattern}|Setting up", obj.phase, re.I) and obj.phase != "Running"
-    )
-    if not is_busy and not all(_UNDER_WAY.search(each.reason) for each in bad):
-        return False
-    dates = (obj.metadata.creation_timestamp, *(each.last_transition_time for each in bad))
-    return _has_recent_date(dates, now)
-
-
-def _has_recent_date(dates: Sequence[str | None], now: float) -> bool:
-    for date in filter(None, dates):
-        try:
-            if now - parse_time(date) < _RECONCILING_S:
-                return True
-        except ValueError:  # an operator's own format
+def _phrases(statements: Sequence[Statement]) -> Iterator[str]:
+    """Yield a phrase for each statement whose message no earlier one has."""
+    told = ""
+    for said in statements:
+        message = (said.message or said.reason).rstrip(". ")
+        if message and message in told:
             continue
-    return False
+        if said.message and mentions_failure(said.reason) and len(message) < len(said.reason):
+            message = f"{said.reason}: {message}"
+        told += f"\n{message}"
+        name = f"{said.full_name} ({said.item})" if said.item else said.full_name
+        head = {
+            "condition": f"{name} is {said.value}" if said.value else name,
+            "state": f"is in phase {said.value}" if name == "phase" else f"has {name} {said.value}",
+            "count": f"has {name} {said.value}",
+            "flag": f"status.{name} is {said.value}",
+            "error": f"reports {name}" if said.is_of_part else "reports an error",
+            "message": f"reports {name}" if said.is_of_part else "reports",
+        }[said.form]
+        yield f"{head}: {message}" if message else head
 
 
-def _reports_from_state_fields(obj: AnyObject, now: float) -> Iterator[StatusReport]:
-    for path in _STATE_FIELDS:
-        word = _get_path(obj.status, *path)
-        if not isinstance(word, str):
-            continue
-        holder = _get_path(obj.status, *path[:-1])
-        why = next(
-            filter(None, (_message_text(_get_path(holder, name)) for name in _MESSAGE_FIELDS)), ""
-        )
-        what = f"is in phase {word}" if path == ("phase",) else f"has {'.'.join(path)} {word}"
-        text = f"{what}: {why}" if why else what
-        if _FAILED_WORDS.fullmatch(word):
-            is_well = _is_ready(obj.conditions) or all(
-                _get_path(obj.status, *at) == w for at, w in _WELL
-            )
-            yield StatusReport(HINT if is_well else BROKEN, text)
-        elif _PENDING_WORDS.fullmatch(word) and not _is_ready(obj.conditions):
-            is_stuck = not _has_recent_date(
-                [obj.metadata.creation_timestamp], now
-            ) and _mentions_failure(why)
-            part = next(_describe_failed_items(obj.status), "")
-            yield StatusReport(BROKEN if is_stuck or part else WAITING, f"{text}{part}")
-        elif word in _DRIFT_WORDS:
-            yield StatusReport(HINT, text)
-
-
-def _describe_failed_items(status: Json) -> Iterator[str]:
-    """Yield a phrase for each item of a list in a status whose own state word is a failure."""
-    for name, items in status.items():
-        for item in items if isinstance(items, list) and name != "history" else ():
-            words = (_get_path(item, *path) for path in _STATE_FIELDS)
-            if any(isinstance(each, str) and _FAILED_WORDS.fullmatch(each) for each in words):
-                said = ", ".join(f"{k} {v}" for k, v in item.items() if isinstance(v, str))
-                yield f"; {name} has {said}"
-
-
-def _mentions_failure(message: str) -> bool:
-    return re.search(rf"{_FAILURE.pattern}|wrong|refused|not found", message, re.I) is not None
-
-
-def _report_from_error_fields(obj: AnyObject) -> StatusReport:
-    ready = {name: _get_path(obj.status, name) for name in _READY_FIELDS}
-    is_ready = any(each is True for each in ready.values()) or _is_ready(obj.conditions)
-    for name in _ERROR_FIELDS:
-        if error := _message_text(_get_path(obj.status, name)):
-            return StatusReport(HINT if is_ready else BROKEN, f"reports an error: {error}")
-    for name in (name for name, value in ready.items() if value is False and not is_ready):
-        return StatusReport(WAITING, f"is not ready: status.{name} is false")
-    return StatusReport()
-
-
-def _get_path(value: Any, *path: str) -> Any:
-    for name in path:
-        value = value.get(name) if isinstance(value, dict) else None
-    return value
-
-
-def _message_text(value: Any) -> str:
-    """Return a message that is a string, a list of strings, or a dict with `message`."""
-    if isinstance(value, list):
-        return "; ".join(each for each in value if isinstance(each, str))
-    value = value.get("message") if isinstance(value, dict) else value
-    return value if isinstance(value, str) else ""
+def _bad_findings(obj: AnyObject) -> list[_Finding]:
+    return [each for each in _findings(obj, None) if each.meaning not in ("fine", "idle")]
 
 
 def describe_bad_conditions(conditions: Sequence[Condition]) -> list[str]:
     """Return a sentence for each unhealthy status condition, such as `Ready is False: ...`."""
-    return [_format_condition(each) for each in _unhealthy_conditions(conditions)]
+    obj = AnyObject(status={"conditions": msgspec.to_builtins(list(conditions))})
+    return list(_phrases([each.said for each in _bad_findings(obj)]))
 
 
-def _format_condition(condition: Condition) -> str:
-    head = f"{condition.type} is {condition.status}" if condition.status else condition.type
-    return f"{head}: {condition.message or condition.reason}".rstrip(": ")
+def has_succeeded(obj: AnyObject) -> bool:
+    """Tell whether an object stands for work that has ended well, as a backup or a pipeline's run."""
+    return any(says_done(each) and not each.path for each in gather_statements(obj.status))
 
 
-def _is_ready(conditions: Sequence[Condition]) -> bool:
-    return any(c.type in ("Ready", "Available") and c.status == "True" for c in conditions)
+def is_settled(obj: AnyObject) -> bool:
+    """Tell whether an object is Ready, and its operator neither works on it nor has failed to."""
+    own = [each for each in gather_statements(obj.status) if not each.is_of_part]
+    is_ready = any((each.name, each.value) == ("Ready", "True") for each in own)
+    return is_ready and not {*_FAILURES, *_UNDER_WAY} & set(map(conventional_meaning, own))
 
 
-def _is_idle(condition: Condition) -> bool:
-    return _IDLE.search(condition.reason) is not None
+def is_queued(obj: AnyObject) -> bool:
+    """Tell whether an object lacks only its admission by a queue, which says that it has to wait."""
+    return _is_queued(_bad_findings(obj))
 
 
-def _unhealthy_conditions(conditions: Sequence[Condition]) -> list[Condition]:
-    """Return the unhealthy conditions. Beside Ready=True, few count that are of unknown types."""
-    bad = [
-        c for c in conditions if _is_unhealthy(c) and not _is_idle(c) and c.type not in _HALT_TYPES
-    ]
-    known = [c for c in bad if c.type.endswith(_KNOWN)]
-    if _is_ready(conditions):
-        failed = [
-            c for c in bad if c not in known and re.search(r"(Failed|Failing|Error)$", c.reason)
-        ]
-        return [c for c in known if c.type != "Active" and c.status != "Unknown"] or failed
-    return known or bad
-
-
-def _severity(condition: Condition) -> State:
-    """Rate an unhealthy condition: `waiting` if Unknown, `broken` if its type is a known one.
-
-    Other types yield a hint, since it is not certain whether True or False is the good value.
-    """
-    if condition.status == "Unknown":
-        return WAITING
-    return BROKEN if condition.type.endswith(_KNOWN) else HINT
-
-
-def _is_unhealthy(condition: Condition) -> bool:
-    good = "False" if condition.type.endswith(_GOOD_WHEN_FALSE) else "True"
-    return condition.status != good
+def _is_queued(bad: Sequence[_Finding]) -> bool:
+    """Go by reasons alone: a queue's message for an ordinary backlog is "insufficient quota"."""
+    waits = (s.name in _ADMISSION_TYPES and not _is_plain_no(s) for s, _ in bad)
+    return any(waits) and not any(mentions_failure(said.reason) for said, _ in bad)

@@ -114,7 +114,9 @@ def _without_bookkeeping(obj: dict[str, Any]) -> dict[str, Any]:
     notes = {
         key: value
         for key, value in meta.get("annotations", {}).items()
-        if not key.startswith(("kubectl.kubernetes.io/last", "deployment.kubernetes.io/"))
+        if not key.startswith(
+            ("kubectl.kubernetes.io/last", "deployment.kubernetes.io/", "deprecated.daemonset.")
+        )
     }
     kept = {"labels": meta.get("labels", {}), "annotations": notes}
     return {key: value for key, value in obj.items() if key != "status"} | {"metadata": kept}

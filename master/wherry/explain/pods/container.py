@@ -363,9 +363,9 @@ class ContainerDiagnoser:
 
 
 _BEFORE_START: Final = {
-    "FailedMount": ("a volume is missing", "create what the volume names, or correct it"),
+    "FailedMount": ("a volume cannot be mounted", "create what the volume names, or correct it"),
     "FailedPrepareDynamicResources": ("a device is not prepared", "check its DRA driver"),
-    "FailedAttachVolume": ("a volume is missing", "check the volume's CSI driver"),
+    "FailedAttachVolume": ("a volume cannot be attached", "check the volume's CSI driver"),
     "FailedCreatePodSandBox": (
         "the pod's network or sandbox fails",
         "check containerd and the CNI plugins on node {node}",

@@ -490,6 +490,12 @@ def _explain_by_pods(
     if ready == wanted == sum(not pod.finished for pod in pods) and not more:
         return _explain_all_ready(kind, meta, reader, pods, count)
     because = explain_unhealthy_pods(pods, reader)
+    progress = "is rolling out" if ready == wanted else "is not fully available"
+    if (present := sum(not pod.finished for pod in pods)) > wanted and ready >= wanted and not more:
+        progress, count = (
+            "has more pods than it needs",
+            f"{present} instead of {wanted}, {ready} of them ready",
+        )
     refusal = pod_creation_error(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = (
@@ -503,7 +509,7 @@ def _explain_by_pods(
         pods,
         WAITING,
         "Progressing",
-        f"{'is rolling out' if ready == wanted else 'is not fully available'}: {count}{more}",
+        f"{progress}: {count}{more}",
         because=because,
         waits_for="its pods",
     )

@@ -1,0 +1,218 @@
+"""Ranks a statement by its English words, where the table of kinds has no entry for it. Pure.
+
+A condition's type says which value is the good one, and its reason what a bad value means:
+
+    Ready=False  InvalidSpec          broken: no retry helps
+    Ready=False  GitOperationFailed   failing: the next retry may help
+    Ready=False  Creating             working
+    Ready=False  NoTraffic            idle
+    Frozen=False                      unknown
+"""
+
+import re
+from functools import lru_cache
+from typing import Final, Literal
+
+from wherry.explain.foreign.statements import Statement
+
+Meaning = Literal["fine", "idle", "unknown", "hint", "working", "waiting", "failing", "broken"]
+
+
+def _any_of(words: str) -> re.Pattern[str]:
+    """Match whole words; `*` stands for any ending, and `_` for a space."""
+    choice = "|".join(words.split()).replace("*", r"\w*").replace("_", " ")
+    return re.compile(rf"\b(?:{choice})\b")
+
+
+_FAILURE: Final = _any_of(
+    """fail fails failed failing failure* err error* invalid denied degraded unhealthy timed_out
+    timeout rejected refused forbidden unauthori* unreachable unable cannot can_t could_not
+    not_found no_such wrong exceed* insufficient not_enough crash* back_off backoff fatal faulted faulty
+    broken corrupt* stalled stuck exception conflict* inadmissible unschedulable misconfig* bad"""
+)
+_NO_FAILURE: Final = re.compile(
+    r"\b(no|not|non|without|0) (\w+ )?(err|fail|degr|conflict|stall|warn|problem)\w*|"
+    r"\b(errors?|failed|failures?) 0\b|fail(ing|ed)? over|timeout of|failure domains?"
+)
+_FINAL: Final = _any_of("invalid denied rejected stalled")
+_DOWN: Final = _any_of(
+    "unavailable not_ready unready not_available not_healthy red ^down lost dead$"
+)
+_DOUBT: Final = _any_of(
+    """warn* yellow orange partial* out_of_sync missing abort* expired offline disconnected
+    inconclusive pressure limited fallback problem* unsupported blocked mismatch*"""
+)
+_FOR_A_PERSON: Final = _any_of("approval manual* first_consumer pending_population upload_ready")
+_WAITING: Final = _any_of(
+    "pending wait* await* queued issuing dependenc* new terminating remaining"
+)
+_WORKING: Final = _any_of(
+    """progress* inprogress reconciling creating provisioning starting deploying updating upgrading
+    installing initiali[sz]ing scaling syncing deleting setting_up restoring restarting rolling
+    migrating building rebuilding importing cloning processing applying preparing resizing
+    recovering rebalancing bootstrapping finali[sz]ing promoting stopping pausing uploading
+    shutting_down draining resync* expanding configuring joining maintenance"""
+)
+_IDLE: Final = _any_of(
+    """no_traffic idle scaled_to_zero scaled_down hibernat* suspend* paused stopped halted disabled
+    cancel* skipped not_required not_needed not_configured not_enabled not_applicable not_requested
+    not_in_use unused superseded inactive standby sleeping powered_off shutdown archived"""
+)
+_DONE: Final = _any_of("succeeded success* complete completed finished done")
+_WELL: Final = _any_of(
+    """ready available healthy running active ok green up online bound established deployed synced
+    valid accepted admitted connected programmed reconciled released reserved resolved applied
+    created installed provisioned enabled attached initialized issued normal stable true current
+    approved configured updated started scheduled synchronized compliant passed exists in_sync
+    at_latest_known operational registered published in_use allocated"""
+)
+_NEGATION: Final = _any_of("no not non false")
+_HALT_TYPE: Final = re.compile(
+    r"(reconcil\w+ |.* or )?(suspended|paused|hibernat\w+|stopped|finished)"
+)
+SUMMARY_TYPES: Final = ("Ready", "Available", "Healthy")
+_VERDICT_TYPES: Final = ("Accepted", "ResolvedRefs", "Valid", "Succeeded")
+_CENTRAL_TYPES: Final = (
+    *SUMMARY_TYPES,
+    *_VERDICT_TYPES,
+    *("Synced", "Reconciled", "Programmed", "Established", "Admitted", "QuotaReserved"),
+)
+"""Conditions without which an object does not work. Others may stand for a feature that is off."""
+
+
+@lru_cache(maxsize=1024)
+def _words(text: str) -> str:
+    """Turn `TLSNotReady` into `tls not ready`, and `NoErrors` into `ok`."""
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])|[\W_]+", " ", text)
+    return _NO_FAILURE.sub("ok", spaced.lower().strip())
+
+
+def mentions_failure(text: str) -> bool:
+    """Tell whether a reason or message speaks of a failure; names like `error-page` do not."""
+    prose = " ".join(word for word in text.split() if not re.search(r"\w[-/]\w", word))
+    return _FAILURE.search(_words(prose)) is not None
+
+
+def says_done(said: Statement) -> bool:
+    """Tell whether a statement says that the object's work has ended well."""
+    word = said.name if said.form == "condition" and said.value == "True" else said.value
+    is_done = _DONE.fullmatch(_words(word)) or (said.name, said.value) == ("readyToUse", "true")
+    return bool(is_done) and not said.is_of_part and not mentions_failure(said.reason)
+
+
+def conventional_meaning(said: Statement) -> Meaning:
+    """Return what a statement means by the words in it."""
+    match said.form:
+        case "condition":
+            return _condition_meaning(said)
+        case "state":
+            meaning = _state_meaning(_words(said.value))
+        case "flag":
+            meaning = "fine" if said.value == "true" else "waiting"
+        case "count":
+            return "waiting"
+        case "error":
+            return "fine" if _words(said.message) in ("", "ok", "none", "nil", "0") else "failing"
+        case "message":
+            return "hint" if mentions_failure(said.message) else "fine"
+    is_retrying = meaning in ("working", "waiting") and mentions_failure(said.message)
+    if meaning in ("failing", "broken") and not mentions_failure(said.message):
+        message = _words(said.message)
+        if _IDLE.search(message):
+            return "hint"
+        if is_only_symptom(said) and _WORKING.search(message):
+            return "working"
+    return "failing" if is_retrying else meaning
+
+
+def is_only_symptom(said: Statement) -> bool:
+    """Tell whether a bad word, such as `Degraded`, is also usual in the middle of an update."""
+    word = _words(said.name if said.value == "True" else said.value)
+    is_symptom = word in ("degraded", "not ready", "unready", "unavailable", "unhealthy")
+    return is_symptom and not mentions_failure(said.message)
+
+
+def _state_meaning(words: str) -> Meaning:
+    ranks: tuple[tuple[re.Pattern[str], Meaning], ...] = (
+        (_FINAL, "broken"),
+        (_FAILURE, "broken" if "failed" in words else "failing"),
+        (_IDLE, "idle"),
+        (_DOWN, "failing"),
+        (_DOUBT, "hint"),
+        (_FOR_A_PERSON, "hint"),
+        (_WAITING, "waiting"),
+        (_WORKING, "working"),
+        (_NEGATION, "unknown"),
+        (_DONE, "fine"),
+        (_WELL, "fine"),
+    )
+    return next((meaning for pattern, meaning in ranks if pattern.search(words)), "unknown")
+
+
+def _condition_meaning(said: Statement) -> Meaning:
+    name = _words(said.name.rpartition("/")[2])
+    last = name.rpartition(" ")[2]
+    ends_well = _WELL.search(last) or _DONE.search(last) or last == "free"  # ConflictsResolved
+    is_negative = _DOWN.search(name) or (_FAILURE.search(name) and not ends_well)
+    if said.value in ("True", ""):
+        return _bad_condition_meaning(said, "failing") if is_negative else _true_meaning(said, name)
+    if is_negative or _DOUBT.search(name) or _IDLE.search(name):
+        return "fine"
+    if said.value not in ("False", "Unknown"):
+        return _state_meaning(_words(said.value))
+    if said.name in _CENTRAL_TYPES:
+        return _bad_condition_meaning(said, "waiting")
+    return _minor_condition_meaning(said, name)
+
+
+def _true_meaning(said: Statement, name: str) -> Meaning:
+    if mentions_failure(said.reason):
+        return "hint"
+    if _HALT_TYPE.fullmatch(name):
+        return "idle"
+    if _DOUBT.search(name):
+        return "hint"
+    reason = _words(said.reason)
+    if _FOR_A_PERSON.search(reason) and _WAITING.search(name):
+        return "hint"
+    if _DONE.search(f"{name} {reason}") or _WELL.search(f"{name} {reason}"):
+        return "fine"  # as Progressing=True, NewReplicaSetAvailable
+    return "working" if _WORKING.search(name) else "waiting" if _WAITING.search(name) else "unknown"
+
+
+def _bad_condition_meaning(said: Statement, otherwise: Meaning) -> Meaning:
+    reason = _words(said.reason)
+    if _FAILURE.search(reason):
+        is_final = _FINAL.search(f"{_words(said.name)} {reason}") or said.name in _VERDICT_TYPES
+        return "broken" if is_final or said.name == "Failed" else "failing"
+    if _IDLE.search(reason) or (_DONE.search(reason) and not _NEGATION.search(reason)):
+        return "idle" if said.name in (*SUMMARY_TYPES, "Succeeded", "Synced") else "fine"
+    if mentions_failure(said.message):
+        return "failing"
+    ranks: tuple[tuple[object, Meaning], ...] = (
+        (_FOR_A_PERSON.search(reason) or _IDLE.search(_words(said.message)), "hint"),
+        (_WAITING.search(reason), "waiting"),
+        (_WORKING.search(reason) or reason in ("running", "started"), "working"),
+        (said.value == "False" and said.name in _VERDICT_TYPES, "broken"),
+    )
+    return next((meaning for found, meaning in ranks if found), otherwise)
+
+
+def _minor_condition_meaning(said: Statement, name: str) -> Meaning:
+    """Rank a condition that is not True, and of which it is not certain that it should be."""
+    reason = _words(said.reason)
+    if _FAILURE.search(reason):
+        return "failing" if said.value == "False" else "hint"
+    is_at_rest = _IDLE.search(reason) or _WORKING.search(name) or _WAITING.search(name)
+    return "fine" if is_at_rest and not _DOUBT.search(reason) else "unknown"
+
+
+def is_central(said: Statement) -> bool:
+    """Tell whether a bad condition can outweigh the same object's Ready=True."""
+    has_failed = said.reason.endswith(("Failed", "Failing", "Failure", "Error"))
+    is_needed = said.name.endswith((*_CENTRAL_TYPES, "Failed")) or re.search(
+        "Backup|Archiv", said.name
+    )
+    return said.form == "condition" and (
+        said.name in (*_CENTRAL_TYPES, "Degraded", "Stalled") or (has_failed and bool(is_needed))
+    )
