@@ -55,7 +55,7 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     events = tuple(reader.events_for(claim.metadata))
     about, name = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata), claim.spec.volume_name
     if claim.status.phase == "Lost":
-        helps = "recreate the volume, or delete the PVC and create a new one"
+        helps = "recreate the volume; only if its data is lost, delete the PVC and create a new one"
         answer = Answer(about, BROKEN, "VolumeLost", f"has lost its volume {name}", helps)
     elif claim.status.phase == "Bound":
         answer = _explain_bound_claim(about, name, reader)

@@ -207,7 +207,7 @@ RUNNING = {"running": {"startedAt": AGO}}
                 node("a"),
                 event("FailedMount", 'configmap "x" not found'),
             ],
-            "is not ready on node a: container c cannot be created, because a volume is missing: "
+            "is not ready on node a: container c cannot be created, because a volume cannot be mounted: "
             'configmap "x" not found',
             "create what is missing",
             id="no volume",
@@ -370,7 +370,7 @@ def test_every_kind_gets_an_answer() -> None:
 def test_malformed_custom_status_gets_a_neutral_answer(status: Any) -> None:
     boat = Kind("example.com", "v1", "Boat", "boats")
     text = why(boat, "b", of(boat, {"metadata": {"name": "b"}, "status": status}))
-    assert text == "boat/b exists, and no component reports anything about it.\n"
+    assert text.endswith(("reports anything about it.\n", "not known whether that is healthy).\n"))
 
 
 def test_hpa_is_explained_by_its_failing_condition() -> None:

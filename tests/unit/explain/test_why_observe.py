@@ -522,7 +522,11 @@ def test_a_pod_that_holds_a_deleted_claim_is_named() -> None:
         "deletionTimestamp": o.LONG_AGO,
         "finalizers": ["kubernetes.io/pvc-protection"],
     }
-    answer = why(PERSISTENT_VOLUME_CLAIM, "data", held, app({"volumes": MOUNTS}))
+    answer = why(PERSISTENT_VOLUME_CLAIM, "data", held, user := app({"volumes": MOUNTS}))
+    assert answer.fix is None
+    assert "Retain" in answer.helps
+    user["status"]["phase"] = "Succeeded"
+    answer = why(PERSISTENT_VOLUME_CLAIM, "data", held, user)
     assert (answer.state, format_fix_command(answer.fix)) == (
         "broken",
         "kubectl delete pod/app -n shop --wait=false",
@@ -737,8 +741,11 @@ def test_a_ready_pod_that_keeps_logging_errors_is_a_hint() -> None:
 
 def test_wherry_only_endpoints_are_not_requested_from_upstream_kubernetes() -> None:
     server = Observed([DB, *o.served("db", DB)], {"version": "v1.34.3"})
-    text = format_text(explain_with_evidence(SERVICE, "db", "shop", CachedReader(server)))
-    assert text.endswith("Not checked: where pods listen (Kubernetes does not report this).\n")
+    answer = explain_with_evidence(SERVICE, "db", "shop", CachedReader(server))
+    assert "Not checked" not in format_text(answer)
+    assert "where pods listen (Kubernetes does not report this)" in format_text(
+        answer, verbose=True
+    )
     assert all("/log?" in path for path in server.requests)
 
 

@@ -92,7 +92,7 @@ def _drain_blockers(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answe
             k for k, v in meta.annotations.items() if (k.rpartition("/")[2], v) in _KEPT_BY
         ):
             cause = f"may not be evicted by an autoscaler: it has the annotation {key}"
-            helps = "wait until it has ended, or remove that annotation"
+            helps = "wait until it has ended: the annotation guards its work"
             yield Answer(ref, WAITING, "NoDisruptionsAllowed", cause, helps)
 
 

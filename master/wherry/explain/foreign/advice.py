@@ -15,7 +15,7 @@ from wherry.control.explanation import Ref, Write
 from wherry.explain.answer import Answer
 from wherry.explain.foreign import other_writers
 from wherry.explain.foreign.operators import find_operator
-from wherry.explain.owners import meta_of
+from wherry.explain.owners import meta_of, owner_chain
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
@@ -25,9 +25,9 @@ _OF_DATA: Final = re.compile(
 )
 """Words in a kind or finalizer that guards data."""
 _EDITS: Final = re.compile(
-    r"(^|[,;:] |\bor )(set|raise|lower|change|correct(?! what)|add|remove|scale|give|use|resume|roll back)\b"
+    r"(^|[,;:] |\bor )(set|raise|lower|change|correct(?! what)|add|remove|scale|give|use|resume|roll back|delete)\b"
 )
-_DELETES: Final = re.compile(r"\bdelete (it|the|pod)\b|\bcreate (it|the \w+) again")
+_DELETES: Final = re.compile(r"delete (it|that|the)\b")
 
 
 def drop_conflicting_fixes(answer: Answer, reader: CachedReader) -> Answer:
@@ -85,16 +85,19 @@ def _instead_of_command(answer: Answer, reader: CachedReader) -> str:
 
 
 def _instead_of_sentence(answer: Answer, reader: CachedReader) -> str:
-    deletes = _DELETES.search(answer.helps)
+    deletes = _DELETES.match(answer.helps) or "Job again" in answer.helps
     if not deletes and (answer.fix or not _EDITS.search(answer.helps)):
         return ""
     about = answer.culprit or answer.about
     owner = other_writers.foreign_owner(about, reader) if about.kind != k.NODE else ""
+    if not owner and not deletes:
+        about = [about, *owner_chain(about, reader)][-1]
+        owner = other_writers.field_manager(about, ("spec", "template", "spec"), reader)
     if not owner or f"{owner} manages" in answer.helps:
         return ""
     if deletes:
         return f"{owner} manages {about}: correct the cause there, and let its operator replace it"
-    return f"{answer.helps}. {owner} manages {about}, so change its spec there"
+    return f"{owner} manages {about} and would undo a direct change, so do this through it: {answer.helps}"
 
 
 def _manager_of(write: Write, reader: CachedReader) -> str:

@@ -106,15 +106,19 @@ def conventional_meaning(said: Statement) -> Meaning:
         case "condition":
             return _condition_meaning(said)
         case "state":
-            meaning = _state_meaning(_words(said.value))
+            return _with_message(said, _state_meaning(_words(said.value)))
         case "flag":
-            meaning = "fine" if said.value == "true" else "waiting"
+            return _with_message(said, "fine" if said.value == "true" else "waiting")
         case "count":
             return "waiting"
         case "error":
             return "fine" if _words(said.message) in ("", "ok", "none", "nil", "0") else "failing"
         case "message":
             return "hint" if mentions_failure(said.message) else "fine"
+
+
+def _with_message(said: Statement, meaning: Meaning) -> Meaning:
+    """Correct the meaning of a state word by the message beside it."""
     is_retrying = meaning in ("working", "waiting") and mentions_failure(said.message)
     if meaning in ("failing", "broken") and not mentions_failure(said.message):
         message = _words(said.message)

@@ -20,6 +20,7 @@ from wherry.explain.views import Event
 RECENT_S: Final = 900.0
 """A controller that has reported within this time is still at work; most retry sooner."""
 LASTING_S: Final = 120.0
+_MANY: Final = 10
 _CONFLICT: Final = "the object has been modified"
 _MAX_QUOTED: Final = 2
 _SUCCESS: Final = re.compile(
@@ -67,10 +68,14 @@ def failing_since(events: Sequence[Event], now: float) -> float | None:
         if mentions_failure(f"{each.reason} {each.message}") and _CONFLICT not in each.message
     ]
     last = max(map(last_seen_time, warnings), default=0.0)
-    began = [parse_time(each.first_seen) for each in warnings if each.first_seen]
-    # An Event that began before a success does not tell when the failure came back.
-    mended = _last_success_time(events)
-    first = min((each for each in began if each >= mended), default=last)
+    reasons, mended = {each.reason for each in warnings}, _last_success_time(events)
+    first = last
+    for each in events:
+        if each.reason in reasons and each.first_seen and last_seen_time(each) >= mended:
+            began = parse_time(each.first_seen)
+            # An Event that began before a success does not tell when the failure came back.
+            if began >= mended or each.occurrence_count >= _MANY:
+                first = min(first, max(began, mended))
     return first if last > now - RECENT_S and last - first > LASTING_S else None
 
 

@@ -88,7 +88,7 @@ def read_status(
     if not bad:
         return StatusReport() if row is None else _report_silence(obj, found)
     if row is None and any(each.meaning == "failing" or _is_plain_no(each.said) for each in bad):
-        state = BROKEN
+        state: State = BROKEN
     elif _is_queued(bad):
         state = HINT
     else:

@@ -182,9 +182,10 @@ def _kind_of_field(field: str, holder: Kind, reader: CachedReader) -> Kind | Non
         return holder
     stem = re.sub(r"(Key)?(Refs?|Names?)$", "", field).lower()
     family = _family(holder.group, reader)
-    built_in = (*_INPUTS, *_PARTS) if stem != field.lower() else _INPUTS
+    built_in: Sequence[Kind] = (*_INPUTS, *_PARTS) if stem != field.lower() else _INPUTS
     if named := [each for each in (*family, *built_in) if stem.endswith(each.kind.lower())]:
-        return max(named, key=lambda each: len(each.kind))
+        named.sort(key=lambda each: -len(each.kind))
+        return named[0]
     longer = [each for each in family if each.kind.lower().endswith(stem)]
     longer.sort(key=lambda each: each.namespaced != holder.namespaced)
     return longer[0] if longer and len(stem) >= _MIN_SUFFIX else None

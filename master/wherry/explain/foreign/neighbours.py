@@ -28,13 +28,14 @@ Explain = Callable[[Ref], Answer | None]
 def with_neighbours(answer: Answer, reader: CachedReader, explain: Explain) -> Answer:
     """Add the neighbours' words to the causes in a tree; `explain` answers for built-in kinds."""
     seen = {replace(each.about, uid="") for each in walk_answers(answer)}
+    told = {each.cause for each in walk_answers(answer)}
 
     def quote(cause: Answer) -> Iterator[Evidence]:
         if cause.reason == "NoDisruptionsAllowed" and cause.state != HINT:
             yield from _describe_guarded(cause.about, reader)
         for ref, is_guess in islice(_neighbours(cause, reader), _MAX_ASKED):
             if ref not in seen and (found := _problem_of(ref, reader, explain)):
-                is_new = replace(found.about, uid="") not in seen and found.cause != cause.cause
+                is_new = replace(found.about, uid="") not in seen and found.cause not in told
                 seen.update((ref, replace(found.about, uid="")))
                 is_near = ref.namespace in ("", cause.about.namespace)
                 name = f"{found.about}" if is_near else f"{found.about} in {ref.namespace}"

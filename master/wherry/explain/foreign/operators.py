@@ -52,12 +52,16 @@ def find_operator(kind: Kind, reader: CachedReader) -> Operator | None:
 
 def stopped_operator(kind: Kind, reader: CachedReader) -> Operator | None:
     """Return a kind's operator if it has no ready pod."""
+    if kind in k.KINDS or reader.memoize(
+        "all up", lambda: all(e.is_up for e in _workloads(reader))
+    ):
+        return None
     found = find_operator(kind, reader)
     return found if found and found.is_down else None
 
 
 def _search(kind: Kind, reader: CachedReader) -> Operator | None:
-    workloads = reader.memoize("all workloads", lambda: list(_list_workloads(reader)))
+    workloads = _workloads(reader)
     patterns = row_for(kind, reader).operators
     found = [each for name in patterns for each in workloads if fnmatchcase(each.ref.name, name)]
     if workloads and not found:
@@ -69,6 +73,10 @@ def _search(kind: Kind, reader: CachedReader) -> Operator | None:
         named = (each for each in workloads if _ROLE_WORDS.search(each.ref.name))
         found = [e for e in named if any(f"-{word}-" in f"-{e.ref.name}-" for word in words)]
     return Operator(found[0].ref, not any(e.is_up for e in found), is_guess) if found else None
+
+
+def _workloads(reader: CachedReader) -> Sequence[_Workload]:
+    return reader.memoize("all workloads", lambda: list(_list_workloads(reader)))
 
 
 def _list_workloads(reader: CachedReader) -> Iterator[_Workload]:

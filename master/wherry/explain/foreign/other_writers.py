@@ -21,7 +21,8 @@ from wherry.explain.views import AnyObject, ManagedFieldsObject
 
 _BUILT_IN_VERSIONS: Final = {"", *(kind.api_version for kind in k.KINDS)}
 _CONTROLLER: Final = re.compile(
-    r"controller|operator|manager|scaler|keda|karpenter|kueue|kured|argo|flux|daemon|drain", re.I
+    r"controller|operator|manager|scaler|keda|karpenter|kueue|kured|argo|flux|daemon|drain|^k3s",
+    re.I,
 )
 """Words in the name of a field manager that keeps its fields as it wants them. Other names are
 those of clients that a person runs, such as `kubectl-edit`, `helm` or a library's default."""

@@ -22,8 +22,10 @@ from wherry.api.times import parse_time
 _STATE: Final = re.compile(r"(?!desired|target).*(phase|state|status|health|result)", re.I)
 _FLAG: Final = re.compile(r"(is)?(ready(ToUse)?|healthy|available|valid|synced|success)", re.I)
 _ERROR: Final = re.compile(r".*(errors?|(error|failure)(Message|Reason|Msg))|failed[a-z]+s", re.I)
-_MESSAGE: Final = re.compile(r".*(message|msg|reason|description|details?|trace|logs)", re.I)
-_PAST: Final = re.compile(r"history|previous|lastState|lastApplied|spec$|template$", re.I)
+_MESSAGE: Final = re.compile(r".*(message|msg|reason|description|details?|trace)", re.I)
+_SKIPPED: Final = re.compile(
+    r"history|outputs|previous|lastState|lastApplied|spec$|template$", re.I
+)
 _OF_WHOLE: Final = re.compile(
     r"(current|printable|overall|certificate|cluster|lifecycle)?(phase|state|status|health)|"
     r"(health|sync)\.status|operationState\.phase|(application)?state\.state|ready(ToUse)?|healthy|"
@@ -79,7 +81,7 @@ def _walk(holder: Json, path: str, more: Container[str], depth: int) -> Iterator
     fields = {
         name: value
         for name, value in holder.items()
-        if name != "conditions" and len(name) < _MAX_WORD and not _PAST.search(name)
+        if name != "conditions" and len(name) < _MAX_WORD and not _SKIPPED.search(name)
     }
     yield from _fields(fields, path, more)
     yield from _conditions(holder, path)
@@ -91,7 +93,7 @@ def _walk(holder: Json, path: str, more: Container[str], depth: int) -> Iterator
 
 def _fields(fields: Json, path: str, more: Container[str]) -> Iterator[Statement]:
     texts = (_text(value) for name, value in fields.items() if _MESSAGE.fullmatch(name))
-    message = ": ".join(sorted(dict.fromkeys(filter(None, texts)), key=len))[:_MAX_MESSAGE]
+    message = _shorten(": ".join(sorted(dict.fromkeys(filter(None, texts)), key=len)))
     since, item = parse_date(fields.get("lastTransitionTime")), _item_name(fields, path)
     for name, value in fields.items():
         is_named = path + name in more
@@ -143,7 +145,15 @@ def _text(value: Any) -> str:
         else each
         for each in items
     )
-    return "; ".join(each.strip() for each in texts if isinstance(each, str))[:_MAX_MESSAGE]
+    return _shorten("; ".join(each.strip() for each in texts if isinstance(each, str)))
+
+
+def _shorten(text: str) -> str:
+    """Cut out the middle, between words: alerts could not recognize half of a Secret's value."""
+    if len(text) <= _MAX_MESSAGE:
+        return text
+    half = _MAX_MESSAGE // 2
+    return " ".join((*text[:half].split()[:-1], "[...]", *text[-half:].split()[1:]))
 
 
 def parse_date(value: Any) -> float | None:

@@ -552,7 +552,7 @@ def _exec_format_clues(_case: _LogLineContext) -> Iterator[Clue]:
 def _no_space_clues(case: _LogLineContext) -> Iterator[Clue]:
     if (mount := case.mount) is not None:
         field = "emptyDir.sizeLimit" if mount.type == "emptyDir" else "the size"
-        yield Clue(f"volume {mount.name} is full", f"raise {field} of that volume, or delete files")
+        yield Clue(f"volume {mount.name} is full", f"raise {field} of that volume")
     elif "/dev/shm" in case.line:  # noqa: S108
         yield Clue("/dev/shm has 64 MiB", "mount an emptyDir with medium: Memory at /dev/shm")  # noqa: S108
 

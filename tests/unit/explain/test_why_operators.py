@@ -1,0 +1,231 @@
+"""Operators' objects: what their statuses mean, where their links lead, and which advice is withheld."""
+
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from support.controllers import why_managed as m
+from support.controllers import why_objects as o
+from support.controllers.why_managed import condition as c
+from support.controllers.why_questions import MOUNTS, ingress, job, made, service, workload
+from wherry.alerts.alert_text import cause_from_problem, format_alert_text
+from wherry.control.explanation import Ref
+from wherry.explain.answer import format_json
+from wherry.explain.answer_format import format_text
+from wherry.explain.fix import stable_pod_labels
+from wherry.explain.foreign import links
+from wherry.explain.problem_scan import format_survey, run_survey
+
+Json = dict[str, Any]
+READY = c("Ready", "True")
+LONG = "429 too many certificates already issued for this exact set of domains"
+
+
+def thing(*conditions: Json, **status: Any) -> Json:
+    return m.custom("Thing", "one", conditions=list(conditions), **status)
+
+
+def postgres(*conditions: Json, **status: Any) -> Json:
+    return m.custom("Cluster", "db", None, "postgresql.cnpg.io", conditions=conditions, **status)
+
+
+def run(name: str, end: str, age_s: float) -> Json:
+    spec = job() | {"selector": {"matchLabels": {"job": name}}}
+    meta = {"creationTimestamp": m.ago(age_s)}
+    return made("Job", name, spec, meta, status={"conditions": [c(end, "True")]})
+
+
+def deleted(obj: Json, finalizer: str) -> Json:
+    return m.with_meta(obj, finalizers=[finalizer], deletionTimestamp=m.ago(2000))
+
+
+WEB = o.running("web", "10.244.2.7", "a", 8080)
+CRASHING = o.stuck(WEB, {"waiting": {"reason": "CrashLoopBackOff"}})
+NODE, CORDONED = m.node("a"), m.node("a", unschedulable=True)
+RETRY = thing(c("Ready", "Unknown", "Progressing", age_s=5))
+TRIES = [m.event(RETRY, "CheckFailed", "no answer", age_s=age_s) for age_s in (20, 1500)]
+FULL = postgres(c("Ready", "False"), phase="Not enough disk space", phaseReason="enlarge it")
+RELEASE = m.failing("Release", "shop", "context deadline exceeded")
+LACKING = workload("web", serviceAccountName="gone")
+OLD_RUN = m.custom("Backup", "daily-20260101", {"a": 1}, phase="Failed")
+NEW_RUN = m.with_meta(
+    m.custom("Backup", "daily-20260102", phase="Completed"), creationTimestamp=m.ago(9)
+)
+BALANCER, ENDPOINTS = o.served("web", WEB, type="LoadBalancer")
+BUDGET = made(
+    "PodDisruptionBudget",
+    "keep",
+    {"selector": {"matchLabels": {"app": "web"}}},
+    status={"currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
+)
+RIGHTS = [
+    made("ClusterRole", "things", rules=[{"apiGroups": ["example.test"], "resources": ["things/status"], "verbs": ["patch"]}]),
+    made("ClusterRoleBinding", "things", roleRef={"kind": "ClusterRole", "name": "things"}, subjects=[{"kind": "ServiceAccount", "name": "default", "namespace": "shop"}]),
+    made("ServiceAccount", "default"),
+]  # fmt: skip
+HOOK = made("ValidatingWebhookConfiguration", "check", webhooks=[{"name": "check.test", "clientConfig": {"service": {"namespace": "shop", "name": "hook", "port": 80}}, "rules": [{"apiGroups": ["example.test"], "operations": ["CREATE"], "resources": ["*/*"]}]}])  # fmt: skip
+SECURE = m.with_meta(
+    ingress("web", tls=[{"secretName": "tls"}]), annotations={"example.test/issuer": "a"}
+)
+
+# An object, its state, and words of both its answer and the list; "" if it is not listed.
+STATUSES: dict[str, tuple[Json, str, str]] = {
+    "a location without a bucket": (m.custom("BackupStorageLocation", "a", None, "velero.io", phase="Unavailable", message="NoSuchBucket"), "broken", "NoSuchBucket"),
+    "a ready database that archives nothing": (postgres(READY, c("ContinuousArchiving", "False", "", "exit status 4")), "broken", "exit status 4"),
+    "a backup that has begun": (postgres(READY, c("LastBackupSucceeded", "False", "BackupStarted")), "fine", ""),
+    "an unused backup target": (m.custom("BackupTarget", "a", None, "longhorn.io", conditions=[c("Unavailable", "True", "", "backup target URL is empty")]), "fine", ""),
+    "a lost backup target": (m.custom("BackupTarget", "a", None, "longhorn.io", conditions=[c("Unavailable", "True", "", "no route")]), "broken", "no route"),
+    "an unknown phase": (thing(phase="Becalmed", message="no wind"), "hint", "Becalmed: no wind"),
+    "unknown fields": (thing(knots=3), "hint", ""),
+    "a new failure": (thing(c("Ready", "False", "PullFailed", "no route", 60)), "waiting", "no route"),
+    "a lasting failure": (thing(c("Ready", "False", "PullFailed", "no route", 400)), "broken", "no route"),
+    "a new failure that no retry mends": (thing(c("Ready", "False", "InvalidSpec", age_s=1)), "broken", "InvalidSpec"),
+    "a short wait": (thing(c("Ready", "False", "DependencyNotReady", age_s=400)), "waiting", "Dependency"),
+    "a long wait": (thing(c("Ready", "False", "DependencyNotReady")), "broken", "Dependency"),
+    "long work": (thing(c("Ready", "False"), phase="ImportInProgress"), "waiting", "ImportInProgress"),
+    "degraded by an update": (thing(c("Degraded", "True"), c("Progressing", "True", "RollingUpdate")), "waiting", "Degraded"),
+    "degraded without one": (thing(c("Degraded", "True"), c("Progressing", "False")), "broken", "Degraded"),
+    "a feature that is off": (thing(READY, c("IngressAvailable", "False", "NoIngress")), "fine", ""),
+    "good news in bad words": (thing(c("NoErrors", "True"), c("ConflictsResolved", "True"), phase="Running", message="0 failed"), "fine", ""),
+    "a stopped machine": (thing(c("Ready", "False", "NotExists"), printableStatus="Stopped"), "fine", ""),
+    "work that is over": (thing(c("Ready", "False"), phase="Succeeded"), "fine", ""),
+    "a failure from before it was ready": (thing(c("Failed", "True", "PullFailed"), c("Ready", "True", age_s=9)), "hint", "PullFailed"),
+    "a failed part": (thing(READY, tasks=[{"state": "FAILED", "trace": "no table"}]), "hint", "no table"),
+    "too few replicas": (thing(replicas=3, readyReplicas=1), "waiting", "1 of 3"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("obj", "state", "says"), STATUSES.values(), ids=STATUSES)
+def test_status_is_ranked_and_quoted(obj: Json, state: str, says: str) -> None:
+    answer, listed = m.why([obj]), run_survey(m.cluster([obj])).problems
+    assert answer.state == state, answer.cause
+    assert says in answer.cause
+    assert [each.answer.cause for each in listed] == ([answer.cause] if says else [])
+
+
+# The first object is asked about. Then come the state, words of the answer, and words that it lacks.
+CASES: dict[str, tuple[list[Json], str, str, str]] = {
+    "a retry": ([RETRY, *TRIES], "broken", "no answer", "kubectl"),
+    "a first retry": ([RETRY, TRIES[0]], "waiting", "no answer", "kubectl"),
+    "two failures around a success": ([RETRY, *TRIES, m.event(RETRY, "Succeeded", "", normal=True, age_s=900)], "waiting", "no answer", "kubectl"),
+    "a maker's label": ([RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop"})], "broken", "serviceaccount/gone", "guess"),
+    "the label of a namesake": ([RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop", "example.test/namespace": "far"})], "broken", "deadline", "gone"),
+    "a name in the status": ([m.failing("Release", "a", "waits", chart="shop/b"), m.failing("Chart", "b", "401")], "broken", "401", "guess"),
+    "a name in a message": ([m.failing("Stack", "a", "timeout: [Cluster/shop/db status: 'Failed']"), FULL], "broken", "enlarge it", "guess"),
+    "a bare name": ([m.custom("Thing", "a", {"via": "b"}, phase="Pending"), m.failing("Chart", "b", "401")], "waiting", "(a guess by name): chart/b", "Affects"),
+    "a bare name backwards": ([thing(phase="Pending"), m.failing("Chart", "b", "401", {"for": "one"})], "waiting", "(a guess by name): chart/b", "Affects"),
+    "a selector": ([m.custom("Thing", "a", {"selector": {"app": "web"}}, phase="Pending"), CRASHING, NODE], "waiting", "Related: pod/web", "guess"),
+    "an owner's diagnosis": ([m.owned(CRASHING, FULL), FULL, NODE], "broken", "Related: cluster/db is in phase Not enough", "guess"),
+    "a diagnosis above a failing pod": ([FULL, m.owned(CRASHING, FULL), NODE], "broken", "enlarge it", "Affects"),
+    "a name in an Event": ([BALANCER, ENDPOINTS, WEB, NODE, m.with_meta(LACKING, name="lb"), m.event(BALANCER, "Applied", "Applied Deployment shop/lb", normal=True, age_s=2000)], "broken", "serviceaccount/gone", "MetalLB"),
+    "a load balancer that serves others": ([BALANCER, ENDPOINTS, WEB, NODE, service("other") | {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}}], "broken", "free addresses", "MetalLB"),
+    "an operator of the table": ([postgres(READY), m.idle_deployment("cnpg-controller-manager")], "waiting", "may be out of date", "no problem"),
+    "an operator by its rights": ([thing(READY), m.idle_deployment(), *RIGHTS], "waiting", "is the operator", "no problem"),
+    "an operator by its name": ([thing(READY), m.idle_deployment("example-operator")], "hint", "by its name", "no problem"),
+    "a stopped twin of an operator": ([thing(READY), m.idle_deployment(), workload("new") | {"status": {"readyReplicas": 1}}, *RIGHTS], "fine", "no problem", "operator"),
+    "the webhook of a Secret's maker": ([SECURE, *o.served("web", WEB), WEB, m.custom("Certificate", "other"), HOOK], "broken", "service/hook", "create secret"),
+    "a part of a superseded run": ([m.owned(thing(phase="Failed"), OLD_RUN), OLD_RUN, NEW_RUN], "hint", "has succeeded since", "kubectl"),
+    "a Job with a like name": ([run("backup-s3", "Failed", 99), run("backup-k8s", "Complete", 9)], "broken", "backup-s3", "since"),
+    "a Job with another number": ([run("shard-1", "Failed", 99), run("shard-2", "Complete", 9)], "broken", "shard-1", "since"),
+    "a failed Job of an owner that is not ready": ([m.owned(run("a", "Failed", 99), RELEASE), RELEASE], "broken", "release/shop manages", "again"),
+    "a failed Job below a stale Ready": ([m.owned(run("a", "Failed", 99), thing()), thing(READY), m.idle_deployment(), *RIGHTS], "broken", "job/a", "is Ready"),
+    "an old node that is not ready": ([m.node("a", "False", providerID="aws:///i-1")], "broken", "node/a", "joined"),
+    "a lost node with a user's taint": ([m.node("a", "Unknown", taints=[{"key": "gpu", "effect": "NoSchedule"}])], "broken", "node/a", "out of service"),
+    "a budget that an operator wrote": ([CORDONED, WEB, m.managed(BUDGET, "disk-manager", "selector")], "waiting", "disk-manager", "minAvailable"),
+    "a budget of an operator's pod": ([CORDONED, m.owned(WEB, thing()), thing(READY), BUDGET, m.custom("Replica", "last", host="one")], "waiting", "replica/last", "minAvailable"),
+    "a budget of pods with data": ([CORDONED, o.running("web", "10.244.2.7", "a", volumes=MOUNTS), BUDGET], "broken", "quorum", "minAvailable"),
+    "a budget that a deployer applied": ([CORDONED, WEB, m.managed(BUDGET, "helm-controller", "selector")], "broken", "minAvailable", "guard"),
+    "a finalizer that guards data": ([deleted(thing(), "example.test/last-backup")], "broken", "may guard data", "remove the finalizer"),
+    "a finalizer of a stopped operator": ([deleted(thing(), "example.test/x"), m.idle_deployment(), *RIGHTS], "broken", "deployment/web", "remove the finalizer"),
+    "a sentence about a controller's workload": ([m.managed(workload("agent", kind="ReplicaSet") | {"kind": "DaemonSet"}, "k3s", "template"), o.owned(o.stuck(WEB, {"waiting": {"reason": "ErrImagePull", "message": "not found"}}), "DaemonSet", "agent"), NODE], "broken", "k3s manages daemonset/agent", "kubectl"),
+    "a scale-down": ([made("StatefulSet", "db", {"replicas": 1}), *(o.owned(o.running(f"db-{n}", "10.244.2.7", "a"), "StatefulSet", "db") for n in (0, 1)), NODE], "waiting", "2 instead of 1", "2 of 1"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("objects", "state", "says", "never"), CASES.values(), ids=CASES)
+def test_links_decide_cause_and_advice(
+    objects: list[Json], state: str, says: str, never: str
+) -> None:
+    answer, survey = m.why(objects), run_survey(m.cluster(objects))
+    text = format_text(answer)
+    assert answer.state == state, text
+    assert says in text
+    assert never not in text
+    assert not [each for each in survey.unchecked if "cannot be" in each]
+    assert (answer.kubectl_name in format_survey(survey, "")) == (state != "fine")
+
+
+def test_a_message_is_printed_once() -> None:
+    top = thing(c("Ready", "False", "Failed", f"order: {LONG}"), c("Stalled", "True", "", LONG))
+    assert format_text(m.why([top, m.owned(m.failing("Order", "a", LONG), top)])).count(LONG) == 1
+
+
+@pytest.mark.parametrize("spec", [{"chartRef": {"name": "b"}}, {"via": "b"}])
+def test_a_link_does_not_even_show_that_a_forbidden_object_exists(spec: Json) -> None:
+    asked = m.failing("Release", "a", "b not found", spec)
+    linked, other = ([asked, m.failing("Chart", name, "private")] for name in "bc")
+    assert "private" in format_json(m.why(linked))
+    assert format_json(m.why(linked, ("Chart",))) == format_json(m.why(other, ("Chart",)))
+
+
+def test_an_alert_does_not_quote_neighbours() -> None:
+    reader = m.cluster([m.owned(CRASHING, FULL), FULL, NODE])
+    (problem,) = run_survey(reader, evidence=False, custom=False).problems
+    text = format_alert_text(problem, cause_from_problem("", problem, reader), reader, logs=False)
+    assert "pod/web" in text
+    assert "disk space" not in text
+
+
+def manual_rows() -> Json:
+    page = (Path(__file__).parents[3] / "docs/why-controllers.md").read_text()
+    return yaml.safe_load(re.findall(r"```yaml\n(.*?)```", page, re.S)[0])
+
+
+@pytest.mark.parametrize(
+    ("status", "state"),
+    [
+        ({"phase": "Moored"}, "fine"),
+        ({"phase": "Aground"}, "broken"),
+        ({"hull": {"leaks": True}}, "broken"),
+        ({"conditions": [c("Ready", "False", "", "laid up for the winter")]}, "fine"),
+    ],
+)
+def test_the_manuals_row_changes_the_state(status: Json, state: str) -> None:
+    boat = m.custom("Boat", "a", None, "example.com", **status)
+    assert m.why([boat]).state != state
+    assert m.why([boat, manual_rows()]).state == state
+
+
+@pytest.mark.parametrize("row", ["[", "bad: [a=b]", "fine: [Moored]", "fine: 3", ""])
+def test_a_wrong_row_is_named(row: str) -> None:
+    answer = m.why([RELEASE, manual_rows() | {"data": {"example.test": row}}])
+    assert answer.state == "broken"
+    assert "Not checked: the row example.test of configmap/kubectl-why" in format_text(answer)
+
+
+def test_a_policy_for_an_acme_solver_outlasts_its_challenge() -> None:
+    names = [f"acme.cert-manager.io/{e}" for e in ("http01-solver", "http-token", "http-domain")]
+    assert list(stable_pod_labels(dict.fromkeys(names, "1"))) == names[:1]
+
+
+def test_following_all_links_takes_linear_work() -> None:
+    def count_calls(size: int) -> int:
+        objects = [
+            m.custom("Thing", f"t{n}", {"next": f"t{n + 1}", "hub": "t0"}) for n in range(size)
+        ]
+        reader, kind, calls = m.cluster(objects), m.kind_of(objects[0]), []
+        run_survey(reader)
+        sys.setprofile(lambda *_: calls.append(None))
+        try:
+            for ref in (Ref(kind, f"t{n}", "shop") for n in range(size)):
+                assert links.naming(ref, reader)
+                assert links.named_by(ref, reader)
+        finally:
+            sys.setprofile(None)
+        return len(calls)
+
+    assert count_calls(400) < 4.2 * count_calls(100)
