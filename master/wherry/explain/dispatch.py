@@ -68,6 +68,7 @@ from wherry.explain.evidence import with_evidence
 from wherry.explain.foreign import dependencies, links, other_writers
 from wherry.explain.foreign.advice import drop_conflicting_fixes
 from wherry.explain.foreign.evidence_rules import NO_ANSWER_YET, apply_evidence_rules
+from wherry.explain.foreign.expected_secrets import wait_for_expected_secrets
 from wherry.explain.foreign.generic_status import describe_bad_conditions
 from wherry.explain.foreign.neighbours import with_neighbours
 from wherry.explain.foreign.operators import stopped_operator
@@ -263,7 +264,7 @@ def _explain_object(
             answer = _with_problems_from_events(answer, reader, chain)
         answer = _with_related_problems(answer, kind, whole, reader)
         answer = _with_dependency_problems(answer, whole, reader, chain)
-    return _follow_causes(answer, reader, chain)
+    return wait_for_expected_secrets(_follow_causes(answer, reader, chain), reader)
 
 
 def _explain_dependency(ref: Ref, reader: CachedReader, chain: Chain) -> Answer | None:

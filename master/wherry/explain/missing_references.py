@@ -55,6 +55,8 @@ def explain_missing_references(kind: Kind, obj: Json, reader: CachedReader) -> t
             ):
                 continue
             for reason, lack, remedy in _find_missing_target(holder, each, reader):
+                if _is_spare_subject(each, named, reader):
+                    continue
                 about = Ref(each.kind, each.name, each.namespace if each.kind.namespaced else "")
                 answer = Answer(
                     about,
@@ -78,6 +80,18 @@ def _is_controller_account(subject: FieldReference) -> bool:
         ("-controller", "horizontal-pod-autoscaler", "garbage-collector")
     )
     return subject.field.startswith("subjects[") and subject.namespace == "kube-system" and is_own
+
+
+def _is_spare_subject(
+    subject: FieldReference, named: Sequence[FieldReference], reader: CachedReader
+) -> bool:
+    """Tell whether a binding that works for other accounts names this one for an optional component."""
+    if not subject.field.startswith("subjects["):
+        return False
+    bound = {e.name for e in named if (e.kind, e.namespace) == (subject.kind, subject.namespace)}
+    accounts = reader.list_objects(subject.kind, Meta, subject.namespace) if len(bound) > 1 else ()
+    names = {each.metadata.name for each in accounts}
+    return bool(names & bound) and not _closest_spelling(subject.name, sorted(names - bound))
 
 
 def _is_misspelt(

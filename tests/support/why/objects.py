@@ -116,6 +116,7 @@ def widget(name: str, ready: str, **more: Any) -> Json:
         "status": ready,
         "reason": "Checked",
         "message": "the database is not up",
+        "lastTransitionTime": "2020-01-01T00:00:00Z",
     }
     status = {"conditions": [condition, {"type": "Upgrading", "status": "False", "reason": None}]}
     return {

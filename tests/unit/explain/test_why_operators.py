@@ -95,6 +95,10 @@ STATUSES: dict[str, tuple[Json, str, str]] = {
     "work that is over": (thing(c("Ready", "False"), phase="Succeeded"), "fine", ""),
     "a failure from before it was ready": (thing(c("Failed", "True", "PullFailed"), c("Ready", "True", age_s=9)), "hint", "PullFailed"),
     "a failed part": (thing(READY, tasks=[{"state": "FAILED", "trace": "no table"}]), "hint", "no table"),
+    "a volume that waits for its first use": (thing(c("Ready", "False", "Pending"), phase="WaitForFirstConsumer"), "hint", "FirstConsumer"),
+    "an optional part that is not installed": (thing(c("Installed", "True"), c("Monitoring", "False", "CRDNotFound")), "hint", "CRDNotFound"),
+    "the details of a bad part": (thing(READY, disks={"health": "HEALTH_ERR", "checks": [{"message": "1 is full"}]}), "hint", "1 is full"),
+    "a state with a name of its own": (thing(databaseStatus="CreateFailed"), "broken", "CreateFailed"),
     "too few replicas": (thing(replicas=3, readyReplicas=1), "waiting", "1 of 3"),
 }  # fmt: skip
 
@@ -229,3 +233,24 @@ def test_following_all_links_takes_linear_work() -> None:
         return len(calls)
 
     assert count_calls(400) < 4.2 * count_calls(100)
+
+
+@pytest.mark.parametrize(
+    ("secret", "age_s", "state"),
+    [("db-app", 5, "waiting"), ("db-app", 500, "broken"), ("login", 5, "broken")],
+)
+def test_a_pod_waits_for_the_secret_of_a_new_database(secret: str, age_s: int, state: str) -> None:
+    containers = [{"name": "main", "envFrom": [{"secretRef": {"name": secret}}]}]
+    waiting = {"reason": "CreateContainerConfigError", "message": f'secret "{secret}" not found'}
+    pod = o.stuck(o.running("web", "10.244.2.7", "a", containers=containers), {"waiting": waiting})
+    new = [m.with_meta(each, creationTimestamp=m.ago(age_s)) for each in (pod, postgres())]
+    assert m.why([*new, NODE]).state == state
+
+
+@pytest.mark.parametrize(("absent", "state"), [("mailer", "fine"), ("buidler", "hint")])
+def test_a_binding_may_name_the_account_of_an_optional_component(absent: str, state: str) -> None:
+    subjects = [
+        {"kind": "ServiceAccount", "name": e, "namespace": "shop"} for e in ("default", absent)
+    ]
+    binding = RIGHTS[1] | {"subjects": subjects}
+    assert m.why([binding, RIGHTS[0], RIGHTS[2], made("ServiceAccount", "builder")]).state == state

@@ -28,7 +28,7 @@ _FAILURE: Final = _any_of(
     """fail fails failed failing failure* err error* invalid denied degraded unhealthy timed_out
     timeout rejected refused forbidden unauthori* unreachable unable cannot can_t could_not
     not_found no_such wrong exceed* insufficient not_enough crash* back_off backoff fatal faulted faulty
-    broken corrupt* stalled stuck exception conflict* inadmissible unschedulable misconfig* bad"""
+    broken corrupt* stalled stuck exception conflict* inadmissible unschedulable misconfig* bad terminal$"""
 )
 _NO_FAILURE: Final = re.compile(
     r"\b(no|not|non|without|0) (\w+ )?(err|fail|degr|conflict|stall|warn|problem)\w*|"
@@ -51,10 +51,10 @@ _WORKING: Final = _any_of(
     installing initiali[sz]ing scaling syncing deleting setting_up restoring restarting rolling
     migrating building rebuilding importing cloning processing applying preparing resizing
     recovering rebalancing bootstrapping finali[sz]ing promoting stopping pausing uploading
-    shutting_down draining resync* expanding configuring joining maintenance"""
+    shutting_down draining resync* modifying expanding configuring joining maintenance"""
 )
 _IDLE: Final = _any_of(
-    """no_traffic idle scaled_to_zero scaled_down hibernat* suspend* paused stopped halted disabled
+    """no_traffic idle scaled_to_zero scaled_to_0 scaled_down hibernat* suspend* paused stopped halted disabled
     cancel* skipped not_required not_needed not_configured not_enabled not_applicable not_requested
     not_in_use unused superseded inactive standby sleeping powered_off shutdown archived"""
 )
@@ -165,16 +165,16 @@ def _condition_meaning(said: Statement) -> Meaning:
     if said.value not in ("False", "Unknown"):
         return _state_meaning(_words(said.value))
     if said.name in _CENTRAL_TYPES:
-        return _bad_condition_meaning(said, "waiting")
+        return _bad_condition_meaning(said, "waiting" if said.reason or said.message else "working")
     return _minor_condition_meaning(said, name)
 
 
 def _true_meaning(said: Statement, name: str) -> Meaning:
     if mentions_failure(said.reason):
-        return "hint"
+        return "broken" if _DONE.fullmatch(name) and said.reason == "Failed" else "hint"
     if _HALT_TYPE.fullmatch(name):
         return "idle"
-    if _DOUBT.search(name):
+    if _DOUBT.search(name) or name.startswith("no match"):
         return "hint"
     reason = _words(said.reason)
     if _FOR_A_PERSON.search(reason) and _WAITING.search(name):
@@ -190,6 +190,8 @@ def _bad_condition_meaning(said: Statement, otherwise: Meaning) -> Meaning:
         is_final = _FINAL.search(f"{_words(said.name)} {reason}") or said.name in _VERDICT_TYPES
         return "broken" if is_final or said.name == "Failed" else "failing"
     if _IDLE.search(reason) or (_DONE.search(reason) and not _NEGATION.search(reason)):
+        if mentions_failure(said.message):
+            return "hint"
         return "idle" if said.name in (*SUMMARY_TYPES, "Succeeded", "Synced") else "fine"
     if mentions_failure(said.message):
         return "failing"
@@ -198,6 +200,7 @@ def _bad_condition_meaning(said: Statement, otherwise: Meaning) -> Meaning:
         (_WAITING.search(reason), "waiting"),
         (_WORKING.search(reason) or reason in ("running", "started"), "working"),
         (said.value == "False" and said.name in _VERDICT_TYPES, "broken"),
+        ("not yet" in reason or _WORKING.search(_words(said.message)), "working"),
     )
     return next((meaning for found, meaning in ranks if found), otherwise)
 
@@ -208,6 +211,7 @@ def _minor_condition_meaning(said: Statement, name: str) -> Meaning:
     if _FAILURE.search(reason):
         return "failing" if said.value == "False" else "hint"
     is_at_rest = _IDLE.search(reason) or _WORKING.search(name) or _WAITING.search(name)
+    is_at_rest = is_at_rest or (name.endswith("ing") and _WAITING.search(reason))
     return "fine" if is_at_rest and not _DOUBT.search(reason) else "unknown"
 
 

@@ -93,7 +93,9 @@ def read_status(
         state = HINT
     else:
         state = worst(*(_state_by_age(each, obj, now, failing_since) for each in bad))
-    notes = [each for each in found if each.said.form == "message" and not each.said.is_of_part]
+    notes = [
+        each for each in found if each.said.form == "message" and _is_near(each.said, bad[0].said)
+    ]
     text, is_understood = _describe([*bad, *notes], state), bad[0].meaning != "unknown"
     return StatusReport(
         state,
@@ -103,6 +105,12 @@ def read_status(
         or (not _is_queued(bad) and any(_is_notable(each, obj, now) for each in bad)),
         diagnosis=next((each.message for each in failures), ""),
     )
+
+
+def _is_near(note: Statement, worst_said: Statement) -> bool:
+    """Tell whether a message is of the whole object, or is a detail below the worst statement."""
+    path = worst_said.path
+    return not note.path or (path not in ("", note.path) and note.path.startswith(path))
 
 
 def _findings(obj: AnyObject, row: KindRow | None) -> list[_Finding]:
@@ -123,6 +131,8 @@ class _Summary:
     is_working: bool
     is_unwell: bool
     has_good_word: bool
+    has_good_condition: bool
+    has_mild_phase: bool
     ready_since: float
 
     @classmethod
@@ -143,7 +153,11 @@ class _Summary:
             is_working=any(meaning == "working" for _, meaning in found),
             is_unwell=bool(bad) and not is_ready,
             has_good_word=bool(states) or any(s.value == "True" and is_central(s) for s in good),
-            ready_since=max((said.since or 0 for said in ready), default=0),
+            has_good_condition=any(said.value == "True" for said in good),
+            has_mild_phase=any(s.name == "phase" and meaning == "hint" for s, meaning in found),
+            ready_since=max(
+                (s.since or 0 for s in good if s in ready or s.name.lower() in states), default=0
+            ),
         )
 
     def weigh(self, finding: _Finding) -> Meaning:
@@ -159,12 +173,17 @@ class _Summary:
             is_denial = said.value.lower() == "false" and meaning in _UNDER_WAY and not is_well
             return "unknown" if is_denial or (self.is_unwell and said.message) else "fine"
         if meaning == "unknown":
-            return meaning if not is_well and self._is_worth_quoting(said) else "fine"
+            return meaning if not self.is_done and self._is_worth_quoting(said) else "fine"
         if meaning in _UNDER_WAY and is_well:
             return "hint" if said.value == "False" and not self.is_done else "fine"
+        if meaning in _UNDER_WAY and self.has_mild_phase:
+            return "hint"
         return "working" if meaning == "waiting" and self.is_working else meaning
 
     def _is_worth_quoting(self, unknown: Statement) -> bool:
+        if self.is_ready:
+            is_needed = unknown.name.endswith(("Ready", "Healthy")) and unknown.value == "False"
+            return is_needed and bool(unknown.message)
         if unknown.form != "condition" or mentions_failure(unknown.message):
             return True
         if self.is_unwell:
@@ -173,15 +192,23 @@ class _Summary:
 
     def _is_decisive(self, failure: Statement) -> bool:
         if failure.is_of_part:
-            is_final = failure.value.startswith("Failed") and "last" not in failure.full_name
-            return self.is_unwell and is_final
-        if self.is_ready:  # some operators never take back the condition of an earlier failure
-            is_left_over = failure.value == "True" and 0 < (failure.since or 0) < self.ready_since
-            return is_central(failure) and not is_left_over
-        if failure.form == "state" or is_central(failure):
+            is_final = "failed" in failure.value.lower() and "last" not in failure.full_name
+            is_only_word = not (
+                failure.path or self.has_good_word or self.has_good_condition or self.is_ready
+            )
+            return is_final and (
+                (self.is_unwell and failure.value.startswith("Failed")) or is_only_word
+            )
+        if failure.value == "True" and 0 < (failure.since or 0) < self.ready_since:
+            return False  # some operators never take back the condition of an earlier failure
+        if is_central(failure) or (failure.form == "condition" and failure.reason == "Failed"):
             return True
-        is_minor = failure.value == "False" or failure.form == "error"
-        return not (self.is_done or (self.has_good_word and is_minor))
+        if self.is_ready or failure.form == "state":
+            return not self.is_ready
+        is_minor = (
+            failure.value == "False" and "Fail" not in failure.reason
+        ) or failure.form == "error"
+        return not (self.is_done or (is_minor and (self.has_good_word or self.has_good_condition)))
 
 
 def _age_s(said: Statement, obj: AnyObject, now: float) -> float:
