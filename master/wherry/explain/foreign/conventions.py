@@ -211,8 +211,8 @@ def _minor_condition_meaning(said: Statement, name: str) -> Meaning:
     if _FAILURE.search(reason):
         return "failing" if said.value == "False" else "hint"
     is_at_rest = _IDLE.search(reason) or _WORKING.search(name) or _WAITING.search(name)
-    is_at_rest = is_at_rest or (name.endswith("ing") and _WAITING.search(reason))
-    return "fine" if is_at_rest and not _DOUBT.search(reason) else "unknown"
+    is_between_runs = name.endswith("ing") and _WAITING.search(reason)
+    return "fine" if (is_at_rest or is_between_runs) and not _DOUBT.search(reason) else "unknown"
 
 
 def is_central(said: Statement) -> bool:
