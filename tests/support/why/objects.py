@@ -223,7 +223,7 @@ BROKEN = (
     Situation("class", "deploy/db", "StorageClassNotFound", "StorageClass gp2", [claim("gp2"), workload("db", volumes=MOUNTS, **main(volumeMounts=[{"name": "data", "mountPath": "/data"}]))]),
     Situation("released", "pvc/again", "NoMatchingVolume", "is Released", [volume("released"), claim("released")], _release, ("pvc/data", ""), also=("Caution",)),
     Situation("access-mode", "pvc/data", "NoMatchingVolume", "has ReadWriteMany", [volume("many", storageClassName="", accessModes=["ReadWriteMany"]), claim("")]),
-    Situation("claim-held", "pvc/data", "Terminating", "pod/db", [claim("local-path"), pod("db", volumes=MOUNTS)], deleting("pvc/data"), ("pod/db", "VolumeNotMounted"), ends=("gone",), also=("volume's data",)),
+    Situation("claim-held", "pvc/data", "Terminating", "pod/db", [claim("local-path"), pod("db", volumes=MOUNTS)], deleting("pvc/data"), ("pod/db", "VolumeNotMounted"), mended=False, also=("To keep the data",)),
     Situation("finalizer", "cm/held", "FinalizerPending", "example.test/clean-up", [made("ConfigMap", "held", None, {"finalizers": ["example.test/clean-up"]})], deleting("cm/held"), ends=("gone",), also=("Caution",)),
     Situation("cpu", "deploy/web", "Unschedulable", "insufficient cpu", [workload("web", replicas=2, **pinned(1), **main(resources={"requests": {"cpu": "40"}}))], also=("lower the CPU request from 40 to",)),
     Situation("cpu-rollout", "deploy/web", "Unschedulable", "insufficient cpu", [workload("web", replicas=3, **pinned(5))], applying(workload("web", replicas=3, **pinned(5), **main(resources={"requests": {"cpu": "64"}})))),

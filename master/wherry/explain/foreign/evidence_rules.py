@@ -148,7 +148,10 @@ def _quote_warning(case: _AnswerContext) -> Answer | None:
     if not is_guess and (answer.reason not in _UNDER_WAY or answer.because):
         return None
     warnings = [
-        each for each in unresolved_warnings(case.events) if each.reason not in _SAID_ALREADY
+        each
+        for each in unresolved_warnings(case.events)
+        if each.reason not in _SAID_ALREADY
+        and (each.reporter, each.reason) != ("kubelet", "Failed")  # the pod's status follows
     ]
     warnings = case.events_since_deletion(warnings if is_guess else case.recent_events(warnings))
     if not warnings:
