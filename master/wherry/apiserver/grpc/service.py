@@ -31,6 +31,7 @@ from wherry.apiserver.grpc.conversion import (
 from wherry.apiserver.grpc.discovery import list_masters, list_resources
 from wherry.apiserver.grpc.errors import abort_call
 from wherry.apiserver.grpc.logs import as_get_request, read_log
+from wherry.apiserver.grpc.reply_size import truncate_replies
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import Dialer, TcpDialer
 from wherry.apiserver.tunnel.resource_metrics_api import ResourceMetricsApi
@@ -238,7 +239,8 @@ class ClusterService(ClusterServicer):
     ) -> None:
         """Perform a stream of writes, up to 32 at a time; each reply has its request's id."""
         caller = await self._authenticate_stream(context, "Batch")
-        writing = asyncio.Lock()
+        # On the HTTPS port the call queues the replies itself, and counts their memory.
+        writing = asyncio.Lock() if caller.bounds is None else nullcontext()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
         async def answer_message(message: pb.BatchRequest) -> None:
@@ -270,7 +272,10 @@ class ClusterService(ClusterServicer):
             writes = [
                 tasks.create_task(self._answer_batch_request(caller, one)) for one in message.writes
             ]
-        return pb.WriteManyReply(replies=[write.result() for write in writes])
+        reply = pb.WriteManyReply(replies=[write.result() for write in writes])
+        if message.max_bytes > 0:
+            truncate_replies(reply, message.max_bytes)
+        return reply
 
     async def _authenticate_stream(self, context: Call, method: str) -> CallCredentials:
         """Authenticate a Batch or WriteMany call and return its credentials, or abort it."""
