@@ -91,7 +91,7 @@ from wherry.explain.other_kinds import (
 from wherry.explain.owners import WORKLOADS
 from wherry.explain.pods.pod import explain_pod
 from wherry.explain.reader import CachedReader
-from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
+from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE, TCP_ROUTE, TLS_ROUTE
 from wherry.explain.traffic.failing_backends import failing_backends
 from wherry.explain.traffic.http_status_check import with_request_findings
 from wherry.explain.traffic.ingress_and_gateway import controller_of, explain_ingress, explain_route
@@ -131,7 +131,7 @@ _KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, CachedReader], Answ
     INGRESS: (AnyObject, explain_ingress),
     **{
         kind: (AnyObject, partial(explain_route, kind))
-        for kind in (GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
+        for kind in (GATEWAY, HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE)
     },
 }
 _CALLERS: Final = (INGRESS, HTTP_ROUTE, GRPC_ROUTE, API_SERVICE, *webhooks.KINDS)
@@ -368,7 +368,7 @@ def _with_dependency_problems(
 ) -> Answer:
     """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics API."""
     kind, refs = answer.about.kind, list[Ref]()
-    if answer.state != FINE or kind in (HTTP_ROUTE, GRPC_ROUTE):
+    if answer.state != FINE or kind in (HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE):
         refs += dependencies.well_known_references(kind, whole)
     if kind == HORIZONTAL_POD_AUTOSCALER and answer.reason == "NoMetrics":
         refs += dependencies.metrics_apis(whole, reader)

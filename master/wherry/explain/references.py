@@ -21,6 +21,8 @@ CLUSTER_ISSUER: Final = Kind(
 GATEWAY: Final = Kind(_GATEWAY_API, "v1", "Gateway", "gateways")
 HTTP_ROUTE: Final = Kind(_GATEWAY_API, "v1", "HTTPRoute", "httproutes")
 GRPC_ROUTE: Final = Kind(_GATEWAY_API, "v1", "GRPCRoute", "grpcroutes")
+TLS_ROUTE: Final = Kind(_GATEWAY_API, "v1", "TLSRoute", "tlsroutes")
+TCP_ROUTE: Final = Kind(_GATEWAY_API, "v1", "TCPRoute", "tcproutes")
 GATEWAY_CLASS: Final = Kind(_GATEWAY_API, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
 MIDDLEWARE: Final = Kind("traefik.io", "v1alpha1", "Middleware", "middlewares")
 SNAPSHOT: Final = Kind("snapshot.storage.k8s.io", "v1", "VolumeSnapshot", "volumesnapshots")
@@ -183,6 +185,8 @@ _ROWS: Final[Mapping[str, tuple[_ReferenceRule, ...] | list[_ReferenceRule]]] = 
     ),
     f"httproutes.{_GATEWAY_API}": _ROUTE,
     f"grpcroutes.{_GATEWAY_API}": _ROUTE,
+    f"tlsroutes.{_GATEWAY_API}": _ROUTE,
+    f"tcproutes.{_GATEWAY_API}": _ROUTE,
     f"certificates.{_CERT_MANAGER}": (_ReferenceRule("spec.issuerRef.name", ISSUER, _NOT_ISSUED),),
     "ingressroutes.traefik.io": (
         _ReferenceRule("spec.routes.*.services.*.name", k.SERVICE, _NO_ANSWER),

@@ -254,3 +254,11 @@ def test_a_binding_may_name_the_account_of_an_optional_component(absent: str, st
     ]
     binding = RIGHTS[1] | {"subjects": subjects}
     assert m.why([binding, RIGHTS[0], RIGHTS[2], made("ServiceAccount", "builder")]).state == state
+
+
+@pytest.mark.parametrize("kind", ["TCPRoute", "TLSRoute"])
+@pytest.mark.parametrize(("accepted", "reason"), [("True", "Ready"), ("False", "NotAccepted")])
+def test_tcp_and_tls_routes_are_judged_by_their_parents(kind, accepted, reason):
+    parent = {"parentRef": {"name": "web"}, "conditions": [c("Accepted", accepted)]}
+    route = m.custom(kind, "db", None, "gateway.networking.k8s.io", parents=[parent])
+    assert m.why([route]).reason == reason
