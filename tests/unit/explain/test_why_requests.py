@@ -10,10 +10,14 @@ from support.why.containers import route
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import INGRESS
 from wherry.api.times import format_time
+from wherry.control.explanation import FINE, Ref
+from wherry.explain.answer import Answer
 from wherry.explain.answer_format import format_text
 from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.observe.access_log import NGINX, WHERRY, parse_access_log
 from wherry.explain.reader import CachedReader
+from wherry.explain.references import HTTP_ROUTE
+from wherry.explain.traffic.http_status_check import with_request_findings
 
 APP = o.running("app", "10.244.2.7", "b", 8080)
 
@@ -131,3 +135,19 @@ def test_foreign_pod_log_counts_only_with_ingress_controller_permissions():
     assert forged.state == "fine"
     assert "no pod of its controller was found" in format_text(forged)
     assert why(log, NGINX, space="tenant", more=[role, binding]).state == "broken"
+
+
+@pytest.mark.parametrize(
+    ("line", "remedies"),
+    [
+        (haproxy(404, "/ui/a", route="not_found"), []),  # at another Gateway's address
+        (haproxy(404, "/uix", route="not_found"), ["add a rule"]),
+        (haproxy(503, "/ui", answered=-1, route="HTTPRoute_shop_app_0"), ["BackendTLSPolicy"]),
+    ],
+)
+def test_failed_requests_of_an_http_route_get_a_fitting_remedy(line, remedies):
+    spec = {"hostnames": ["shop.example"], "rules": [{"matches": [{"path": {"value": "/ui"}}]}]}
+    whole = {"metadata": {"creationTimestamp": format_time(NOW - 100)}, "spec": spec}
+    told = Answer(Ref(HTTP_ROUTE, "app", "shop"), FINE, "Ready", "is accepted")
+    found = with_request_findings(told, whole, WHERRY, CachedReader(Server([line] * 3))).because
+    assert all(words in each.helps for words, each in zip(remedies, found, strict=True))

@@ -237,6 +237,11 @@ class _RouteDiagnoser:
                 helps = f"if the pods speak plain HTTP, remove the annotation {_PROTOCOL}"
                 caution = "the controller then sends requests to the pods unencrypted"
                 return Remedy(helps, self._annotation_fix(_PROTOCOL, None, caution))
+        if status == 503 and not (request.by_pod or is_ingress):  # the log does not tell them apart
+            return Remedy(
+                f"{_OF_CONTROLLER[503]}. With a BackendTLSPolicy, the pod's certificate must also "
+                "have its hostname and its CA"
+            )
         if not request.by_pod:
             usual = "check the ingress controller's log"
             return Remedy(_OF_CONTROLLER.get(status, usual).format(client=request.client))
@@ -308,6 +313,8 @@ class _RouteDiagnoser:
         """Yield a hint if requests for the route's host match no rule, and seem meant for it."""
         unrouted = [each for each in unrouted if not _UNASKED.match(each.path)]
         for request in reversed(unrouted[-_WINDOW:]):
+            if self._has_plain_match(request.path):
+                continue  # it was sent to another Gateway's address, or to another port
             cause = f"has no rule for {request.path}, so the ingress controller answers 404"
             for each in (b for b in self._backends if b.rule.get("pathType") == "Exact"):
                 if request.path.startswith(f"{each.prefix}/"):
@@ -324,6 +331,16 @@ class _RouteDiagnoser:
                     helps = f"set the program's base path, since its pages link to files outside the rule; or {helps}"
                 yield Answer(self._ref, HINT, "NoMatchingRule", cause, helps)
                 return
+
+    def _has_plain_match(self, path: str) -> bool:
+        """Tell whether an HTTPRoute takes a path by a prefix alone."""
+        rules = () if self._ref.kind == k.INGRESS else self._whole["spec"].get("rules", ())
+        matches = (each for rule in rules for each in rule.get("matches") or [{}])
+        paths = (each.get("path", {}) for each in matches if each.keys() <= {"path"})
+        prefixes = (
+            p.get("value", "/") for p in paths if p.get("type", "PathPrefix") == "PathPrefix"
+        )
+        return any(f"{path}/".startswith(f"{each.rstrip('/')}/") for each in prefixes)
 
     def suspicious_annotation_hints(self, requests: Sequence[LoggedRequest]) -> Iterator[Answer]:
         """Yield a hint for annotations that are probably wrong, although no request has failed."""

@@ -1,15 +1,17 @@
 """TLS on both sides of a Gateway, TLSRoutes and TCPRoutes, against a real HAProxy."""
 
 import asyncio
+import ssl
 from contextlib import closing
 
 import pytest
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from support.network.ingress_rig import CLOCK, Rig, ingress_rig
 from support.waiting import eventually
 from wherry.addons.ingress.foreign_annotations import PREFIX
 from wherry.addons.ingress.gateways.own_address import PRIVATE_PORTS
-from wherry.pki.certificates import create_ca, issue
+from wherry.pki.certificates import create_ca, create_rsa_key, issue, sign
 from wherry.pki.subject import Subject
 
 pytestmark = pytest.mark.needs("haproxy")
@@ -82,6 +84,31 @@ def test_each_name_gets_its_certificate_and_a_misdirected_request_gets_421():
                     "404",
                     "Wherry default certificate",
                 )
+
+    asyncio.run(main())
+
+
+def test_listener_without_a_hostname_serves_rsa_and_ecdsa_certificates_of_one_name():
+    async def main():
+        key, subject = create_rsa_key(), Subject("a.test", hosts=("a.test",), server=True)
+        pem = (
+            sign(CA, subject, load_pem_private_key(key, None).public_key(), now_s=CLOCK.now()) + key
+        )
+        async with ingress_rig() as rig:
+            tls = await tls_for(rig, "a.test")
+            await rig.secret("rsa", dict.fromkeys(("tls.crt", "tls.key"), pem))
+            tls["certificateRefs"].append({"name": "rsa"})
+            await rig.gateway("g", {"port": 443, "protocol": "HTTPS", "tls": tls})
+            async with rig.running():
+                for cipher in (f"ECDHE-{each}-AES128-GCM-SHA256" for each in ("ECDSA", "RSA")):
+                    context = ssl.create_default_context(cadata=CA.certificate.decode())
+                    context.maximum_version = ssl.TLSVersion.TLSv1_2
+                    context.set_ciphers(cipher)
+                    _, writer = await asyncio.open_connection(
+                        "127.0.0.1", rig.ports[443], ssl=context, server_hostname="a.test"
+                    )
+                    assert writer.get_extra_info("cipher")[0] == cipher
+                    writer.transport.abort()
 
     asyncio.run(main())
 

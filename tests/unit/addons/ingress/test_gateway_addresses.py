@@ -418,3 +418,21 @@ async def test_definitions_give_up_their_fields_and_upstreams_are_left_alone(h: 
     for each in found.values():
         owned = [e["fieldsV1"] for e in each["metadata"]["managedFields"] if "subresource" not in e]
         assert owned == [{"f:spec": {"f:group": {}}}]
+
+
+@story
+async def test_address_in_a_cilium_annotation_is_not_swapped_with_another(h: Home) -> None:
+    async with h.controller():
+        for name, address in (("external", THIRD), ("internal", SECOND)):
+            await h.gateway(name, infrastructure={"annotations": {"lbipam.cilium.io/ips": address}})
+        assert await h.reached() == {THIRD: "external", SECOND: "internal"}
+
+
+@story
+async def test_route_whose_only_listener_has_a_protocol_conflict_is_not_accepted(h: Home) -> None:
+    async with h.controller():
+        await h.gateway("x", TCP | {"port": 80}, HTTP, address="own")
+        assert (
+            "listener http is refused: port 80 is used for TCP"
+            in (await h.why(HTTP_ROUTE, "x")).cause
+        )

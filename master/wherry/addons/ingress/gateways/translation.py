@@ -34,6 +34,12 @@ _RESERVED_KEYS: Final = {
     "annotations": re.compile(r"([^/]*\.)?wherry\.io/"),
 }
 """The Service is in kube-system, and the cluster's own controllers act on such keys."""
+_FOREIGN_REQUESTS: Final = (
+    "lbipam.cilium.io/ips",
+    "io.cilium/lb-ipam-ips",
+    "kube-vip.io/loadbalancerIPs",
+)
+"""Annotations that ask other load balancers for addresses. A router may still forward to those."""
 _TOO_MANY_PORTS: Final = ConditionProblem(
     "PortUnavailable", f"a namespace may open {MAX_PORTS} ports"
 )
@@ -96,10 +102,6 @@ def translate_gateways(
 
 def _gateway_problem(gateway: Gateway, *, class_parameters: bool) -> ConditionProblem | None:
     spec = gateway.spec
-    try:
-        _requested_addresses(gateway)
-    except ValueError as error:
-        return ConditionProblem("UnsupportedAddress", str(error))
     if class_parameters or spec.infrastructure.get("parametersRef"):
         return ConditionProblem("InvalidParameters", "parametersRef is not supported")
     for field, reserved in _RESERVED_KEYS.items():
@@ -111,6 +113,10 @@ def _gateway_problem(gateway: Gateway, *, class_parameters: bool) -> ConditionPr
             return ConditionProblem(
                 "InvalidParameters", f"infrastructure.{field}: {key[:80]} is reserved"
             )
+    try:
+        _requested_addresses(gateway)
+    except ValueError as error:
+        return ConditionProblem("UnsupportedAddress", str(error))
     if spec.tls or any(each.tls.frontend_validation for each in spec.listeners):
         return ConditionProblem("Invalid", "client certificates are not supported")
     return None
@@ -120,7 +126,14 @@ def _requested_addresses(gateway: Gateway) -> tuple[str, ...]:
     if any(each.type != "IPAddress" for each in gateway.spec.addresses):
         raise ValueError("spec.addresses supports only the type IPAddress")
     given = [sharing.parse_ip(each.value) for each in gateway.spec.addresses if each.value]
-    return tuple(dict.fromkeys([*given, *sharing.annotated_addresses(gateway.metadata)]))
+    given += sharing.annotated_addresses(gateway.metadata)
+    if not given:
+        notes = gateway.spec.infrastructure.get("annotations", {})
+        texts = (
+            each.strip() for key in _FOREIGN_REQUESTS for each in notes.get(key, "").split(",")
+        )
+        given = [sharing.parse_ip(each) for each in texts if each.strip("0.:")]  # zeros mean DHCP
+    return tuple(dict.fromkeys(given))
 
 
 def _assign_address(state: GatewayState, addresses: OwnAddresses) -> None:

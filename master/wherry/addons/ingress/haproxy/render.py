@@ -303,10 +303,13 @@ def _certificate_files(port: Port, table: Table, default_pem: str) -> dict[str, 
     found = [each for each in table if isinstance(each, Certificate) and each.port == port.number]
     unnamed = [each.pem for each in found if not each.host]
     owners = {each.host: each.owner for each in reversed(found)}
+    # The default one's names may also have a certificate with another type of key.
+    has_sibling = len({e.pem for e in found if not e.host and e.owner == owners[""]}) > 1
+    by_own_names = unnamed if has_sibling else unnamed[1:]
     listed = [
         ([*unnamed, default_pem][0], "!*"),
         *((each.pem, each.host) for each in found if each.host and owners[each.host] == each.owner),
-        *((pem, "") for pem in unnamed[1:]),  # for the names in the certificate itself
+        *((pem, "") for pem in by_own_names),
     ]
     names = {pem: f"{short_hash(pem)}.pem" for pem in dict(listed)}
     lines = (f"{names[pem]} {escape_argument(host)}".strip() for pem, host in listed)

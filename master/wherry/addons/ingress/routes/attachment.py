@@ -80,7 +80,7 @@ def translate_routes(
     """Translate all routes, oldest first, and record each in the listeners it attaches to."""
     targets = find_targets(cluster)
     parents = {
-        key: [(each.spec, each.port, each.can_serve) for each in gateway.listeners]
+        key: [(each.spec, each.port, each.can_serve, each.unaccepted) for each in gateway.listeners]
         for key, gateway in gateways.items()
     }
     namespaces = defaultdict[str, list[tuple[Kind, HttpRoute]]](list)
@@ -149,6 +149,17 @@ def _resolve_backends(state: RouteState, translator: RuleTranslator) -> None:
             state.unresolved = state.unresolved or demand
 
 
+def _protocol_conflict(places: Sequence[_Place]) -> ConditionProblem | None:
+    """Return a problem if all of a route's listeners are refused, which its Gateway may not show."""
+    found = None
+    for listener in (each.listener for each in places):
+        if listener.unaccepted is None or listener.unaccepted.reason != "ProtocolConflict":
+            return None
+        why = f"listener {listener.spec.name} is refused: {listener.unaccepted.message}"
+        found = ConditionProblem("ListenerConflicted", why)
+    return found
+
+
 @dataclass(slots=True)
 class _RouteAttacher:
     """Adds a route's rules to `state`, parent by parent; `oversized` are the places left out."""
@@ -178,7 +189,7 @@ class _RouteAttacher:
             return ConditionProblem(
                 "UnsupportedValue", f"the route has more than {MAX_RULES} {what}"
             )
-        problem = None
+        problem = _protocol_conflict(places)
         self.served += places
         for place in places:
             state.listeners.add((place.gateway, place.listener.spec.name))
