@@ -69,7 +69,7 @@ from wherry.explain.foreign import dependencies, links, other_writers
 from wherry.explain.foreign.advice import drop_conflicting_fixes
 from wherry.explain.foreign.evidence_rules import NO_ANSWER_YET, apply_evidence_rules
 from wherry.explain.foreign.expected_secrets import wait_for_expected_secrets
-from wherry.explain.foreign.generic_status import describe_bad_conditions
+from wherry.explain.foreign.generic_status import claims_health, describe_bad_conditions
 from wherry.explain.foreign.neighbours import with_neighbours
 from wherry.explain.foreign.operators import stopped_operator
 from wherry.explain.intended_annotation import apply_intended_annotation
@@ -296,9 +296,8 @@ def _with_linked_problems(
     parts = links.owned_by(about, reader)
     if is_unwell:
         parts += links.made_by(about, reader)
-    elif (
-        answer.reason == "Ready" or answer.reason == "ConditionFailed"
-    ):  # what has ended is the operator's matter
+    elif answer.reason in ("Ready", "ConditionFailed") and claims_health(obj):
+        # What has ended is then the operator's matter.
         parts = [each for each in parts if each.kind not in (JOB, POD)]
     found = _worst_failing_answers(dict.fromkeys(parts), reader, chain)
     result = _with_causes(answer, found, "DependentNotReady", "owns objects that have problems")
@@ -414,14 +413,27 @@ def _with_secret_producer(answer: Answer, reader: CachedReader, chain: Chain) ->
     """Point from a missing or outdated Secret to the custom object that writes it."""
     if (maker := dependencies.find_secret_writer(answer.about, reader)) is None:
         kind = dependencies.requested_secret_writer(chain[-1], reader)
-        if kind is None or answer.reason != "NotFound":
+        if answer.reason != "NotFound":
             return answer
+        if kind is None:
+            return _with_possible_writer(answer, reader, chain)
         down = _operator_problems(kind, reader, chain) or _webhook_problems(kind, reader, chain)
         helps = f"an annotation asks {kind.group} for it, but no {kind.kind} is found: check that operator"
         return replace(answer, helps=helps, fix=None, because=tuple(down))
     answer = replace(answer, helps=f"{maker} manages it, so check there", fix=None)
     if found := _worst_failing_answers([maker], reader, chain):
         return replace(answer, helps="", because=tuple(found))
+    return answer
+
+
+def _with_possible_writer(answer: Answer, reader: CachedReader, chain: Chain) -> Answer:
+    """Warn before a missing Secret is made by hand, if an operator seems meant to write it."""
+    if answer.state != BROKEN:
+        return answer
+    alike = dependencies.possible_secret_writers(answer.about, reader)
+    if writer := next((each for each in alike if replace(each, uid="") not in chain), None):
+        helps = f"by its name, {writer} may be meant to write it: ask about that first. If not, {answer.helps}"
+        return replace(answer, helps=helps, fix=None)
     return answer
 
 

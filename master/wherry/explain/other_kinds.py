@@ -20,7 +20,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Condition, Meta
 from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
-from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write
+from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref, Write, worst
 from wherry.controllers.views import Namespace, ResourceQuota
 from wherry.explain import fix
 from wherry.explain.answer import Answer, DetailTable, event_table
@@ -28,7 +28,7 @@ from wherry.explain.custom_resources import custom_kinds
 from wherry.explain.deletion import explain_finalizers
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import failing_since, quote_events, unresolved_warnings
-from wherry.explain.foreign.generic_status import StatusReport, read_status
+from wherry.explain.foreign.generic_status import StatusReport, is_failing_by_events, read_status
 from wherry.explain.foreign.kind_table import row_for
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE
@@ -52,6 +52,8 @@ def judge_status(kind: Kind, obj: AnyObject, reader: CachedReader) -> StatusRepo
     events = reader.events_for(obj.metadata)
     since = failing_since(events, reader.now)
     report = read_status(obj, reader.now, row_for(kind, reader), since)
+    if not report.is_idle and is_failing_by_events(obj, reader.now, since):
+        report = replace(report, state=BROKEN, text=report.text if report.is_understood else "")
     is_retrying = report.state == WAITING and unresolved_warnings(events)
     return replace(report, is_listed=True) if is_retrying or since is not None else report
 
@@ -59,7 +61,7 @@ def judge_status(kind: Kind, obj: AnyObject, reader: CachedReader) -> StatusRepo
 def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain an object of any kind from its status, finalizers and Warning Events.
 
-    A Warning Event alone yields only a hint.
+    A Warning Event alone yields only a hint, until it has repeated for long.
     """
     meta, conditions = obj.metadata, obj.conditions
     if meta.deleting:
@@ -80,7 +82,11 @@ def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer
         reason = "ConditionFailed" if report.is_understood or more else NOT_UNDERSTOOD
         return tell(report.state, reason, f"{report.text}{said}")
     if warnings:
-        return tell(HINT, "ConditionFailed", f"has a Warning Event: {quote_events(warnings)}")
+        return tell(
+            worst(HINT, report.state),
+            "ConditionFailed",
+            f"has a Warning Event: {quote_events(warnings)}",
+        )
     cause = NO_PROBLEM if conditions else UNREPORTED
     cause = f"is in phase {obj.phase}" if obj.phase else cause
     return tell(FINE, "Ready" if conditions else "Exists", cause)

@@ -71,6 +71,16 @@ HOOK = made("ValidatingWebhookConfiguration", "check", webhooks=[{"name": "check
 SECURE = m.with_meta(
     ingress("web", tls=[{"secretName": "tls"}]), annotations={"example.test/issuer": "a"}
 )
+WITH_TLS = ingress("web", tls=[{"secretName": "tls"}])
+LASTING = [m.event(thing(), "CheckFailed", "no answer", age_s=age_s) for age_s in (20, 2500)]
+VPN = BALANCER | {
+    "spec": BALANCER["spec"]
+    | {
+        "loadBalancerClass": "vpn",
+        "ports": [p | {"nodePort": 30080} for p in BALANCER["spec"]["ports"]],
+    },
+    "status": {"conditions": [c("ProxyReady", "False", "ProxyFailed", "tags refused")]},
+}
 
 # An object, its state, and words of both its answer and the list; "" if it is not listed.
 STATUSES: dict[str, tuple[Json, str, str]] = {
@@ -99,6 +109,9 @@ STATUSES: dict[str, tuple[Json, str, str]] = {
     "an optional part that is not installed": (thing(c("Installed", "True"), c("Monitoring", "False", "CRDNotFound")), "hint", "CRDNotFound"),
     "the details of a bad part": (thing(READY, disks={"health": "HEALTH_ERR", "checks": [{"message": "1 is full"}]}), "hint", "1 is full"),
     "a state with a name of its own": (thing(databaseStatus="CreateFailed"), "broken", "CreateFailed"),
+    "a flag that tells of a lack": (thing(NoMatchingInstances=True), "hint", "NoMatchingInstances"),
+    "a steady state with a busy name": (thing(phase="reconciling", message="success"), "fine", ""),
+    "an end with a failure as its reason": (thing(c("Succeeded", "True", "ImportFailed")), "broken", "ImportFailed"),
     "too few replicas": (thing(replicas=3, readyReplicas=1), "waiting", "1 of 3"),
 }  # fmt: skip
 
@@ -114,6 +127,11 @@ def test_status_is_ranked_and_quoted(obj: Json, state: str, says: str) -> None:
 # The first object is asked about. Then come the state, words of the answer, and words that it lacks.
 CASES: dict[str, tuple[list[Json], str, str, str]] = {
     "a retry": ([RETRY, *TRIES], "broken", "no answer", "kubectl"),
+    "lasting Warnings beside a silent status": ([thing(), *LASTING], "broken", "no answer", "kubectl"),
+    "lasting Warnings beside a running phase": ([thing(phase="Running"), *LASTING], "hint", "no answer", "kubectl"),
+    "a load balancer of a VPN": ([VPN, ENDPOINTS, WEB, NODE], "broken", "tags refused", "node port"),
+    "a Secret from a template": ([WITH_TLS, *o.served("web", WEB), WEB, m.custom("SopsSecret", "all", {"secretTemplates": [{"name": "tls"}]}, message="Decryption error")], "broken", "Decryption error", "create"),
+    "a Secret that is named after a custom object": ([WITH_TLS, *o.served("web", WEB), WEB, m.custom("Item", "tls")], "broken", "item/tls may be meant", "Command"),
     "a first retry": ([RETRY, TRIES[0]], "waiting", "no answer", "kubectl"),
     "two failures around a success": ([RETRY, *TRIES, m.event(RETRY, "Succeeded", "", normal=True, age_s=900)], "waiting", "no answer", "kubectl"),
     "a maker's label": ([RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop"})], "broken", "serviceaccount/gone", "guess"),
@@ -262,3 +280,8 @@ def test_tcp_and_tls_routes_are_judged_by_their_parents(kind, accepted, reason):
     parent = {"parentRef": {"name": "web"}, "conditions": [c("Accepted", accepted)]}
     route = m.custom(kind, "db", None, "gateway.networking.k8s.io", parents=[parent])
     assert m.why([route]).reason == reason
+
+
+def test_owner_whose_status_has_no_verdict_leads_to_its_failed_job() -> None:
+    answer = m.why([thing(c("JobCreated", "True")), m.owned(run("a", "Failed", 99), thing())])
+    assert (answer.state, [str(each.about) for each in answer.because]) == ("broken", ["job/a"])

@@ -126,6 +126,8 @@ def _with_message(said: Statement, meaning: Meaning) -> Meaning:
             return "hint"
         if is_only_symptom(said) and _WORKING.search(message):
             return "working"
+    if meaning == "working" and _DONE.fullmatch(_words(said.message)):
+        return "fine"  # some operators call their steady state `reconciling`
     return "failing" if is_retrying else meaning
 
 
@@ -171,7 +173,7 @@ def _condition_meaning(said: Statement) -> Meaning:
 
 def _true_meaning(said: Statement, name: str) -> Meaning:
     if mentions_failure(said.reason):
-        return "broken" if _DONE.fullmatch(name) and said.reason == "Failed" else "hint"
+        return "broken" if _DONE.fullmatch(name) and said.reason.endswith("Failed") else "hint"
     if _HALT_TYPE.fullmatch(name):
         return "idle"
     if _DOUBT.search(name) or name.startswith("no match"):

@@ -22,8 +22,15 @@ from wherry.explain.references import find_references
 
 _LACK: Final = re.compile(r"not ?found|n.t (exist|find)|missing", re.I)
 _MAKERS: Final = re.compile(r"^(?!Push|Cluster).*Secret$|^Certificate$|^SecretProviderClass$")
+_ANY_KIND: Final = re.compile("")
 _QUEUE_ENTRIES: Final = re.compile(r"^(Workload|PodGroup)$")
-_OUTPUT_FIELDS: Final = (("target", "name"), ("destination", "name"), ("secretName",))
+_OUTPUT_FIELDS: Final = (
+    ("target", "name"),
+    ("destination", "name"),
+    ("secretName",),
+    ("managedSecret", "name"),
+    ("managedSecretReference", "secretName"),
+)
 _METRICS_APIS: Final = {
     "Resource": "metrics.k8s.io",
     "External": "external.metrics.k8s.io",
@@ -84,6 +91,14 @@ def find_secret_writer(secret: Ref, reader: CachedReader) -> Ref | None:
     return None
 
 
+def possible_secret_writers(secret: Ref, reader: CachedReader) -> Iterator[Ref]:
+    """Guess: yield the custom objects after which a Secret is named, as `db-app` after `db`."""
+    reader.prefetch_lists(custom_kinds(reader), secret.namespace)
+    for kind, each in custom_objects(_ANY_KIND, secret.namespace, reader):
+        if f"{secret.name}-".startswith(f"{each.metadata.name}-"):
+            yield Ref.of(kind, each.metadata)
+
+
 def requested_secret_writer(user: Ref, reader: CachedReader) -> Kind | None:
     """Return the kind that is to write a Secret, if an annotation of its user has that kind's group."""
     meta = meta_of(user, reader)
@@ -94,6 +109,10 @@ def requested_secret_writer(user: Ref, reader: CachedReader) -> Kind | None:
 
 def _output_secret_names(spec: Any) -> Iterator[str]:
     copies = spec.get("secretObjects") if isinstance(spec, dict) else None
+    templates = spec.get("secretTemplates") if isinstance(spec, dict) else None
+    for each in templates if isinstance(templates, list) else ():
+        if isinstance(each, dict):
+            yield str(each.get("name"))
     for holder in (spec, *(copies if isinstance(copies, list) else ())):
         for path in _OUTPUT_FIELDS:
             value = holder

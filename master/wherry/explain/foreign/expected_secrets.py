@@ -11,14 +11,12 @@ from typing import Final
 from wherry.api.kinds import SECRET
 from wherry.control.explanation import BROKEN, WAITING, Ref
 from wherry.explain.answer import Answer, walk_answers
-from wherry.explain.custom_resources import custom_kinds, custom_objects
-from wherry.explain.foreign.dependencies import find_secret_writer
+from wherry.explain.foreign.dependencies import find_secret_writer, possible_secret_writers
 from wherry.explain.foreign.statements import parse_date
 from wherry.explain.owners import meta_of
 from wherry.explain.reader import CachedReader
 
 _NEW_S: Final = 120.0
-_ANY_KIND: Final = re.compile("")
 _LACKING: Final = re.compile(r'secrets? "([^"]+)" not found')
 
 
@@ -59,12 +57,7 @@ def _lacking_secret(answer: Answer) -> Ref | None:
 def _new_maker(secret: Ref, reader: CachedReader) -> Ref | None:
     if writer := find_secret_writer(secret, reader):
         return writer if _is_new(writer, reader) else None
-    reader.prefetch_lists(custom_kinds(reader), secret.namespace)
-    alike = (
-        Ref.of(kind, each.metadata)
-        for kind, each in custom_objects(_ANY_KIND, secret.namespace, reader)
-        if secret.name.startswith(f"{each.metadata.name}-")
-    )
+    alike = possible_secret_writers(secret, reader)
     return next((each for each in alike if _is_new(each, reader)), None)
 
 

@@ -323,6 +323,18 @@ def has_succeeded(obj: AnyObject) -> bool:
     return any(says_done(each) and not each.path for each in gather_statements(obj.status))
 
 
+def claims_health(obj: AnyObject) -> bool:
+    """Tell whether a status says that the whole object works or has succeeded."""
+    whole = _Summary.of(_findings(obj, None))
+    return whole.is_ready or whole.is_done or whole.has_good_word
+
+
+def is_failing_by_events(obj: AnyObject, now: float, failing_since: float | None) -> bool:
+    """Tell whether Warnings have repeated for long, and the status does not contradict them."""
+    has_lasted = failing_since is not None and now - failing_since > _PATIENCE_S["waiting"]
+    return has_lasted and not claims_health(obj)
+
+
 def is_settled(obj: AnyObject) -> bool:
     """Tell whether an object is Ready, and its operator neither works on it nor has failed to."""
     own = [each for each in gather_statements(obj.status) if not each.is_of_part]

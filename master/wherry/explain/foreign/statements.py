@@ -21,6 +21,7 @@ from wherry.api.times import parse_time
 
 _STATE: Final = re.compile(r"(?!desired|target).*(phase|state|status|health|result)", re.I)
 _FLAG: Final = re.compile(r"(is)?(ready(ToUse)?|healthy|available|valid|synced|success)", re.I)
+_LACK_FLAG: Final = re.compile(r"[Nn]o[A-Z]\w+")
 _ERROR: Final = re.compile(r".*(errors?|(error|failure)(Message|Reason|Msg))|failed[a-z]+s", re.I)
 _MESSAGE: Final = re.compile(r".*(message|msg|reason|description|details?|trace)", re.I)
 _SKIPPED: Final = re.compile(
@@ -100,6 +101,8 @@ def _fields(fields: Json, path: str, more: Container[str]) -> Iterator[Statement
         if isinstance(value, bool):
             if is_named or _FLAG.fullmatch(name):
                 yield Statement("flag", path, name, str(value).lower(), "", message, since, item)
+            elif value and _LACK_FLAG.fullmatch(name):
+                yield Statement("condition", path, name, "True", "", message, since, item)
         elif isinstance(value, str | int) and value != "" and (is_named or _STATE.fullmatch(name)):
             yield Statement("state", path, name, _text(str(value)), "", message, since, item)
         elif _ERROR.fullmatch(name) and (error := _text(value)):

@@ -32,13 +32,14 @@ from wherry.explain.foreign.events import (
     unresolved_warnings,
 )
 from wherry.explain.foreign.evidence_rules import apply_evidence_rules
+from wherry.explain.foreign.generic_status import describe_bad_conditions
 from wherry.explain.foreign.other_writers import foreign_policy
 from wherry.explain.observe import sockets
 from wherry.explain.owners import owner_chain
 from wherry.explain.packet import network_policy
 from wherry.explain.reader import CachedReader, UnavailableEvidence
 from wherry.explain.traffic import selector as selectors
-from wherry.explain.views import Pod, Workload
+from wherry.explain.views import AnyObject, Pod, Workload
 from wherry.explain.workloads.workload import (
     explain_daemon_set,
     explain_deployment,
@@ -372,20 +373,21 @@ def _explain_pending_address(service: Service, reader: CachedReader) -> Answer |
         return None
     why, helps = "no controller has assigned one", _load_balancer_advice(service, reader)
     name = service.spec.load_balancer_class
+    whole = reader.get_json(SERVICE, service.metadata.name, service.metadata.namespace) or {}
     if refusal := condition_of(service):
         why = refusal.message
+    elif told := describe_bad_conditions(AnyObject(status=whole.get("status")).conditions):
+        why, helps = "; ".join(told), "correct what its load balancer's controller reports"
     elif name and reader.is_wherry:
         why = f"no controller serves its loadBalancerClass {name}"
     elif name:
         why = f"the controller of its loadBalancerClass {name} has not assigned one"
-    if ports := [str(each.node_port) for each in service.spec.ports if each.node_port]:
+    ports = [str(each.node_port) for each in service.spec.ports if each.node_port]
+    # A node port would pass by a VPN's or an address list's access control.
+    if ports and not (name or whole.get("spec", {}).get("loadBalancerSourceRanges")):
         helps += f", or use its node port {', '.join(ports)} on any node's address"
     about, cause = Ref.of(SERVICE, service.metadata), f"has no external address: {why}"
-    own = (
-        (reader.get_json(SERVICE, about.name, about.namespace) or {})
-        .get("spec", {})
-        .get("externalIPs")
-    )
+    own = whole.get("spec", {}).get("externalIPs")
     answer = Answer(
         about, HINT if own and not refusal else BROKEN, "NoExternalAddress", cause, helps
     )
