@@ -112,6 +112,10 @@ STATUSES: dict[str, tuple[Json, str, str]] = {
     "a flag that tells of a lack": (thing(NoMatchingInstances=True), "hint", "NoMatchingInstances"),
     "a steady state with a busy name": (thing(phase="reconciling", message="success"), "fine", ""),
     "an end with a failure as its reason": (thing(c("Succeeded", "True", "ImportFailed")), "broken", "ImportFailed"),
+    "an error before the same step's success": (thing(c("ReconcileError", "True", "CycleFailed"), c("ReconcileSuccess", "True", age_s=900)), "hint", "CycleFailed"),
+    "an error after the same step's success": (thing(c("ReconcileError", "True", "CycleFailed", age_s=900), c("ReconcileSuccess", "True")), "broken", "CycleFailed"),
+    "a failure of an earlier generation": (thing(c("Synced", "False", "SyncFailed") | {"observedGeneration": 1}, READY | {"observedGeneration": 2}), "hint", "SyncFailed"),
+    "a fallback that may be over": (m.custom("ScaledObject", "a", None, "keda.sh", conditions=[READY, c("Fallback", "True")]), "hint", "Fallback"),
     "too few replicas": (thing(replicas=3, readyReplicas=1), "waiting", "1 of 3"),
 }  # fmt: skip
 
@@ -285,3 +289,10 @@ def test_tcp_and_tls_routes_are_judged_by_their_parents(kind, accepted, reason):
 def test_owner_whose_status_has_no_verdict_leads_to_its_failed_job() -> None:
     answer = m.why([thing(c("JobCreated", "True")), m.owned(run("a", "Failed", 99), thing())])
     assert (answer.state, [str(each.about) for each in answer.because]) == ("broken", ["job/a"])
+
+
+def test_workload_at_zero_quotes_the_lasting_warnings_of_its_autoscaler() -> None:
+    spec = {"scaleTargetRef": {"name": "web"}}
+    scaler = m.custom("ScaledObject", "web", spec, "keda.sh", conditions=[READY])
+    warnings = [m.event(scaler, "ScalerFailed", "no queue", age_s=age_s) for age_s in (20, 2500)]
+    assert "no queue" in format_text(m.why([m.idle_deployment(), scaler, *warnings]))

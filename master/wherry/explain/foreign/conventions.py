@@ -64,7 +64,7 @@ _WELL: Final = _any_of(
     valid accepted admitted connected programmed reconciled released reserved resolved applied
     created installed provisioned enabled attached initialized issued normal stable true current
     approved configured updated started scheduled synchronized compliant passed exists in_sync
-    at_latest_known operational registered published in_use allocated"""
+    up_to_date generated at_latest_known operational registered published in_use allocated"""
 )
 _NEGATION: Final = _any_of("no not non false")
 _HALT_TYPE: Final = re.compile(
@@ -98,6 +98,23 @@ def says_done(said: Statement) -> bool:
     word = said.name if said.form == "condition" and said.value == "True" else said.value
     is_done = _DONE.fullmatch(_words(word)) or (said.name, said.value) == ("readyToUse", "true")
     return bool(is_done) and not said.is_of_part and not mentions_failure(said.reason)
+
+
+def is_superseded(failure: Statement, good: Statement) -> bool:
+    """Tell whether a good condition makes history of a bad one that its operator has left behind.
+
+    It does if it is a success of the same step that came later, as ReconcileSuccess beside
+    ReconcileError, or if it calls a later generation of the spec ready.
+    """
+    if (good.form, good.value, good.path) != ("condition", "True", failure.path):
+        return False
+    if good.name in SUMMARY_TYPES and 0 < failure.generation < good.generation:
+        return True
+    bad_name, good_name = _words(failure.name), _words(good.name)
+    is_success = _DONE.search(good_name) or good.name in ("Reconciled", "Synced")
+    is_same_step = bad_name[:4] == good_name[:4] or _FAILURE.fullmatch(bad_name)
+    is_later = 0 < (failure.since or 0) < (good.since or 0)
+    return bool(failure.value == "True" and is_success and is_same_step and is_later)
 
 
 def conventional_meaning(said: Statement) -> Meaning:

@@ -28,6 +28,7 @@ from wherry.explain.foreign.dependencies import queue_entries
 from wherry.explain.foreign.events import (
     LASTING_S,
     RECENT_S,
+    failing_since,
     last_seen_time,
     quote_events,
     sort_by_relevance,
@@ -280,8 +281,15 @@ def _excuse_scaled_to_zero(case: _AnswerContext) -> Answer | None:
         return None
     for scaler in other_writers.custom_autoscalers(answer.about, case.reader):
         found = case.reader.get_object(scaler.kind, AnyObject, scaler.name, scaler.namespace)
-        if found and (own := explain_any_kind(scaler.kind, found, case.reader)).state == BROKEN:
+        if found is None:
+            continue
+        own = explain_any_kind(scaler.kind, found, case.reader)
+        if own.state == BROKEN:
             return replace(answer, helps="", fix=None, because=(own,))
+        if own.state != FINE and failing_since(
+            case.reader.events_for(found.metadata), case.reader.now
+        ):
+            return replace(answer, state=HINT, helps="", fix=None, because=(own,))
     cause = f"is idle: {actor} keeps the workload at 0 replicas"
     return replace(answer, state=FINE, cause=cause, helps="", fix=None)
 

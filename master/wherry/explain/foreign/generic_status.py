@@ -26,6 +26,7 @@ from wherry.explain.foreign.conventions import (
     conventional_meaning,
     is_central,
     is_only_symptom,
+    is_superseded,
     mentions_failure,
     says_done,
 )
@@ -134,6 +135,7 @@ class _Summary:
     has_good_condition: bool
     has_mild_phase: bool
     ready_since: float
+    good: Sequence[Statement]
 
     @classmethod
     def of(cls, found: Sequence[_Finding]) -> "_Summary":
@@ -148,6 +150,7 @@ class _Summary:
             (bool(ready) or states >= {"healthy", "synced"} or "ready" in states) and not is_denied
         )
         return cls(
+            good=good,
             is_ready=is_ready,
             is_done=any(says_done(said) and not said.path for said in good),
             is_working=any(meaning == "working" for _, meaning in found),
@@ -191,6 +194,8 @@ class _Summary:
         return not self.has_good_word
 
     def _is_decisive(self, failure: Statement) -> bool:
+        if any(is_superseded(failure, each) for each in self.good):
+            return False
         if failure.is_of_part:
             is_final = "failed" in failure.value.lower() and "last" not in failure.full_name
             is_only_word = not (

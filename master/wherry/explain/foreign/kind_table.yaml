@@ -33,7 +33,7 @@ gateway.solo.io: *gloo
 keda.sh:
   operator: [keda-operator]
   fine: ["Active=*"]
-  failing: [Fallback=True]
+  hint: [Fallback=True]  # it may outlast the failure; a trigger that still fails has Warnings
 
 longhorn.io:
   operator: [longhorn-manager]

@@ -58,6 +58,7 @@ class Statement:
     message: str = ""
     since: float | None = None
     item: str = ""
+    generation: int = 0
 
     @property
     def full_name(self) -> str:
@@ -128,8 +129,10 @@ def _conditions(holder: Json, path: str) -> Iterator[Statement]:
             if name not in newest or (since or 0) >= (newest[name].since or 0):
                 reason, message = _text(each.get("reason")), _text(each.get("message"))
                 item = _item_name(holder, path)
+                seen = each.get("observedGeneration")
+                generation = seen if isinstance(seen, int) else 0
                 newest[name] = Statement(
-                    "condition", path, name, value, reason, message, since, item
+                    "condition", path, name, value, reason, message, since, item, generation
                 )
     yield from newest.values()
 
