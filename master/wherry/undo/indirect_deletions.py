@@ -123,7 +123,7 @@ class IndirectDeletionReader:
                 continue
             if ref.kind in WITH_CONTENT:
                 await self._name_separate_undo(ref)
-            elif ref.kind == k.PERSISTENT_VOLUME and then["spec"].get("claimRef"):
+            elif ref.kind == k.PERSISTENT_VOLUME and then["status"].get("phase") == "Bound":
                 continue  # it returns with its PVC
             elif ref.namespace in ("", own) or await self.is_same_namespace(ref.namespace):
                 actual = await self._reader.get(ref)

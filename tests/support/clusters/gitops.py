@@ -18,7 +18,7 @@ from typing import Any
 
 import orjson
 
-from support.clusters.kept import claim, volume_of
+from support.clusters.kept import claim, volume_of, wait_until_bound
 from support.clusters.kit import deployment, named
 from support.clusters.undo import Shop, secret
 from support.waiting import until
@@ -121,6 +121,7 @@ def static_volume(shop: Shop, name: str, folder: Path) -> list[dict[str, Any]]:
 def retain(shop: Shop, name: str) -> str:
     """Give a PVC's volume the policy Retain, and return the volume's name."""
     volume = volume_of(shop, name)["metadata"]["name"]
+    wait_until_bound(shop, name)
     shop.patch(f"pv/{volume}", {"spec": {"persistentVolumeReclaimPolicy": "Retain"}})
     return volume
 

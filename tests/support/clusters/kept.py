@@ -56,8 +56,14 @@ def directory_of(shop: Shop, name: str) -> Path:
     return Path(volume_of(shop, name)["spec"]["local"]["path"])
 
 
+def wait_until_bound(shop: Shop, name: str) -> None:
+    """A PVC names its volume before it is Bound, and only then can a pod have written to it."""
+    until(lambda: shop.get(f"pvc/{name}")["status"]["phase"] == "Bound", f"the binding of {name}")
+
+
 def write_rows(shop: Shop, name: str, rows: str) -> None:
     directory = directory_of(shop, name)
+    wait_until_bound(shop, name)
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "rows").write_text(rows)
 

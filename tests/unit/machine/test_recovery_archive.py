@@ -76,7 +76,7 @@ def test_symlinked_archive_folder_is_rejected_and_not_emptied(master, tmp_path_f
 
 def test_archive_without_the_ca_key_is_reported_as_a_failure(master):
     (master / "pki/ca.key").unlink()
-    with pytest.raises(ConfigError, match=r"is saved, but .*ca\.key is not here"):
+    with pytest.raises(ConfigError, match=r"archive is incomplete: .*ca\.key is not here"):
         asyncio.run(send_master_archive(master, SystemClock(), take))
     assert read_last_backup(master) is None
 
