@@ -282,7 +282,8 @@ def _explain_dependency(ref: Ref, reader: CachedReader, chain: Chain) -> Answer 
 def _worst_failing_answers(refs: Iterable[Ref], reader: CachedReader, chain: Chain) -> list[Answer]:
     """Return the answers for the worst few of `refs` that are not fine."""
     found = (_explain_dependency(ref, reader, chain) for ref in refs)
-    bad = [each for each in found if each and each.state != FINE and each.reason != NOT_UNDERSTOOD]
+    bad = [each for each in found if each and each.state != FINE]
+    bad = [each for each in bad if (each.state, each.reason) != (HINT, NOT_UNDERSTOOD)]
     return sorted(bad, key=lambda each: -SEVERITY.index(each.state))[:_MAX_CAUSES]
 
 

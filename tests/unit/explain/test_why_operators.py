@@ -296,3 +296,15 @@ def test_workload_at_zero_quotes_the_lasting_warnings_of_its_autoscaler() -> Non
     scaler = m.custom("ScaledObject", "web", spec, "keda.sh", conditions=[READY])
     warnings = [m.event(scaler, "ScalerFailed", "no queue", age_s=age_s) for age_s in (20, 2500)]
     assert "no queue" in format_text(m.why([m.idle_deployment(), scaler, *warnings]))
+
+
+def test_failure_below_a_status_that_is_not_understood_is_found() -> None:
+    middle = m.owned(m.custom("RunnerSet", "a", runners=1), thing())
+    runner = m.owned(m.custom("Runner", "a", phase="Failed", message="no room"), middle)
+    assert "no room" in format_text(m.why([thing(runners=1), middle, runner]))
+
+
+def test_completed_restore_does_not_excuse_its_failed_volume() -> None:
+    restore = m.custom("Restore", "a", phase="Completed")
+    volume = m.owned(m.custom("VolumeRestore", "a", phase="Failed"), restore)
+    assert m.why([volume, restore]).state == "broken"

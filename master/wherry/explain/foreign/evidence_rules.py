@@ -335,6 +335,8 @@ def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
     if answer.state != BROKEN or not (is_attempt or answer.reason == "JobFailed"):
         return None
     for ref, owner in other_writers.custom_owners(answer.about.kind, case.meta, case.reader):
+        if is_attempt and "Restore" in ref.kind.kind:
+            continue  # each part of a restore has data that no other part brings
         if (is_settled(owner) or has_succeeded(owner)) and not stopped_operator(
             ref.kind, case.reader
         ):
