@@ -7,7 +7,8 @@
 Each begins with a mark on the object, by which the next run continues an interrupted one.
 """
 
-from collections.abc import Callable, Collection
+import json
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -30,7 +31,7 @@ from wherry.explain.fix import kubectl_target
 from wherry.undo.object_reader import get_object, list_objects, poll, rest_path
 from wherry.undo.pvc_data_source import RetainedVolume
 from wherry.undo.pvc_plan import is_restored
-from wherry.undo.readiness import is_user_of
+from wherry.undo.readiness import uses_any
 from wherry.undo.report import displaced_secret_name
 from wherry.undo.request_sender import MEANWHILE, RequestSender
 from wherry.undo.state_plan_types import Objects, UndoState, UndoStep
@@ -47,17 +48,24 @@ from wherry.undo.volume_deletion import owned_claims
 
 DISPLACED_SECRET: Final = "wherry.io/displaced"  # noqa: S105  # a label
 _QUIET_S: Final = 2.0
+"""An operator that has created no PVC for this long counts as stopped."""
 _MAX_ROUNDS: Final = 5
+"""How often the undo deletes the PVCs that an operator creates again."""
 _STOP_S: Final = 600.0
 """How long pods may take to end; PostgreSQL waits three minutes for its clients."""
 
 
-def describe_held_object(ref: Ref) -> str:
-    """Say how to go on with an operator's object that an undo has deleted, and still holds."""
+def describe_held_object(ref: Ref, finalizers: Sequence[str] = (REPLACING,)) -> str:
+    """Say how to go on with an operator's object that an undo has deleted, and still holds.
+
+    The command removes only the undo's finalizer, so that the operator still cleans up.
+    """
     where = f" -n {ref.namespace}" if ref.namespace else ""
+    path = f"/metadata/finalizers/{finalizers.index(REPLACING)}"
+    patch = [{"op": "test", "path": path, "value": REPLACING}, {"op": "remove", "path": path}]
     return (
-        f"It stays Terminating until this command succeeds. To give up instead: kubectl patch "
-        f"""{kubectl_target(ref)}{where} --type=merge -p '{{"metadata":{{"finalizers":null}}}}'"""
+        "It stays Terminating until this command succeeds. To give up instead: kubectl patch "
+        f"{kubectl_target(ref)}{where} --type=json -p '{json.dumps(patch)}'"
     )
 
 
@@ -116,7 +124,7 @@ class Displacer:
         for namespace in {ref.namespace for ref in refs} - {""}:
             with suppress(ForbiddenError):
                 found |= await list_objects(self._api, k.POD, namespace)
-        return {r: pod for r, pod in found.items() if any(is_user_of(r, pod, e) for e in refs)}
+        return {r: pod for r, pod in found.items() if uses_any(r, pod, refs)}
 
     async def restart_pods(self, pods: Objects, secrets: Objects) -> None:
         """Delete the pods that have read the replaced values of `secrets`."""
@@ -146,8 +154,9 @@ class Displacer:
             await self._sender.delete(ref, actual, propagationPolicy="Foreground")
             await self._delete_new_claims(step, claims)
         except (StatusError, ConfigError) as error:
-            if is_terminating(await get_object(self._api, ref) or actual):
-                raise ConfigError(f"{error}. {describe_held_object(ref)}") from error
+            now = await get_object(self._api, ref) or actual
+            if is_terminating(now) and REPLACING in (held := now["metadata"].get("finalizers", ())):
+                raise ConfigError(f"{error}. {describe_held_object(ref, held)}") from error
             await self._set_finalizer(ref, actual, is_held=False)
             raise
         self.stopped[ref] = actual
@@ -266,7 +275,7 @@ class Displacer:
                 ):
                     del left[ref]
             for ref, pod in pods.items():
-                holds = pod["spec"].get("nodeName") and any(is_user_of(ref, pod, e) for e in left)
+                holds = pod["spec"].get("nodeName") and uses_any(ref, pod, left)
                 if holds and not is_terminating(pod):
                     await self._sender.delete(ref, pod)
             return not left

@@ -357,6 +357,7 @@ def _reference_names(references: Sequence[Json]) -> set[tuple[str, str]]:
 
 
 def is_written_by_undo(obj: Json) -> bool:
+    """Tell whether an undo is among the field managers of an object."""
     entries = obj["metadata"].get("managedFields", ())
     return any(each.get("manager", "").startswith(MANAGER) for each in entries)
 

@@ -71,7 +71,8 @@ class ClaimWriter:
     ) -> None:
         """Restore PVCs of one namespace, and enter each in `done` or `failed`.
 
-        PVCs that exist change together, so that an empty primary does not meet a restored replica.
+        Existing PVCs with retained volumes change together, and so do those with kept files, so that
+        an empty primary does not meet a restored replica. Each backup is restored on its own.
         """
 
         async def attempt(
@@ -154,7 +155,7 @@ class ClaimWriter:
                 self._displacer.set_aside.append(f"the files of {step.ref}, on their node")
 
     async def _bind_retained(self, steps: Sequence[UndoStep]) -> None:
-        """Bind PVCs to their volumes. Whoever creates a PVC of that name first gets it bound."""
+        """Bind PVCs to their volumes. A volume binds the next PVC of its name, also one from git."""
         sources = [(step, step.data) for step in steps if isinstance(step.data, RetainedVolume)]
         present = {step.ref: step.actual for step in steps if step.actual and step.risk}
         await self._displacer.delete_claims(present)
@@ -228,11 +229,8 @@ class ClaimWriter:
             state.target.namespace or state.target.name
         )
         is_needed = is_new or (state.target == home and not are_own)
-        notes = (
-            annotations_of(found)
-            if is_needed and (found := await get_object(self._api, home))
-            else {}
-        )
+        found = await get_object(self._api, home) if is_needed else None
+        notes = annotations_of(found) if found else {}
         if not is_needed or (backup.is_true(notes, backup.INHERIT) and _INHERITING not in notes):
             yield
             return

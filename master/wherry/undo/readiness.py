@@ -1,5 +1,6 @@
 """Tells from an object's status whether it is ready, as `kubectl rollout status` would. Pure."""
 
+from collections.abc import Collection
 from typing import Final
 
 from wherry.api import Json
@@ -42,16 +43,17 @@ def is_ready(kind: Kind, obj: Json) -> bool:
     return status.get("ready") is True or str(state).lower() in _STATES
 
 
-def is_user_of(ref: Ref, obj: Json, other: Ref) -> bool:
-    """Tell whether the containers of a pod or workload read a Secret, a ConfigMap or a PVC."""
-    if other.kind not in (k.SECRET, k.CONFIG_MAP, k.PERSISTENT_VOLUME_CLAIM):
-        return False
-    is_claim = other.kind == k.PERSISTENT_VOLUME_CLAIM and other.namespace == ref.namespace
-    if is_claim and ref.kind == k.STATEFUL_SET and has_template_for(obj, other):
-        return True
+def uses_any(ref: Ref, obj: Json, others: Collection[Ref]) -> bool:
+    """Tell whether a pod's or workload's containers read a Secret, ConfigMap or PVC of `others`."""
+    if ref.kind == k.STATEFUL_SET:
+        claims = (each for each in others if each.kind == k.PERSISTENT_VOLUME_CLAIM)
+        if any(each.namespace == ref.namespace and has_template_for(obj, each) for each in claims):
+            return True
     return any(
-        Ref(each.kind, each.name, each.namespace) == other and "imagePullSecrets" not in each.field
+        Ref(each.kind, each.name, each.namespace) in others
         for each in find_references(ref.kind, obj, optional=True)
+        if each.kind in (k.SECRET, k.CONFIG_MAP, k.PERSISTENT_VOLUME_CLAIM)
+        and "imagePullSecrets" not in each.field
     )
 
 

@@ -10,7 +10,7 @@ from wherry.api.errors import StatusError, UnavailableError
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.undo.object_reader import list_objects, poll
-from wherry.undo.readiness import is_ready, is_user_of
+from wherry.undo.readiness import is_ready, uses_any
 from wherry.undo.state_plan_types import Objects, UndoPlan
 from wherry.undo.user_written_fields import is_generated
 from wherry.undo.write import PlanWriter
@@ -26,13 +26,14 @@ _ADOPTION_S: Final = 10.0
 def expected_ready(plan: UndoPlan, left: Collection[Ref]) -> list[Ref]:
     """Return what was ready, except what cannot be because the objects `left` are not restored."""
     state = plan.situation
-    absent = [ref for ref in (*left, *plan.skipped) if ref not in state.actual]
+    absent = {ref for ref in (*left, *plan.skipped) if ref not in state.actual}
+    missing, excluded = absent.intersection(left), absent.union(left)
     lacks_owner = any(ref.kind not in k.KINDS for ref in absent)
     return [
         ref
         for ref, obj in state.were_ready.items()
-        if ref not in (*left, *absent) and not (lacks_owner and is_generated(ref, obj))
-        if not any(is_user_of(ref, obj, each) for each in absent if each in left)
+        if ref not in excluded and not (lacks_owner and is_generated(ref, obj))
+        if not (missing and uses_any(ref, obj, missing))
     ]
 
 

@@ -30,7 +30,7 @@ from wherry.undo import target_change, volume_deletion
 from wherry.undo.indirect_deletions import TERMINATING_S, IndirectDeletionReader
 from wherry.undo.object_reader import ObjectReader, run_concurrently
 from wherry.undo.pvc_reader import ClaimReader
-from wherry.undo.readiness import WORKLOADS, is_user_of, was_ready
+from wherry.undo.readiness import WORKLOADS, uses_any, was_ready
 from wherry.undo.report import deletion_burst_hint, undo_command_line
 from wherry.undo.risky_steps import BINDINGS, restricts_namespace, subject_user_name
 from wherry.undo.state_plan_types import Objects, UndoState
@@ -188,7 +188,7 @@ class _UndoStateReader:
                 listed = await self._reader.objects(kind, namespace, situation.time)
                 for ref, obj in listed.items():
                     is_made = self._target in await self._indirect.makers(ref, obj)
-                    uses = any(is_user_of(ref, obj, each) for each in situation.desired)
+                    uses = uses_any(ref, obj, situation.desired)
                     if is_made or (uses and await self._reader.get(ref)):
                         found[ref] = obj
         return found

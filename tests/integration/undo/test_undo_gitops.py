@@ -25,11 +25,14 @@ from support.clusters.kit import WIDGETS, deployment, named
 from support.clusters.undo import ALL_CONSENTS, config_map, killed_after, secret
 from support.waiting import until
 from wherry.api import kinds as k
+from wherry.api.kinds import CONFIG_MAP
 from wherry.control.explanation import Ref
+from wherry.undo.displacement import describe_held_object
 from wherry.undo.plan import make_plan, wanted_secrets
 from wherry.undo.ready_wait import wait_until_ready
 from wherry.undo.secret_values import SecretValueSearch
 from wherry.undo.state_reader import read_undo_state
+from wherry.undo.user_written_fields import REPLACING
 from wherry.undo.write import PlanWriter
 
 WAIT = ("--wait", "--timeout=120")
@@ -132,6 +135,19 @@ def test_undo_that_is_killed_while_it_recreates_a_database_continues(shop, datab
     shop.client.delete(f"ns/{shop.name}")
 
 
+def give_up(shop, printed):
+    remedy = shlex.split(re.search(r"To give up instead: (.*)", printed)[1])
+    subprocess.run([program(NEWEST), *remedy[1:], f"--kubeconfig={shop.kubeconfig}"], check=True)
+
+
+def test_giving_up_keeps_the_finalizer_of_the_operator(shop):
+    held = named("ConfigMap", "held")
+    finalizers = held["metadata"]["finalizers"] = ["example.com/cleanup", REPLACING]
+    shop.apply(held)
+    give_up(shop, describe_held_object(Ref(CONFIG_MAP, "held", shop.name), finalizers))
+    assert shop.get("configmap/held")["metadata"]["finalizers"] == ["example.com/cleanup"]
+
+
 def test_operator_stays_stopped_while_one_of_its_pvcs_cannot_be_restored(shop, database):
     git = deploy_database(shop, database)
     git.prune("Widget")
@@ -147,8 +163,7 @@ def test_operator_stays_stopped_while_one_of_its_pvcs_cannot_be_restored(shop, d
     git.apply()
     assert "deletionTimestamp" in shop.get(database.what)["metadata"]
     assert len(kept_volumes(shop)) == 2
-    remedy = shlex.split(re.search(r"To give up instead: (.*)", printed)[1])
-    subprocess.run([program(NEWEST), *remedy[1:], f"--kubeconfig={shop.kubeconfig}"], check=True)
+    give_up(shop, printed)
     assert shop.get(database.what) is None
 
 

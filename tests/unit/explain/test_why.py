@@ -363,14 +363,22 @@ def test_every_kind_gets_an_answer() -> None:
         assert f"{kind.kind.lower()}/{sample['metadata']['name']}" in text
 
 
+NOTHING_REPORTED = "boat/b exists, and no component reports anything about it.\n"
+NOT_KNOWN = "(it is not known whether that is healthy).\n"
+
+
 @pytest.mark.parametrize(
-    "status",
-    ["well", ["a"], {"phase": 3, "conditions": {"a": "b"}}, {"conditions": [7, {"type": 1}]}],
+    ("status", "answer"),
+    [
+        ("well", f"Hint: boat/b has status well {NOT_KNOWN}"),
+        (["a"], NOTHING_REPORTED),
+        ({"phase": 3, "conditions": {"a": "b"}}, f"Hint: boat/b is in phase 3 {NOT_KNOWN}"),
+        ({"conditions": [7, {"type": 1}]}, NOTHING_REPORTED),
+    ],
 )
-def test_malformed_custom_status_gets_a_neutral_answer(status: Any) -> None:
+def test_malformed_custom_status_gets_a_neutral_answer(status: Any, answer: str) -> None:
     boat = Kind("example.com", "v1", "Boat", "boats")
-    text = why(boat, "b", of(boat, {"metadata": {"name": "b"}, "status": status}))
-    assert text.endswith(("reports anything about it.\n", "not known whether that is healthy).\n"))
+    assert why(boat, "b", of(boat, {"metadata": {"name": "b"}, "status": status})) == answer
 
 
 def test_hpa_is_explained_by_its_failing_condition() -> None:

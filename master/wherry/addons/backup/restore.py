@@ -206,7 +206,7 @@ def _check_awaited_volume(
 ) -> bool:
     """Tell whether the PVC got an existing volume only after the task was created.
 
-    Whoever created the task has then not asked to replace that volume's files.
+    The task is then no consent to replace that volume's files.
 
     Raises:
         TaskError: it is an Available volume that the binder has picked meanwhile.
