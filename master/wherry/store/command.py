@@ -41,6 +41,7 @@ from wherry.store.tools.command import StoreCommand
 from wherry.store.tools.diverged_directory import move_diverged_aside
 from wherry.system.memory import trim_heap
 
+_ELECTION_MS: Final = 500
 _TIDY_S: Final = 2.0
 _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep
 
@@ -80,10 +81,11 @@ class StoreFlags:
     )
     heartbeat_interval: Annotated[int, click.IntRange(min=5), "In ms."] = 100
     election_timeout: Annotated[
-        int,
+        int | None,
         click.IntRange(min=20),
-        "Election timeout in ms; randomised between this value and twice it.",
-    ] = 500
+        "Election timeout in ms; randomised between this value and twice it. Default: from 500 to "
+        "5000, following the measured round trip and fsync time.",
+    ] = None
     quota_backend_bytes: Annotated[
         int,
         "Size limit of keys and values, with history; beyond it, writes are refused. 0: a "
@@ -114,6 +116,7 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
         if flags.initial_cluster_state == "existing" and read_wal_meta(disk) is None:
             cluster, joined = await _join_cluster(flags, runtime, peer_network, others, address)
         names = tuple(sorted(peers))
+        election_s = (flags.election_timeout or _ELECTION_MS) / 1000
         config = RaftConfig(
             name=name,
             members=names,
@@ -121,8 +124,9 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
             joined=joined,
             cluster=cluster or cluster_id(tuple(peers), flags.initial_cluster_token),
             heartbeat_s=flags.heartbeat_interval / 1000,
-            election_min_s=flags.election_timeout / 1000,
-            election_max_s=2 * flags.election_timeout / 1000,
+            election_min_s=election_s,
+            election_max_s=2 * election_s,
+            adapts_election=flags.election_timeout is None,
             snapshot_count=flags.snapshot_count,
         )
         config.check()

@@ -4,7 +4,7 @@ import functools
 from collections.abc import Callable
 from typing import Final
 
-from prometheus_client import Gauge
+from prometheus_client import Gauge, Histogram
 
 from wherry.store.replica import Replica
 
@@ -32,11 +32,30 @@ _GAUGES: Final[tuple[tuple[str, str, Callable[[Replica], float]], ...]] = (
         "1 if the store is out of space.",
         lambda r: r.shortage.refuses_writes,
     ),
+    (
+        "wherry_store_election_timeout_seconds",
+        "The lower end of the current election timeout.",
+        lambda r: r.node.latencies.election_s,
+    ),
     ("wherry_store_leases", "Leases that exist.", lambda r: len(r.state.leases)),
 )
 
 
 def register_metrics(replica: Replica) -> None:
-    """Register the Prometheus gauges of `replica` for this process's `/metrics`."""
+    """Register the Prometheus metrics of `replica` for this process's `/metrics`."""
     for name, text, read in _GAUGES:
         Gauge(name, text).set_function(functools.partial(read, replica))
+    fsyncs = Histogram(
+        "etcd_disk_wal_fsync_duration_seconds",
+        "Duration of the log's fdatasync calls.",
+        buckets=[0.001 * 2**power for power in range(14)],
+    )
+    round_trips = Histogram(
+        "etcd_network_peer_round_trip_time_seconds",
+        "Round trip to another member.",
+        ["To"],
+        buckets=[0.0001 * 2**power for power in range(16)],
+    )
+    monitor = replica.node.monitor
+    monitor.on_fsync = fsyncs.observe
+    monitor.on_round_trip = lambda member, seconds: round_trips.labels(member).observe(seconds)

@@ -61,7 +61,7 @@ from wherry.store.quota.space import (
     snapshot_room_bytes,
     worth_compacting,
 )
-from wherry.store.raft.core import FollowerTerm, MembersReply
+from wherry.store.raft.core import HUNG_DISK_S, FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.message import DiskSpaceLevel
@@ -207,6 +207,15 @@ class Replica:
             "keep all running"
         )
 
+    def hung_disk_problem(self) -> str | None:
+        """Return a message if an fsync of the log does not return."""
+        if self.node.disk_stalled_s < HUNG_DISK_S:
+            return None
+        return (
+            f"the store's disk has not finished an fdatasync for {HUNG_DISK_S:g} s, so this "
+            "master does not count towards the quorum; check the disk (dmesg)"
+        )
+
     async def run(self) -> None:
         """Run the Raft member and the lease and compaction housekeeping, until cancelled."""
         self._compactor.postpone(self._clock.monotonic())
@@ -328,6 +337,9 @@ class Replica:
             self.state.compact_revision,
             node.log_length,
             node.is_ready,
+            max(node.latencies.fsync_s, node.disk_stalled_s),
+            node.latencies.round_trips_s,
+            node.latencies.election_s,
         )
 
     async def transfer_leadership(self, within_s: float = 1.0) -> None:
@@ -341,7 +353,7 @@ class Replica:
             self._led_elsewhere.clear()
             asked = self.node.transfer_leadership()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self.config.election_min_s if asked else _STEP_S):
+                async with asyncio.timeout(self.node.latencies.election_s if asked else _STEP_S):
                     await self._led_elsewhere.wait()
 
     # ---- follower and leader
@@ -453,7 +465,7 @@ class Replica:
             self._members.continue_pending()
             sweeping = self.state.sweep_compacted()
             if should_begin_segment(self._measure_space()):
-                self.node.begin_segment()
+                self.node.begin_segment(wait=not self.node.latencies.is_disk_slow)
             self.check_space()
             self._compact_near_quota(now)
             if self.node.is_leader and self.node.is_ready:

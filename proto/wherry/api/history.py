@@ -97,6 +97,10 @@ class Member(msgspec.Struct, frozen=True):
     applied: int = 0
     lag: int = 0
     """Entries that this member has yet to apply to reach the highest `index` of all members."""
+    fsync_s: float = msgspec.field(default=0.0, name="fsyncSeconds")
+    round_trip_s: float = msgspec.field(default=0.0, name="roundTripSeconds")
+    """To the farthest member that it reaches."""
+    election_s: float = msgspec.field(default=0.0, name="electionTimeoutSeconds")
 
 
 class Raft(msgspec.Struct, frozen=True):

@@ -13,13 +13,14 @@ be left out. Whom `leader` means is found out when its time comes.
     tear M N            power is lost inside the N-th sync, creation or renaming from now
     full M              the disk takes nothing more: the process must stop
     broken M            fsync fails: the process must stop
-    slowdisk M S        every sync takes S seconds, and the process stands still meanwhile
+    slowdisk M S        every sync takes S seconds; the process stands still unless a thread syncs
     flip M F O B        power is lost, and in some file some bit of what was durable flips
     segment M F         power is lost, and a segment of the log is gone
     wipe M              the machine comes back with a new disk
     partition X|Y       no message passes between these groups
     oneway A B          none passes from A to B
     slowlink A B S      those from A to B take S longer
+    narrow M K          M sends K kbit/s, and the rest waits in a queue
     drop P, repeat P    each message is lost, or arrives twice, with this chance
     delay A B           each takes between A and B seconds: they overtake each other
     hide C M            the client C does not reach M
@@ -73,7 +74,7 @@ def parse(text: str) -> list[Fault]:
         words = line.partition("#")[0].split()
         if not words:
             continue
-        if len(words) < 4 or words[-2] != "for" or words[1] not in _KINDS | DEEDS:
+        if len(words) < 4 or words[-2] != "for" or words[1] not in _KINDS | DEEDS | _SLOW:
             raise ValueError(f"not a fault: {line!r}; expected TIME KIND [ARGUMENT...] for SECONDS")
         faults.append(Fault(float(words[0]), words[1], tuple(words[2:-2]), float(words[-1])))
     return faults
@@ -94,6 +95,7 @@ _OTHERS = {"blackout": 2, "hide": 4, "clock": 3}
 _MEMBERS = {"add": 5, "voter": 2, "remove": 5, "replace": 5}
 _KINDS = {**_ONE_MEMBER, **_DAMAGE, **_LINKS, **_OTHERS, **_MEMBERS}
 DEEDS = {"rollback": 3, "empty": 1, "restore": 1}
+_SLOW = {"slowdisk": 3, "narrow": 1}
 _NEWCOMERS = "fghijklmnopq"
 
 
@@ -134,6 +136,20 @@ def with_deeds(
         copy = f"{rng.random() ** (3 if alone else 1):.3f}"
         at_s = rng.uniform(3.0 if alone else 1.0, length_s)
         more.append(_round(at_s, kind, (whom, copy), rng.choice([0.01, 0.3, 1.5])))
+    return sorted([*faults, *more], key=lambda fault: fault.at_s)
+
+
+def with_slow_machines(
+    rng: Random, faults: Sequence[Fault], members: Sequence[str], length_s: float
+) -> list[Fault]:
+    """In every other run, make disks and links slow for long, so that other faults meet them."""
+    more: list[Fault] = []
+    for _ in range(rng.choice([0, 0, 2, 5])):
+        (kind,) = rng.choices(list(_SLOW), list(_SLOW.values()))
+        how = rng.choice(["0.03", "0.03", "0.1", "1.8"] if kind == "slowdisk" else ["100", "500"])
+        at_s = rng.uniform(0.0, length_s / 2)
+        for_s = rng.uniform(0.2, 1.0) * (length_s - at_s)
+        more.append(_round(at_s, kind, (rng.choice(members), how), for_s))
     return sorted([*faults, *more], key=lambda fault: fault.at_s)
 
 

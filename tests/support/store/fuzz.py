@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
-from support.store.faults import Fault, generate, newcomers, with_deeds
+from support.store.faults import Fault, generate, newcomers, with_deeds, with_slow_machines
 from support.store.history import Canon, TappedMachine
 from support.store.injector import Injector
 from support.store.load import Keeper, LoadClient, Observer, Record
@@ -72,7 +72,9 @@ class Plan:
         rng = Random(f"faults {self.seed}")
         clients = [f"c{number}" for number in range(self.clients)]
         faults = generate(rng, self.names(), clients, self.length_s)
-        return tuple(with_deeds(rng, faults, self.names(), self.length_s) if self.deeds else faults)
+        if self.deeds:
+            faults = with_deeds(rng, faults, self.names(), self.length_s)
+        return tuple(with_slow_machines(rng, faults, self.names(), self.length_s))
 
 
 @dataclass

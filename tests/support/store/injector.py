@@ -15,6 +15,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Sequence
 
+from support.slow_link import SlowLink
 from support.store.administrator import Operator
 from support.store.deeds import Deeds
 from support.store.faults import DEEDS, LEADER, Fault
@@ -27,7 +28,7 @@ from wherry.store.raft.message import Message
 from wherry.store.raft.node import RemovedError
 
 REVIVE_S = 0.3
-_OF_NETWORK = ("partition", "oneway", "deaf", "slowlink", "drop", "repeat", "delay")
+_OF_NETWORK = ("partition", "oneway", "deaf", "slowlink", "narrow", "drop", "repeat", "delay")
 _OF_ALL = ("blackout", "handover")
 _OF_PROCESS = ("crash", "kill", "flip", "segment", "wipe", "say")
 _OF_MEMBERS = ("add", "voter", "remove", "replace")
@@ -345,6 +346,7 @@ class Injector:
 
     def _set_network(self) -> None:
         network = self.network
+        uplinks = network.uplinks
         network.heal()
         network.delay_s = CALM_S
         for fault, cuts in self._network_faults:
@@ -352,6 +354,9 @@ class Injector:
             if fault.kind == "slowlink":
                 a, b, extra_s = fault.arguments
                 network.slow[a, b] = float(extra_s)
+            elif fault.kind == "narrow":
+                name, kbit_per_s = fault.arguments
+                network.uplinks[name] = uplinks.get(name) or SlowLink(float(kbit_per_s) * 1000)
             elif fault.kind == "drop":
                 network.drop = max(network.drop, float(fault.arguments[0]))
             elif fault.kind == "repeat":

@@ -24,7 +24,7 @@ from wherry.store.members import membership
 from wherry.store.mvcc.log_commands import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
-from wherry.store.raft import core, snapshot, wal, wal_format
+from wherry.store.raft import core, snapshot, wal, wal_format, wal_write
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm, RaftCore
 from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
@@ -113,6 +113,15 @@ def _ack_before_sync(patch: Patch) -> None:
         self._flush_acks()
 
     patch.set(RaftCore, "_queue_ack", queue_ack)
+    _ack_during_sync(patch)
+
+
+def _ack_during_sync(patch: Patch) -> None:
+    patch.set(RaftCore, "_limit_ack_to_durable", lambda _self, _node, ack: ack)
+
+
+def _commit_during_sync(patch: Patch) -> None:
+    patch.set(RaftCore, "_limit_commit_to_durable", lambda _self: None)
 
 
 def _leader_counts_unsynced(patch: Patch) -> None:
@@ -130,6 +139,7 @@ def _leader_counts_unsynced(patch: Patch) -> None:
 
     patch.set(Wal, "sync", lazy_sync)
     patch.set(RaftCore, "tick", lazy_tick)
+    _commit_during_sync(patch)
 
 
 def _no_sync(world: StoreWorld) -> None:
@@ -152,6 +162,7 @@ def _snapshot_checksum_unchecked(patch: Patch) -> None:
 
 def _missing_segment_unnoticed(patch: Patch) -> None:
     patch.set(wal, "NEXT_RECORD", b"")
+    patch.set(wal_write, "NEXT_RECORD", b"")
 
 
 # ---- what Raft demands
@@ -385,6 +396,16 @@ MUTATIONS = (
         "leader counts itself before its fsync",
         _leader_counts_unsynced,
         disks.a_leader_that_acknowledged_loses_power,
+    ),
+    Mutation(
+        "ack during a slow fsync",
+        _ack_during_sync,
+        disks.a_follower_loses_power_during_a_slow_fsync,
+    ),
+    Mutation(
+        "commit during a slow fsync",
+        _commit_during_sync,
+        disks.a_leader_loses_power_during_a_slow_fsync,
     ),
     Mutation("no sync at all", tweak=_no_sync),
     Mutation("snapshot without fsync of the directory", tweak=_no_directory_sync),

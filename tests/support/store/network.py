@@ -7,8 +7,10 @@ schedule leaves the others as they were, as far as that is possible.
 import asyncio
 import hashlib
 from collections.abc import Callable
+from functools import partial
 from random import Random
 
+from support.slow_link import SlowLink
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
 from wherry.store.raft.message import Message, decode, encode
@@ -24,6 +26,7 @@ class SimNetwork:
         duplicate: That of one to arrive twice.
         delay_s: How long each takes; the wider, the more overtake each other.
         slow: What is added for one direction of one link.
+        uplinks: The rate and queue of what a member sends; each kind of message takes its turn.
         cut: Directions of links over which nothing arrives.
         trace: Everything that was sent, and when: equal runs have equal hashes.
         on_send: Called with (who, message) for all that leaves a member, arrive or not.
@@ -40,6 +43,7 @@ class SimNetwork:
         self.duplicate = 0.0
         self.cut: set[tuple[str, str]] = set()
         self.slow: dict[tuple[str, str], float] = {}
+        self.uplinks: dict[str, SlowLink] = {}
         self.held: dict[str, float] = {}
         self.receivers: dict[str, LinkReceiver] = {}
         self.sent: dict[str, int] = {}
@@ -82,7 +86,10 @@ class SimNetwork:
         self.trace.update(f"{loop.time()} {way} ".encode() + data)
         delay_s = rng.uniform(*self.delay_s) + self.slow.get(way, 0.0)
         left = max(loop.time(), self.held.get(way[0], 0.0))
-        loop.call_at(left + delay_s, self._arrive, way, self.receivers[way[1]], data)
+        arrive = partial(self._arrive, way, self.receivers[way[1]], data)
+        if (link := self.uplinks.get(way[0])) is not None:
+            arrive = partial(link.carry, (way, data[1]), len(data), arrive)
+        loop.call_at(left + delay_s, arrive)
 
     def _arrive(self, way: tuple[str, str], receiver: LinkReceiver, data: bytes) -> None:
         source, target = way
@@ -149,6 +156,7 @@ class SimNetwork:
     def heal(self) -> None:
         self.cut = set()
         self.slow = {}
+        self.uplinks = {}
         self.drop = 0.0
         self.duplicate = 0.0
         self.delay_s = CALM_S

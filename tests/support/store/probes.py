@@ -27,7 +27,7 @@ from support.store.world import StoreWorld
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
 from wherry.store.raft.state_machine import NoResult
-from wherry.store.raft.wal_format import HARD, iter_records
+from wherry.store.raft.wal_format import CUT, ENTRY, HARD, RESET, iter_records
 from wherry.store.replica import Replica
 
 _OTHERS_EACH = 4  # looks
@@ -171,7 +171,9 @@ class Probes:
         core: Any = replica.node._core
         if core is None or core._wal is None or not core._wal.entries:
             return
-        last = core._wal.entries[-1][1]
+        wal, last = core._wal, core._wal.entries[-1][1]
+        if wal._buffer or wal._writing is None or replica.node.disk_stalled_s:
+            last = _last_durable_index(self._world.disks[name], wal)
         self._durable[name] = last
         if last < self._held.get(name, 0) and self._is_solid(name):
             self._complain(f"{name} took back entry {self._held[name]}, which is committed")
@@ -186,7 +188,11 @@ class Probes:
         core: Any = replica.node._core
         disk = self._world.disks[name]
         kind = type(message).__name__
-        if not core._wal.is_durable or disk.unsynced(".wal"):
+        is_writing = not core._wal.is_durable or disk.unsynced(".wal")
+        if is_writing and isinstance(message, msg.Ack):
+            if message.next_index - 1 > _last_durable_index(disk, core._wal):
+                self._complain(f"{name} said {kind} before that was on its disk")
+        elif is_writing:
             self._complain(f"{name} said {kind} before that was on its disk")
         elif isinstance(message, msg.Vote | msg.RequestVote) and _forgets(disk, message.term):
             self._complain(f"{name} said {kind}, and a crash would make it forget its vote")
@@ -201,6 +207,22 @@ class Probes:
 
 def _now() -> float:
     return asyncio.get_running_loop().time()
+
+
+def _last_durable_index(disk: SimDisk, wal: Any) -> int:
+    """Read from the synced bytes up to which entry a crash would leave the log as it is in memory."""
+    terms: dict[int, int] = {}
+    for name in disk.file_names():
+        for _, kind, index, term, _ in iter_records(
+            disk.read_durable(name) if name.endswith(".wal") else b""
+        ):
+            if kind in (CUT, RESET):
+                terms = {each: its for each, its in terms.items() if each < index}
+            if kind in (ENTRY, RESET):
+                terms[index] = term
+    first = wal.entries[0][1]
+    same = (i for i in reversed(terms) if i < first or wal.term_at(i) == terms[i])
+    return next(same, 0)
 
 
 def _forgets(disk: SimDisk, term: int) -> bool:

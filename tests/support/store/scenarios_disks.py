@@ -64,6 +64,27 @@ def a_leader_that_acknowledged_loses_power() -> None:
     run(main())
 
 
+def a_follower_loses_power_during_a_slow_fsync() -> None:
+    run(_power_loss_with_a_slow_disk(of_leader=False))
+
+
+def a_leader_loses_power_during_a_slow_fsync() -> None:
+    run(_power_loss_with_a_slow_disk(of_leader=True))
+
+
+async def _power_loss_with_a_slow_disk(*, of_leader: bool) -> None:
+    world, leader, one, other = await three()
+    slow = leader if of_leader else one
+    slow.disk.slow_s = 0.2
+    assert await write(leader, 2)  # from now on it syncs in a thread
+    await asyncio.sleep(0.1)
+    world.network.partition({leader.name, one.name}, {other.name})
+    assert await write(leader, 3)
+    await world.kill(leader.name)
+    await world.kill(one.name)
+    await _survives(world, 3, (slow, other))
+
+
 def a_voter_crashes_and_is_asked_again() -> None:
     async def main() -> None:
         world, leader, voter, rival = await three()

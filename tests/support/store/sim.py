@@ -52,7 +52,7 @@ class SimFile:
             raise OSError(errno.ENOSPC, "No space left on device")
         self._content.data += data
 
-    def sync(self) -> None:
+    def sync(self) -> float:
         self._disk.check(self._generation)
         self._disk.risk()
         self._disk.wait()
@@ -64,6 +64,7 @@ class SimFile:
             self._content.durable = len(self._content.data)
         self._disk.on_sync()
         self._disk.risk()
+        return self._disk.slow_s
 
     def close(self) -> None:
         pass
@@ -77,7 +78,8 @@ class SimDisk:
         crash_after: Lose power at the so-manieth of these; None: do not.
         full: Nothing can be written any more.
         broken: Nothing can be made durable any more.
-        slow_s: How long each sync takes; `on_wait` is told until when the member is stuck.
+        slow_s: How long each sync takes; `on_wait` is told until when the member is stuck,
+            unless the sync runs in a thread.
         on_sync: Called after each.
         lie: A mutation for tests of the tests: sync does nothing.
         lie_names: Another: renaming is not durable.
@@ -96,6 +98,7 @@ class SimDisk:
         self.busy_until = 0.0
         self.on_wait: Callable[[float], None] = lambda _until: None
         self.on_sync: Callable[[], None] = lambda: None
+        self._in_thread = False
         self.lie = False
         self.lie_names = False
 
@@ -109,7 +112,7 @@ class SimDisk:
             raise CrashError
 
     def wait(self) -> None:
-        if self.slow_s:
+        if self.slow_s and not self._in_thread:
             now = asyncio.get_running_loop().time()
             self.busy_until = max(now, self.busy_until) + self.slow_s
             self.on_wait(self.busy_until)
@@ -181,8 +184,14 @@ class SimDisk:
         self._files.pop(name, None)
 
     async def run_blocking(self, call: Callable[[], T]) -> T:
+        generation = self.generation
         await asyncio.sleep(self.slow_s)
-        return call()
+        self.check(generation)
+        self._in_thread = True
+        try:
+            return call()
+        finally:
+            self._in_thread = False
 
     def close(self) -> None:
         pass
@@ -203,6 +212,11 @@ class SimDisk:
         newest = max((name for name in self._files if name.endswith(ending)), default="")
         content = self._files.get(newest)
         return content is not None and content.durable < len(content.data)
+
+    def read_durable(self, name: str) -> bytes:
+        """Return what a crash is sure to leave of a file."""
+        content = self._files[name]
+        return bytes(content.data[: content.durable])
 
     def settled_bytes(self, name: str) -> int:
         """Return how much of a file has something durable behind it.

@@ -4,6 +4,7 @@
     streams.host("m1")          the `Network` of whatever runs on host m1
     streams.cut("m1", "m2")     their connections hang: nothing arrives, nothing ends
     streams.kill("m1")          all of m1's connections end, its listeners are gone
+    streams.uplinks["m1"] = SlowLink(2e6)     what m1 sends to other hosts takes its time
 
 Endpoints are names: whatever string is listened on. `unix://` ones are found on the same host
 only. Frames of one connection arrive in order, as on TCP.
@@ -12,8 +13,10 @@ only. Frames of one connection arrive in order, as on TCP.
 import asyncio
 import hashlib
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 
+from support.slow_link import SlowLink
 from wherry.store.rpc.framed_connections import (
     Accept,
     Connection,
@@ -34,6 +37,7 @@ class SimStreams:
         ] = {}  # what the store on a host shows to it (`rpc/shared_revision.py`)
         self._cut: set[frozenset[str]] = set()
         self._made = 0
+        self.uplinks: dict[str, SlowLink] = {}
         self.trace = hashlib.sha256()  # of every frame, and when it was sent
 
     def number(self) -> int:
@@ -90,8 +94,13 @@ class HostNetwork:
             raise ConnectionRefusedError(endpoint)
         host, accept = found[0]
         if not streams.passes(self._host, host):
-            await asyncio.sleep(3600)
+            await asyncio.sleep(3)
             raise TimeoutError
+        if host != self._host and (links := streams.uplinks.keys() & {host, self._host}):
+            await asyncio.sleep(2 * sum(streams.uplinks[each].delay_s for each in links))
+            if (host, endpoint) not in streams.listeners:
+                raise ConnectionResetError(endpoint)
+            accept = streams.listeners[host, endpoint]
         mine, theirs = (
             SimConnection(streams, self._host, host),
             SimConnection(streams, host, self._host),
@@ -120,6 +129,7 @@ class SimConnection:
 
     identity: PeerIdentity | None = None
     buffered_bytes = 0
+    acknowledged_bytes = 0
 
     def __init__(self, streams: SimStreams, host: str, peer_host: str) -> None:
         self.number = streams.number()
@@ -129,6 +139,8 @@ class SimConnection:
         self.other: SimConnection | None = None
         self.handler: ConnectionHandler | None = None
         self._arrives_at = 0.0
+        self._link: SlowLink | None = None
+        self._on_link = 0  # frames; later ones follow them even if the link is fast again
         self._paused = False
         self._held: list[bytes] = []
         streams.connections.add(self)
@@ -138,9 +150,28 @@ class SimConnection:
             return
         loop = asyncio.get_running_loop()
         self.streams.trace.update(f"{loop.time()} {self.number} ".encode() + frame)
+        if not self._on_link and self.host != self.peer_host:
+            self._link = self.streams.uplinks.get(self.host)
+        if self._link is None:
+            self._deliver(self.other, frame)
+        else:
+            self._on_link += 1
+            passed = partial(self._passed_link, self.other, frame)
+            self._link.carry(self, len(frame), passed, self.other.arrive_in_part)
+
+    def _passed_link(self, other: "SimConnection", frame: bytes) -> None:
+        self._on_link -= 1
+        self._deliver(other, frame)
+
+    def _deliver(self, other: "SimConnection", frame: bytes) -> None:
+        loop = asyncio.get_running_loop()
         delay_s = self.streams.rng.uniform(*self.streams.delay_s)
         self._arrives_at = max(self._arrives_at + 1e-6, loop.time() + delay_s)  # in order
-        loop.call_at(self._arrives_at, self.other.arrive, frame)
+        loop.call_at(self._arrives_at, other.arrive, frame)
+
+    def arrive_in_part(self) -> None:
+        if self.handler and not self._paused and self.streams.passes(self.host, self.peer_host):
+            self.handler.frames([])
 
     def arrive(self, frame: bytes) -> None:
         if self.handler is None or not self.streams.passes(self.host, self.peer_host):
@@ -186,6 +217,8 @@ class SimConnection:
 
     def _end(self) -> None:
         self.streams.connections.discard(self)
+        if self._link is not None:
+            self._link.discard(self)
         handler, self.handler = self.handler, None
         if handler is not None:
             handler.on_closed()

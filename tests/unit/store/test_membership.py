@@ -138,6 +138,7 @@ def test_no_leader_removes_itself() -> None:
         world = cluster()
         leader = await settled(world)
         assert await change(world, RemoveMember(node(leader).member_id)) == UNHEALTHY
+        await eventually(lambda: not node(leader).members_catching_up)
         assert node(leader).transfer_leadership()
         await other_leader(world, leader)
         await change(world, RemoveMember(node(leader).member_id))

@@ -236,7 +236,7 @@ STEPS = {
     "finish",
     "reset",
     "save_vote",
-    "_roll_segment",
+    "_begin_segment",
 }
 
 

@@ -1,5 +1,6 @@
 """Sending snapshots: what is sent when pieces, answers and whole snapshots get lost."""
 
+from itertools import count
 from random import Random
 
 import pytest
@@ -12,7 +13,9 @@ from wherry.store.kv import Put
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.message import SnapshotAck, SnapshotChunk
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid_snapshot
-from wherry.store.raft.transfer import INSTALL_S, RESEND_S, SnapshotTransfers
+from wherry.store.raft.transfer import ASK_S, INSTALL_S, SnapshotTransfers
+
+ROUNDS = count(1)
 
 
 def disk_with(*snapshots: tuple[int, int]) -> SimDisk:
@@ -30,29 +33,39 @@ def add(disk: SimDisk, index: int, size: int) -> None:
 
 
 def chunk(transfers: SnapshotTransfers, now: float) -> SnapshotChunk | None:
-    return transfers.next_chunk("b", 2, 0, now)
+    return transfers.next_chunk("b", 2, next(ROUNDS), now)
 
 
 def ack(sent: SnapshotChunk | None, offset: int) -> SnapshotAck:
     assert sent is not None
-    return SnapshotAck(sent.term, 0, sent.index, sent.snapshot_term, offset)
+    return SnapshotAck(sent.term, sent.read, sent.index, sent.snapshot_term, offset)
 
 
-def test_snapshot_chunks_are_sent_in_order_and_resent_when_lost() -> None:
+def test_snapshot_chunks_are_sent_in_order_and_resent_only_when_lost() -> None:
     transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
+    assert transfers.record_ack("b", ack(chunk(transfers, now=0), 0), now=0)
     first = chunk(transfers, now=0)
-    assert first is not None
     assert (first.offset, len(first.data), first.size) == (0, PIECE_BYTES, PIECE_BYTES + 7)
     assert chunk(transfers, now=0.1) is None, "it has yet to answer"
-    assert chunk(transfers, now=RESEND_S) == first
+    question = chunk(transfers, now=ASK_S)
+    assert not question.data
     assert transfers.record_ack("b", ack(first, PIECE_BYTES), now=1.1)
-    assert not transfers.record_ack("b", ack(first, PIECE_BYTES), now=1.1), "said twice"
-    second = chunk(transfers, now=1.2)
-    assert second is not None
-    assert (second.offset, len(second.data)) == (PIECE_BYTES, 7)
-    assert not transfers.record_ack("b", ack(second, second.size), now=1.3)
-    assert chunk(transfers, now=1.3 + INSTALL_S - 1) is None, "it installs"
-    assert chunk(transfers, now=1.3 + INSTALL_S) == first
+    lost = chunk(transfers, now=1.1)
+    assert not transfers.record_ack("b", ack(question, PIECE_BYTES), now=1.2), "asked before it"
+    assert transfers.record_ack("b", ack(chunk(transfers, now=3), PIECE_BYTES), now=3)
+    second = chunk(transfers, now=3)
+    assert (second.offset, second.data) == (lost.offset, lost.data) == (PIECE_BYTES, bytes(7))
+    assert not transfers.record_ack("b", ack(second, second.size), now=3)
+    assert chunk(transfers, now=3 + INSTALL_S - 1) is None, "it installs"
+    assert chunk(transfers, now=3 + INSTALL_S).offset == 0
+
+
+def test_snapshot_transfer_resumes_on_a_new_connection() -> None:
+    transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
+    question = chunk(transfers, now=0)
+    assert not question.data
+    assert transfers.record_ack("b", ack(question, PIECE_BYTES), now=0)
+    assert chunk(transfers, now=0).offset == PIECE_BYTES
 
 
 def test_outdated_snapshot_is_immediately_followed_by_the_newer_one() -> None:

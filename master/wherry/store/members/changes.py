@@ -122,7 +122,8 @@ class MembershipChanges:
             reply(None)
         else:
             node.transfer_leadership(target.key)
-            self._moving.append((self._clock.monotonic() + _MOVE_S, target.key, reply))
+            within_s = max(_MOVE_S, self._node.latencies.election_s)
+            self._moving.append((self._clock.monotonic() + within_s, target.key, reply))
 
     def handle_join(self, name: str, peer: str, reply: Callable[[JoinResult | str], None]) -> None:
         """Answer a joining process with its member id and the member list, or with a refusal."""

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import threading
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -52,11 +53,13 @@ class MemberUpkeep:
         self._memory_bytes = memory_bytes
         self._first_size_bytes = (read_served(disk) or ServedMarker()).first_size_bytes
         self._recorded = -1
+        self._writing = threading.Lock()  # `close` may come while a thread writes
         self._started = False
         self._problems: dict[str, Check] = {
             "quota": lambda: quota_problem(replica.shortage, replica.quota),
             "disk": lambda: disk_problem(replica.shortage, str(disk.path)),
             "member-disk": lambda: member_disk_problem(replica.shortage, replica.config.name),
+            "fsync": replica.hung_disk_problem,
             "alarm": lambda: _ALARM if replica.has_nospace_alarm else None,
         }
         self._set_quota()
@@ -87,16 +90,20 @@ class MemberUpkeep:
             self._first_size_bytes = replica.state.size_bytes
             self._set_quota()
         replica.check_space()
-        self._write_served_index(replica.last_applied)
+        await asyncio.to_thread(self._write_served_index, self._served_index)
         self._started = True
         said: dict[str, str | None] = {}
         while True:
             # Recorded a minute late, so that a copy of the running member's files still opens.
-            applied = replica.last_applied
+            applied = self._served_index
             for _ in range(_LOOKS_PER_RECORD):
                 self._log_problem_changes(said)
                 await asyncio.sleep(1)
-            self._write_served_index(applied)
+            await asyncio.to_thread(self._write_served_index, applied)
+
+    @property
+    def _served_index(self) -> int:
+        return min(self._replica.last_applied, self._replica.node.durable_index)
 
     def _log_problem_changes(self, said: dict[str, str | None]) -> None:
         for name, check in self._problems.items():
@@ -108,7 +115,7 @@ class MemberUpkeep:
     def close(self) -> None:
         """Write the last applied index to the file SERVED, after the member has stopped."""
         if self._started:
-            self._write_served_index(self._replica.last_applied)
+            self._write_served_index(self._served_index)
 
     def _write_served_index(self, applied: int) -> None:
         """Write `applied` - 1 to the file SERVED, the index that the log must reach at a restart.
@@ -119,7 +126,8 @@ class MemberUpkeep:
             return
         served = ServedMarker(applied - 1, self._first_size_bytes)
         try:
-            atomic_write(self._disk.path / FILE_NAME, msgspec.json.encode(served), mode=0o600)
+            with self._writing:
+                atomic_write(self._disk.path / FILE_NAME, msgspec.json.encode(served), mode=0o600)
         except OSError as error:  # the older file stays true, and a full disk is reported anyway
             log.debug("cannot write %s: %s", FILE_NAME, error.strerror)
         else:

@@ -8,6 +8,8 @@
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)
     wal.py       the log on disk, made of wal_format.py; entry.py: what it holds
+    wal_write.py      one write to it; wal_syncer.py: whether that runs in the loop or in a thread
+    latency.py   pure: the election timeout for measured times; latency_monitor.py measures them
     snapshotter.py    when a snapshot is taken or installed; snapshot.py: what it is on disk
     disk.py      files, as far as these need them
 

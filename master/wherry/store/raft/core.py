@@ -12,6 +12,7 @@ that its own version does unsafely (measured: docs/adr/0001) is replaced, throug
     acks without a term; rewinds nextIndex    `_on_ack`
     silence towards a stale leader            `StaleTerm`
     commits over an unmatched log             commit indexes are clamped to what matched
+    counts the leader's unsynced entries      `_limit_commit_to_durable`
     no pre-vote, 30 s of deposed leadership   `_start_pre_vote`; check-quorum in 1 s
     membership pickled, without learners      `change_members`
     no linearizable reads                     ReadIndex: `read_index`
@@ -38,11 +39,17 @@ every member remembers how far the logs of others are known to reach, and as lea
 message (`held`). A follower whose log ends before that is fresh until it has caught up; if its id was
 replaced meanwhile, it also asks for a new one. Until a leader has reached it nobody can know. So for
 two election timeouts after its start, or until it has caught up, a member's pre-vote counts as that
-of a new disk: the others get the time to elect one of themselves. `divergence.py` handles the rest.
+of a new disk: the others get the time to elect one of themselves. That timeout is the longest of all
+voters, which each pre-vote and its answer tell. `divergence.py` handles the rest.
 
 **Replication.** `log_matching.py` decides what a follower does with entries. A follower acknowledges only
 what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
 message that did not compare logs commits nothing.
+
+**Slow links and disks** (ADR 190). A follower that has not answered the last heartbeat gets a `Ping`,
+which overtakes entries, and the bytes of an incomplete message count as contact. On a slow disk the
+log is synced in a thread, while heartbeats and their answers go on. Terms and votes are always synced
+at once. The election timeout follows the measured times (`latency.py`).
 
 **Members** change one at a time, by entries of the log:
 
@@ -92,6 +99,7 @@ from wherry.store.raft.divergence import (
     lacks_membership_change,
 )
 from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
+from wherry.store.raft.latency_monitor import LatencyMonitor
 from wherry.store.raft.log_matching import (
     AlreadyMatched,
     AppendMissing,
@@ -103,6 +111,7 @@ from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.raft.syncobj import CoreOwner, Member, SyncObjMember, loop_time
 from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_syncer import WalSyncer
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
@@ -111,7 +120,9 @@ COMMAND: Final = b"\x10"  # our type byte; PySyncObj's own are 0 to 3
 _MAX_BATCH: Final = 1024  # commands appended, and entries applied, in one tick
 _MAX_BATCH_BYTES: Final = 2 << 20
 _TAIL_BYTES: Final = 16 << 20  # behind the newest snapshot, for members that are a little late
-_MAX_APPEND_BYTES: Final = 4 << 20
+_MAX_APPEND_BYTES: Final = 512 << 10  # a broken connection loses the message that is under way
+_STALL_TIMEOUTS: Final = 3  # election timeouts that a leader waits for its own disk
+HUNG_DISK_S: Final = 20.0  # a follower whose fsync takes longer stops answering
 _LOOK_S: Final = 0.1  # how often the leader tries to replace and promote members with new disks
 _MAX_QUEUE_BYTES: Final = 64 << 20
 Reply = Callable[[R | NoResult], None]
@@ -140,6 +151,16 @@ class _ReadIndexBatch:
         self.replies = replies
 
 
+@dataclass(frozen=True, slots=True)
+class _UnsyncedAck:
+    """A follower's log matches up to before `next_index`, but was durable only to `durable_index`."""
+
+    leader: Member
+    term: int
+    next_index: int
+    durable_index: int
+
+
 def initial_membership(config: RaftConfig) -> bytes:
     """Return the encoded membership with which a member with an empty disk starts."""
     if config.joined is not None:
@@ -160,7 +181,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         transfers: SnapshotTransfers,
         owner: CoreOwner[R],
         rng: Random,
+        syncer: WalSyncer,
+        monitor: LatencyMonitor,
     ) -> None:
+        self._syncer = syncer
+        self._monitor = monitor
         # Commands and reads.
         self._commands: deque[tuple[bytes, Reply[R]]] = deque()
         self._queued_bytes = 0
@@ -193,6 +218,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._confirmed: dict[Member, int] = {}  # the highest that each follower returned
         self._heard_read: tuple[int, int] = (0, 0)  # term, number: returned in acks
         self._acks: dict[tuple[Member, bool], msg.Ack] = {}
+        self._unsynced_ack: _UnsyncedAck | None = None
+        self._rewound_in: dict[Member, int] = {}  # the round in which nextIndex last went back
+        self._acked_at: dict[Member, float] = {}  # the last answer to anything but a `Ping`
+        self._pinged_at: dict[Member, float] = {}
+        self._commit_before_tick = 0
         # Elections.
         self._heard_at = float("-inf")  # time of the last message of a leader
         self._loop = asyncio.get_running_loop()  # /metrics reads `active_leader` in another thread
@@ -202,10 +232,11 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._votes: set[Member] = set()  # votes for this candidate in this term ...
         self._counted: set[Member] = set()  # ... and those that were passed to PySyncObj
         self._campaign = False
-        self._unchecked_until = float("inf")  # set in the first round; see `_awaits_rollback_check`
+        self._started_at = float("inf")  # set in the first round; see `_awaits_rollback_check`
+        self._longest_told_s = 0.0  # the longest election timeout that a pre-vote has named
         self._caught_up = False  # with a leader, since the start or since it became fresh
         self._candidate_log = (0, 0)  # index and term of the last entry of the last candidate
-        super().__init__(config, wal, owner, rng)
+        super().__init__(config, wal, owner, rng, monitor.latencies)
         self._adopt_latest_configuration()
 
     # ---- for the replica
@@ -216,7 +247,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         `leader` changes only with the term, and pre-vote keeps the term while there is no quorum.
         """
-        in_touch = self._loop.time() - self._heard_at < 2 * self._config.election_max_s
+        in_touch = self._loop.time() - self._heard_at < 2 * self._election_max_s
         return self.leader if self.is_leader or in_touch else None
 
     @property
@@ -279,7 +310,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self.is_leader or not ready:
             return False
         self._successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
-        self._wait_until = loop_time() + self._config.election_min_s
+        self._wait_until = loop_time() + self._election_min_s
         self._urged_at = float("-inf")
         self._drive_leader_transfer()
         return True
@@ -298,6 +329,19 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._urged_at = now
             self._send(node, msg.TimeoutNow(self.term))
 
+    def _give_way_if_disk_hangs(self) -> None:
+        """Transfer leadership if a majority has synced entries for which this leader still waits.
+
+        If the others' disks stall as well, an election would only add to the delay.
+        """
+        stalled_s = self._syncer.stalled_s
+        if stalled_s < _STALL_TIMEOUTS * self._election_min_s or self._successor is not None:
+            return
+        others = self._other_voters
+        ahead = sum(self._match_index[node] > self._wal.durable_index for node in others)
+        if ahead > (len(others) + 1) / 2 and self.transfer_leadership():
+            log.warning("transferring leadership: an fdatasync has taken %.1f s so far", stalled_s)
+
     # ---- driven by RaftNode
 
     def tick(self) -> None:
@@ -305,18 +349,26 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         The only voter of a cluster appends first, so that a command takes one round and not two.
         """
-        if math.isinf(self._unchecked_until):
-            self._unchecked_until = loop_time() + 2 * self._config.election_max_s
-        self._wal.alone = self.is_leader and not self._other_voters
-        if self._wal.alone:
+        now = loop_time()
+        self._started_at = min(self._started_at, now)
+        if now >= self._monitor.probe_at:
+            self._monitor.probe(self._peers, self._other_voter_names, now)
+            self._update_check_quorum_timeout()
+        alone = self.is_leader and not self._other_voters
+        self._wal.defers_commit = alone or self._latencies.is_disk_slow
+        if alone:
             self._append_queued()
-        self._wal.sync()
+        self._sync_log()
         self._flush_acks()
         self._onTick(0.0)
         self._handle_leadership_change()
         self._become_voter()
+        self._give_way_if_disk_hangs()
         self._drive_leader_transfer()
         self._replace_and_promote_members()
+
+    def _sync_log(self) -> None:
+        self._syncer.sync()
 
     def next_tick_time(self) -> float:
         """Return the loop time by which `tick` must be called even if no event occurs.
@@ -327,23 +379,36 @@ class RaftCore(SyncObjMember, Generic[R]):
             # That tick also checks the quorum, and replaces members with new disks.
             due = self._heartbeat_at
             return min(due, self._wait_until) if self._successor is not None else due
-        latest = loop_time() + self._config.election_max_s
+        latest = self._monitor.probe_at
         return min(latest, self._election_deadline) if self._voter else latest
 
     def on_connected(self, name: str) -> None:
         """Record that the connection to the member `name` is up."""
         self._transport.connected(Member(name))
+        self._monitor.on_connected(name, loop_time())
 
     def on_disconnected(self, name: str) -> None:
         """Record that the connection to the member `name` is down; end its snapshot transfer."""
         self._transport.disconnected(Member(name))
         self._transfers.stop(name)
+        self._latencies.on_disconnected(name)
+
+    def on_partial_message(self, name: str) -> None:
+        """Count the first bytes of a large message as contact with the member `name`."""
+        if self.is_leader and name in self._peers:
+            self._last_response[self._peers[name]] = loop_time()
+        elif self.leader == name and not (self._is_transfer_target or self._campaign):
+            self._heard_at = loop_time()
+            self._postpone_campaign()
 
     def receive(self, name: str, message: msg.Message) -> bool:
         """Handle a Raft message from the member `name`; return whether `tick` must follow.
 
         A heartbeat that changes nothing needs no tick. The sender may be unknown to this log.
         """
+        if isinstance(message, msg.Probe | msg.ProbeReply):
+            self._monitor.receive(name, message, loop_time())
+            return self._monitor.probe_at <= loop_time()
         node = self._peers.get(name) or Member(name)
         before = self._replication_position(node)
         match message:
@@ -352,8 +417,8 @@ class RaftCore(SyncObjMember, Generic[R]):
                 self._adopt_latest_configuration()
             case msg.Ack():
                 self._on_ack(node, message)
-            case msg.Heartbeat() | msg.SnapshotChunk():
-                self._on_snapshot_traffic(node, message)
+            case msg.Heartbeat() | msg.SnapshotChunk() | msg.Ping():
+                self._on_message_without_log(node, message)
             case msg.SnapshotAck():
                 self._on_snapshot_ack(node, message)
             case msg.PreVote() | msg.PreVoteGranted() | msg.RequestVote() | msg.Vote():
@@ -461,7 +526,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         """Campaign soon if the leader closed its connection: its process is probably dead."""
         if self.leader == name and not self.is_leader:
             self._heard_at = float("-inf")
-            soon = self._rng.uniform(0.1, 0.5) * self._config.election_min_s
+            soon = self._rng.uniform(0.1, 0.5) * self._election_min_s
             self._election_deadline = min(self._election_deadline, loop_time() + soon)
 
     def _on_election_message(
@@ -469,6 +534,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         node: Member,
         message: msg.PreVote | msg.PreVoteGranted | msg.RequestVote | msg.Vote,
     ) -> None:
+        if isinstance(message, msg.PreVote | msg.PreVoteGranted):
+            self._longest_told_s = max(self._longest_told_s, message.longest_election_s)
         match message:
             case msg.PreVote():
                 self._on_pre_vote(node, message)
@@ -520,27 +587,43 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._send(node, msg.StaleTerm(self.term))
             return
         mine = (self._wal.entries[-1][2], self.last_index)
-        quiet = loop_time() - self._heard_at >= self._config.election_min_s
+        quiet = loop_time() - self._heard_at >= self._election_min_s
         if not self.is_leader and quiet and (request.last_term, request.last_index) >= mine:
-            self._send(
-                node, msg.PreVoteGranted(request.term, self._wal.fresh, self._awaits_rollback_check)
-            )
+            self._send(node, self._pre_vote_grant(request.term))
+
+    def _pre_vote_grant(self, term: int) -> msg.PreVoteGranted:
+        return msg.PreVoteGranted(
+            term, self._wal.fresh, self._awaits_rollback_check, self._longest_election_s
+        )
+
+    @property
+    def _other_voter_names(self) -> set[str]:
+        return {node.id for node in self._other_voters}
+
+    @property
+    def _longest_election_s(self) -> float:
+        return self._latencies.longest_election_s(self._other_voter_names)
 
     @property
     def _awaits_rollback_check(self) -> bool:
         """Whether this member has just started, and no leader has yet checked its disk for a rollback."""
-        return not self._caught_up and loop_time() < self._unchecked_until
+        longest_s = max(self._longest_election_s, self._longest_told_s)
+        longest_s *= self._election_max_s / self._election_min_s
+        return not self._caught_up and loop_time() < self._started_at + 2 * longest_s
 
     def _start_pre_vote(self) -> None:
         """Pre-vote: raise the term only if a majority would vote for this member."""
-        retry_s = self._rng.uniform(0.2, 0.5) * self._config.election_min_s
+        retry_s = self._rng.uniform(0.2, 0.5) * self._election_min_s
         self._election_deadline = loop_time() + retry_s
         self._pre_term = self.term + 1
         self._pre_votes = {}
         term = self._wal.entries[-1][2]
+        request = msg.PreVote(
+            self._pre_term, self.last_index, term, self.member_id, self._longest_election_s
+        )
         for node in self._peers.values():
             if node in self._other_voters:
-                self._send(node, msg.PreVote(self._pre_term, self.last_index, term, self.member_id))
+                self._send(node, request)
 
     def _count_pre_votes(self) -> None:
         """Campaign with a majority of members whose disks are not new, or with all members.
@@ -550,7 +633,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         member. The first leader of a new cluster is elected in this way, because all its disks are
         new.
         """
-        own = msg.PreVoteGranted(self._pre_term, self._wal.fresh, self._awaits_rollback_check)
+        own = self._pre_vote_grant(self._pre_term)
         solid = [one for one in (*self._pre_votes.values(), own) if not one.fresh]
         others = self._other_voters
         half = (len(others) + 1) / 2
@@ -611,6 +694,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         ):
             self._start_pre_vote()
         self._campaign = False
+        self._commit_before_tick = self.commit_index
         super()._onTick(timeToWait)
 
     def _lacks_original_voter(self, known: Iterable[int]) -> bool:
@@ -671,7 +755,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         match decision:
             case RejectEntries(next_index):
                 self._record_leader_contact(node, message.term, message.read, self.commit_index)
-                self._queue_ack(node, next_index, success=False, reset=True)
+                self._queue_ack(node, next_index, success=False, reset=True, read=message.read)
             case AlreadyMatched(index):
                 self._record_leader_contact(
                     node, message.term, message.read, min(message.commit, index)
@@ -701,8 +785,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         ):
             self._caught_up = self._wal.term_at(self.commit_index) == self.term
 
-    def _on_snapshot_traffic(
-        self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk
+    def _on_message_without_log(
+        self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk | msg.Ping
     ) -> None:
         if not self._accept_term(node, message.term):
             return
@@ -711,17 +795,23 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._record_leader_contact(node, message.term, message.read, self.commit_index)
         if isinstance(message, msg.SnapshotChunk):
             self._owner.receive_snapshot(str(node.id), message)
+        elif isinstance(message, msg.Ping):
+            self._queue_ack(node, 0, success=False, reset=False)
         else:
             # The leader's log has everything that is committed here. This repeats the
             # acknowledgement of an installed snapshot, in case it was lost.
             self._queue_ack(node, self.commit_index + 1, success=True, reset=False)
 
-    def _queue_ack(self, node: Member, next_index: int, *, success: bool, reset: bool) -> None:
+    def _queue_ack(
+        self, node: Member, next_index: int, *, success: bool, reset: bool, read: int | None = None
+    ) -> None:
         """Queue an acknowledgement, to be sent after this round's sync; merge it with earlier ones.
 
-        The highest success and the lowest `next_index` of a rejection are kept.
+        The highest success and the lowest `next_index` of a rejection are kept. `read` is the
+        round that is answered, by default the latest.
         """
-        read = self._heard_read[1] if self._heard_read[0] == self.term else 0
+        if read is None:
+            read = self._heard_read[1] if self._heard_read[0] == self.term else 0
         queued = self._acks.get((node, reset))
         if queued is not None and queued.term == self.term:
             if reset:
@@ -733,12 +823,25 @@ class RaftCore(SyncObjMember, Generic[R]):
         )
 
     def _flush_acks(self) -> None:
-        if not self._acks:
+        waiting = self._unsynced_ack
+        if waiting is not None and waiting.durable_index != self._wal.durable_index:
+            self._unsynced_ack = None
+            if waiting.term == self.term:
+                self._queue_ack(waiting.leader, waiting.next_index, success=True, reset=False)
+        if not self._acks or self._syncer.stalled_s > HUNG_DISK_S:
             return
         acks, self._acks = self._acks, {}
         for (node, _), ack in sorted(acks.items(), key=lambda item: not item[1].reset):
             if ack.term == self.term:
-                self._send(node, ack)
+                self._send(node, self._limit_ack_to_durable(node, ack))
+
+    def _limit_ack_to_durable(self, node: Member, ack: msg.Ack) -> msg.Ack:
+        """Return `ack` without the entries that are not on the disk; these are acknowledged later."""
+        durable = self._wal.durable_index
+        if not ack.success or ack.next_index <= durable + 1:
+            return ack
+        self._unsynced_ack = _UnsyncedAck(node, ack.term, ack.next_index, durable)
+        return msgspec.structs.replace(ack, next_index=durable + 1)
 
     # ---- leader
 
@@ -750,6 +853,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         if not ack.fresh:  # a new disk may have forgotten a later term
             self._confirm_read_round(node, ack.read)
+        if ack.success or ack.reset:
+            self._acked_at[node] = loop_time()
         next_index = self._next_index
         match_index = self._match_index
         if ack.reset:  # below the match index if its disk is new, or went back
@@ -765,7 +870,12 @@ class RaftCore(SyncObjMember, Generic[R]):
                 "success": ack.success,
             },
         )
-        if ack.reset:
+        if ack.reset and ack.read < self._rewound_in.get(node, 0):
+            # Each heartbeat that was under way is rejected too, and must not cause another copy.
+            next_index[node] = before
+        elif ack.reset:
+            self._read_number += 1
+            self._rewound_in[node] = self._read_number
             self._heartbeat_at = 0.0  # go on in the next tick
         elif ack.success:
             # PySyncObj goes back to what was acknowledged and sends again what is in flight.
@@ -848,6 +958,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return entries[first : first + count]
 
     def _send_snapshot(self, node: Member) -> None:
+        self._read_number += 1  # by which `SnapshotTransfers` knows what an answer refers to
         chunk = self._transfers.next_chunk(str(node.id), self.term, self._read_number, loop_time())
         message = chunk or msg.Heartbeat(self.term, self._read_number)
         self._send(node, msgspec.structs.replace(message, held=self._highest_index_held(node)))
@@ -857,19 +968,28 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         PySyncObj's own method loops until the next heartbeat while a snapshot is under way.
         """
-        self._heartbeat_at = loop_time() + self._config.heartbeat_s
+        now = loop_time()
+        self._heartbeat_at = now + self._config.heartbeat_s
         first = self._wal.entries[0][1]
         for node in self._peers.values():
             if node not in self._connected_members:
                 self._transfers.stop(str(node.id))
-            elif self._next_index[node] > first:
+                continue
+            self._ping_if_silent(node, now)
+            if self._next_index[node] > first:
                 self._send_entries(node)
             else:
                 self._send_snapshot(node)
 
-    # ---- members
+    def _ping_if_silent(self, node: Member, now: float) -> None:
+        """Ping a follower whose heartbeats seem to wait behind entries, or behind a lost packet."""
+        heartbeat_s = self._config.heartbeat_s
+        is_silent = now - self._acked_at.get(node, 0.0) > 1.5 * heartbeat_s
+        if is_silent and now - self._pinged_at.get(node, 0.0) >= heartbeat_s:
+            self._pinged_at[node] = now
+            self._send(node, msg.Ping(self.term, self._read_number, self._highest_index_held(node)))
 
-    # ---- for the replica
+    # ---- members
 
     @property
     def member_id(self) -> int:
@@ -900,7 +1020,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     @property
     def progress(self) -> ReplicationProgress:
         """Return which members are up and how far their logs match, as this leader knows it."""
-        recent = loop_time() - self._config.election_max_s
+        recent = loop_time() - self._election_max_s
         ids = {one.key: one.id for one in self.configuration.members}
         active = {
             ids[name]
@@ -1013,6 +1133,9 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._match_index.pop(node, None)
         self._last_response.pop(node, None)
         self._confirmed.pop(node, None)
+        self._acked_at.pop(node, None)
+        self._pinged_at.pop(node, None)
+        self._rewound_in.pop(node, None)
         self._spoken.pop(str(node.id), None)
         self._held.pop(str(node.id), None)
         self._rooms.pop(node, None)
@@ -1021,7 +1144,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _init_peer_progress(self, node: Member) -> None:
         self._next_index[node] = self.last_index + 1
         self._match_index[node] = 0
-        self._last_response[node] = loop_time()
+        self._last_response[node] = self._acked_at[node] = loop_time()
 
     def _commit_membership(self, configuration: MemberConfiguration) -> None:
         """Record a committed membership; a member with a new disk learns its id from it."""
@@ -1124,7 +1247,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._held[name] = max(self._held.get(name, 0), committed)
 
     def _detect_log_divergence(
-        self, node: Member, message: msg.Append | msg.Heartbeat | msg.SnapshotChunk
+        self, node: Member, message: msg.Append | msg.Heartbeat | msg.SnapshotChunk | msg.Ping
     ) -> None:
         """Compare this member's log with the leader's message, to detect rollback or divergence.
 
@@ -1154,7 +1277,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         log.warning("this member's directory is an older copy: %s; it catches up", why)
         self._wal.mark_data_lost(new_id)
         self._caught_up = False
-        self._acks = {}
+        self._acks, self._unsynced_ack = {}, None
         self._pre_term, self._pre_votes = 0, {}
 
     @property
@@ -1244,7 +1367,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if appended and self._other_voters:
             self._owner.tick_after_sending()
         elif appended or (self._commands and not self._successor):
-            self._wal.sync()
+            self._sync_log()
             self._owner.schedule_tick()
 
     def _append_queued(self) -> int:
@@ -1260,7 +1383,21 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._queued_bytes -= size
         return count
 
+    def _limit_commit_to_durable(self) -> None:
+        """Take back what PySyncObj has just committed beyond this leader's own disk.
+
+        PySyncObj counts the leader for every entry. Say it commits entry 9 because one of two
+        followers has it, and the leader's disk has entry 7. A majority then has entry 7, which is
+        committed if it is of this term. Both followers would be a majority for entry 9, but they
+        rely on a leader having what it commits (`_record_index_held`).
+        """
+        before, durable = self._commit_before_tick, self._wal.durable_index
+        if self.commit_index > max(before, durable):
+            self.commit_index = max(before, durable) if durable >= self._noop_index else before
+            self._wal.commit = self.commit_index
+
     def _apply_committed(self) -> None:
+        self._limit_commit_to_durable()
         applied, commit = self.applied, self.commit_index
         if commit <= applied:
             return

@@ -14,10 +14,12 @@ from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.process.files import sync_directory
 from wherry.system.linux_file_syscalls import drop_cached, preallocate, sync_data
 
 T = TypeVar("T")
+_CLOCK: Final = SystemClock()
 _AHEAD_BYTES: Final = 256 << 10
 _SMALL_BYTES: Final = 64 << 10
 _ZEROS: Final = bytes(64 << 10)
@@ -62,8 +64,11 @@ class DiskFile(Protocol):
         """Write `data` at the end of the file, without syncing."""
         ...
 
-    def sync(self) -> None:
-        """Make durable everything appended; an error is final (never try fsync again)."""
+    def sync(self) -> float:
+        """Make durable everything appended, and return how many seconds that took.
+
+        An error is final: never try fsync again.
+        """
         ...
 
     def close(self) -> None:
@@ -144,9 +149,11 @@ class _PreallocatedFile:
                 start += written
                 view = view[written:]
 
-    def sync(self) -> None:
+    def sync(self) -> float:
+        began = _CLOCK.monotonic()  # uvloop's time stands still while a callback runs
         with _as_disk_error("fdatasync", self._path):
             sync_data(self._fd)
+        return _CLOCK.monotonic() - began
 
     def close(self) -> None:
         if self._fd >= 0:

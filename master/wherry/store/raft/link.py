@@ -56,6 +56,10 @@ class LinkReceiver(Protocol):
         """Called when a peer reports that this member was removed from the cluster."""
         ...
 
+    def on_partial_message(self, member: str) -> None:
+        """Called when bytes from `member` have arrived that do not yet complete a message."""
+        ...
+
     def receive(self, member: str, message: Message) -> None:
         """Handle a Raft message from `member`, whose identity the link has verified."""
         ...

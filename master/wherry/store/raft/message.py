@@ -1,8 +1,9 @@
 """The Raft messages between members of the store; an unknown message ends the connection.
 
-Every message is a msgpack array, whose first element is its type. All of them carry the sender's term,
+Every message is a msgpack array, whose first element is its type. Raft's own carry the sender's term,
 acknowledgements too, so that a late message of an old term is ignored. New fields go to the end and
-have a default: members of older releases ignore them, but end the connection at an unknown type.
+have a default: members of older releases ignore them, but end the connection at an unknown type. So
+`Ping`, `Probe` and `ProbeReply` go only to members that have a control connection (`rpc/peer.py`).
 """
 
 from enum import IntEnum
@@ -30,6 +31,7 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True, tag=1):
     last_index: int
     last_term: int
     id: int = 0  # the sender's, which may have been removed
+    longest_election_s: float = 0.0  # of all voters, as far as the sender knows
 
 
 class PreVoteGranted(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -41,6 +43,7 @@ class PreVoteGranted(msgspec.Struct, frozen=True, array_like=True, tag=2):
     term: int
     fresh: bool
     unchecked: bool = False
+    longest_election_s: float = 0.0
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -111,7 +114,8 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """A piece of a snapshot file, sent by the leader; `size` is the whole file's length.
 
-    The snapshot ends with the log entry (`index`, `snapshot_term`).
+    The snapshot ends with the log entry (`index`, `snapshot_term`). An empty piece asks how much
+    has arrived.
     """
 
     term: int
@@ -169,6 +173,28 @@ class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
     replaced: bool = False
 
 
+class Ping(msgspec.Struct, frozen=True, array_like=True, tag=14):
+    """A heartbeat that overtakes entries; its `Ack` says nothing about the follower's log."""
+
+    term: int
+    read: int
+    held: int
+
+
+class Probe(msgspec.Struct, frozen=True, array_like=True, tag=15):
+    """Measures the round trip, and tells the sender's fsync time and election timeout."""
+
+    sent_at: float
+    fsync_s: float
+    election_s: float
+
+
+class ProbeReply(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    """Returns a `Probe`'s time."""
+
+    sent_at: float
+
+
 Message = (
     PreVote
     | PreVoteGranted
@@ -183,6 +209,9 @@ Message = (
     | TimeoutNow
     | Payload
     | Removed
+    | Ping
+    | Probe
+    | ProbeReply
 )
 
 _encoder = msgspec.msgpack.Encoder()

@@ -1,7 +1,7 @@
 """`RaftNode`, one Raft member in an event loop: proposals, reads, membership.
 
 The same code runs in production and in the simulator: loop, link, disk and random source are
-arguments. There is no thread: rounds come when something is due (`TickScheduler`), and everything that
+arguments. Rounds come when something is due (`TickScheduler`), and everything that
 was proposed, acknowledged or received in one turn of the loop is handled together in the next. So a
 batch costs one message for each follower and one fdatasync.
 
@@ -11,6 +11,7 @@ a command, must not go on.
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable
 from random import Random
 from typing import Generic, TypeVar
@@ -29,11 +30,15 @@ from wherry.store.raft.core import (
 )
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
+from wherry.store.raft.latency import Latencies
+from wherry.store.raft.latency_monitor import LatencyMonitor
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
+from wherry.store.raft.syncobj import loop_time
 from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
+from wherry.store.raft.wal_syncer import WalSyncer
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
@@ -92,9 +97,13 @@ class RaftNode(Generic[R]):
         self._on_join = on_join or (lambda _name, _peer, reply: reply("not here"))
         self._core: RaftCore[R] | None = None
         self._wal: Wal | None = None
+        self._syncer: WalSyncer | None = None
+        self.latencies = Latencies(config.election_min_s, adapts=config.adapts_election)
+        self.monitor = LatencyMonitor(self.latencies, link.send)
         self._failure: asyncio.Future[None] | None = None
         self._rounds = TickScheduler(config.tick_s, self._next_tick_time, self._run_round)
         self._applied = 0
+        self.lost_connections = Counter[str]()  # by member; each may have lost messages
         self._waiting: list[tuple[int, ReadReply]] = []
         self._snapshotter = Snapshotter(
             config,
@@ -137,6 +146,16 @@ class RaftNode(Generic[R]):
     def commit_index(self) -> int:
         """Return the index of the last entry known to be committed."""
         return self._core.commit_index if self._core else 0
+
+    @property
+    def durable_index(self) -> int:
+        """Return the last entry on this member's disk; a follower may have applied later ones."""
+        return self._wal.durable_index if self._wal else 0
+
+    @property
+    def disk_stalled_s(self) -> float:
+        """Return how long the write to the log that is under way has taken so far."""
+        return self._syncer.stalled_s if self._syncer else 0.0
 
     @property
     def log_length(self) -> int:
@@ -267,10 +286,11 @@ class RaftNode(Generic[R]):
         """
         self._failure = failure = asyncio.get_running_loop().create_future()
         try:
-            self._recover()
+            syncer = self._recover()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._fail_stop(failure))
                 tasks.create_task(self._run_first_round())
+                tasks.create_task(self._sync_in_background(syncer))
                 tasks.create_task(self._snapshotter.run())
                 tasks.create_task(self._link.run(self))
         finally:
@@ -281,7 +301,7 @@ class RaftNode(Generic[R]):
             if self._wal is not None:
                 self._wal.close()
 
-    def _recover(self) -> None:
+    def _recover(self) -> WalSyncer:
         """Load the snapshot and the log; `snapshot.py` lists the states that a crash may leave."""
         config = self.config
         wal = self._wal = Wal(
@@ -296,12 +316,22 @@ class RaftNode(Generic[R]):
             now=self._now,
         )
         header = self._snapshotter.restore(wal)
-        core: RaftCore[R] = RaftCore(config, wal, SnapshotTransfers(self._disk), self, self._rng)
+        wal.on_fsync = lambda seconds: self.monitor.record_fsync(seconds, loop_time())
+        syncer = self._syncer = WalSyncer(wal, self._disk, self.latencies)
+        transfers = SnapshotTransfers(self._disk)
+        core: RaftCore[R] = RaftCore(config, wal, transfers, self, self._rng, syncer, self.monitor)
         if header is not None:
             core.resume_from_snapshot(header)
             core.drop_entries_before(header.index)
         self._applied = core.applied
         self._core = core
+        return syncer
+
+    async def _sync_in_background(self, syncer: WalSyncer) -> None:
+        try:
+            await syncer.run(self.schedule_tick)
+        except Exception as error:  # noqa: BLE001  # ends run(): see the module
+            self._fail(error)
 
     async def _fail_stop(self, failure: "asyncio.Future[None]") -> None:
         await failure
@@ -364,13 +394,19 @@ class RaftNode(Generic[R]):
             self.schedule_tick()
 
     def on_disconnected(self, member: str) -> None:
+        self.lost_connections[member] += 1
         if self._core is not None:
             self._core.on_disconnected(member)
 
     def on_incoming_closed(self, member: str) -> None:
+        self.lost_connections[member] += 1
         if self._core is not None:
             self._core.on_incoming_closed(member)
             self.schedule_tick()
+
+    def on_partial_message(self, member: str) -> None:
+        if self._core is not None:
+            self._core.on_partial_message(member)
 
     def receive(self, member: str, message: msg.Message) -> None:
         if self._core is None:
@@ -440,10 +476,10 @@ class RaftNode(Generic[R]):
     async def take_snapshot(self) -> None:
         await self._snapshotter.take_now()
 
-    def begin_segment(self) -> None:
+    def begin_segment(self, *, wait: bool = True) -> None:
         try:
             if self._core is not None and self._wal is not None:
-                self._wal.begin_segment()
+                self._wal.begin_segment(wait=wait)
         except Exception as error:  # noqa: BLE001  # ends run(): see the module
             self._fail(error)
 

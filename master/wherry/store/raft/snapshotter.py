@@ -197,7 +197,9 @@ class Snapshotter(Generic[R]):
             return
         self.applied_bytes = 0
         with self._machine.snapshot() as view:
-            writer = snapshot.SnapshotWriter(self._disk, header)
+            writer = await self._disk.run_blocking(
+                functools.partial(snapshot.SnapshotWriter, self._disk, header)
+            )
             try:
                 for chunk in view.chunks():
                     await self._disk.run_blocking(functools.partial(writer.add, chunk))
@@ -207,7 +209,7 @@ class Snapshotter(Generic[R]):
                 raise
         log.info("took snapshot", extra={"file": taken.name})
         self._record_newest(taken)
-        self._delete_old_snapshots()
+        await self._delete_old_snapshots(wait=due)
 
     def _report_damaged(self, member: str, damaged: SnapshotId) -> None:
         """Tell the leader that its snapshot arrived damaged; the reply confirms no reads."""
@@ -222,13 +224,16 @@ class Snapshotter(Generic[R]):
         self._index = max(self._index, newest.index)
         self._bytes = self._disk.size(newest.name)
 
-    def _delete_old_snapshots(self) -> None:
-        """Delete all but the two newest snapshots, and the log before the older of these."""
+    async def _delete_old_snapshots(self, *, wait: bool) -> None:
+        """Delete all but the two newest snapshots, and the log before the older of these.
+
+        Without `wait`, the log's files change in the member's next round.
+        """
         kept = snapshot.list_snapshots(self._disk)
         for old in kept[:-_KEEP_SNAPSHOTS]:
-            self._disk.delete(old.name)
+            await self._disk.run_blocking(functools.partial(self._disk.delete, old.name))
         if len(kept) >= _KEEP_SNAPSHOTS and self._wal is not None:
-            self._wal.drop_before(kept[-_KEEP_SNAPSHOTS].index)
+            self._wal.drop_before(kept[-_KEEP_SNAPSHOTS].index, wait=wait)
         core = self._core()
         if kept and core is not None:
             core.drop_entries_before(kept[-1].index)

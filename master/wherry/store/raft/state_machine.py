@@ -75,6 +75,7 @@ class RaftConfig:
         heartbeat_s: A leader says at least this often that it leads.
         election_min_s: Silence after which a member may campaign, at the earliest ...
         election_max_s: ... and at the latest; also how long a leader leads without a majority.
+        adapts_election: Whether both grow on slow links and disks (`latency.py`).
         tick_s: By how much a timeout may be late, and things due at once are put together.
         snapshot_count: Entries after which a snapshot is taken.
         segment_bytes: Size at which the log goes on in another file.
@@ -96,6 +97,7 @@ class RaftConfig:
     snapshot_log_bytes: int = 64 << 20
     peers: tuple[str, ...] = ()
     joined: JoinResult | None = None
+    adapts_election: bool = True
 
     def check(self) -> None:
         """Raise `ConfigError` if the settings cannot work."""

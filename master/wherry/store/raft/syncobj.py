@@ -24,6 +24,7 @@ from pysyncobj.version import VERSION
 
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft import message as msg
+from wherry.store.raft.latency import Latencies
 from wherry.store.raft.state_machine import R_co, RaftConfig
 from wherry.store.raft.wal import Wal
 
@@ -244,13 +245,16 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     _SyncObj__transferInProgress: bool
     _SyncObj__transport: "_Transport"
 
-    def __init__(self, config: RaftConfig, wal: Wal, owner: CoreOwner[Any], rng: Random) -> None:
+    def __init__(
+        self, config: RaftConfig, wal: Wal, owner: CoreOwner[Any], rng: Random, latencies: Latencies
+    ) -> None:
         # SyncObj.__init__ already calls what is overridden below.
         self._config = config
         self._wal = wal
         self._owner = owner
         self._rng = rng
-        conf = SyncObjConf(
+        self._latencies = latencies
+        self._conf = conf = SyncObjConf(
             autoTick=False,
             appendEntriesUseBatch=True,
             appendEntriesPeriod=config.heartbeat_s,
@@ -336,8 +340,19 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         self._SyncObj__setState(_FOLLOWER)
         self._SyncObj__raftLeader = None
 
+    @property
+    def _election_min_s(self) -> float:
+        return self._latencies.election_s
+
+    @property
+    def _election_max_s(self) -> float:
+        return self._election_min_s * self._config.election_max_s / self._config.election_min_s
+
     def _election_timeout(self) -> float:
-        return self._rng.uniform(self._config.election_min_s, self._config.election_max_s)
+        return self._rng.uniform(self._election_min_s, self._election_max_s)
+
+    def _update_check_quorum_timeout(self) -> None:
+        self._conf.leaderFallbackTimeout = self._election_max_s
 
     @property
     def _other_voters(self) -> set[Member]:
@@ -408,6 +423,10 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         """Called when this member has won an election, before it acts as the leader."""
 
     @abstractmethod
+    def _sync_log(self) -> None:
+        """Make the log durable, now or soon."""
+
+    @abstractmethod
     def _send_appends(self) -> None:
         """Send each member its missing entries, or a heartbeat."""
 
@@ -421,7 +440,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802
         self._reset_leader_state()
         super()._SyncObj__onBecomeLeader()
-        self._wal.sync()  # the leader counts itself for its no-op in this same tick
+        self._sync_log()  # so that a sole voter commits its no-op in this same tick
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
         self._send_appends()

@@ -1,10 +1,16 @@
-"""The leader's side of a snapshot transfer: one piece at a time to each member."""
+"""The leader's side of a snapshot transfer: one piece at a time to each member.
+
+A piece is sent again only when it is known to be lost: on a slow link, a copy would delay the next
+piece. While the leader waits, it sends an empty piece once a second. That arrives behind the real
+one, and its answer says how much the member has. A transfer begins so too, and therefore goes on
+where a broken connection has left it.
+"""
 
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.message import DAMAGED, SnapshotAck, SnapshotChunk
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, list_snapshots
 
-RESEND_S = 1.0
+ASK_S = 1.0
 INSTALL_S = 60.0  # a member that took longer than this to install one is sent another
 
 
@@ -13,7 +19,9 @@ class _Transfer:
         self.id = identity
         self.size = size
         self.offset = 0
-        self.resend_at = 0.0  # nothing is sent before, unless an acknowledgement came
+        self.is_piece_due = False  # the member has asked for the piece at `offset`
+        self.sent_in = 0  # the round of the last piece; answers to earlier rounds are outdated
+        self.ask_at = 0.0
 
 
 class SnapshotTransfers:
@@ -24,7 +32,10 @@ class SnapshotTransfers:
         self._transfers: dict[str, _Transfer] = {}
 
     def next_chunk(self, member: str, term: int, read: int, now: float) -> SnapshotChunk | None:
-        """Return the next snapshot piece for `member`; None while its last ack is awaited."""
+        """Return the next snapshot piece for `member`, an empty one, or None if neither is due.
+
+        `read` must be higher with each call.
+        """
         transfer = self._transfers.get(member)
         if transfer is None:
             available = list_snapshots(self._disk)
@@ -33,14 +44,17 @@ class SnapshotTransfers:
             newest = available[-1]
             transfer = _Transfer(newest, self._disk.size(newest.name))
             self._transfers[member] = transfer
-        if now < transfer.resend_at:
+        if not transfer.is_piece_due and now < transfer.ask_at:
             return None
+        size = PIECE_BYTES if transfer.is_piece_due else 0
         try:
-            data = self._disk.read(transfer.id.name, transfer.offset, PIECE_BYTES)
+            data = self._disk.read(transfer.id.name, transfer.offset, size)
         except FileNotFoundError:  # two newer ones were taken meanwhile
             del self._transfers[member]
             return self.next_chunk(member, term, read, now)
-        transfer.resend_at = now + RESEND_S
+        if transfer.is_piece_due:
+            transfer.is_piece_due, transfer.sent_in = False, read
+        transfer.ask_at = now + ASK_S
         return SnapshotChunk(
             term,
             read,
@@ -58,16 +72,15 @@ class SnapshotTransfers:
             return False
         if ack.offset == DAMAGED:
             transfer.offset = 0
-            transfer.resend_at = now + RESEND_S  # see `Snapshotter.schedule_recheck`
+            transfer.ask_at = now + ASK_S  # see `Snapshotter.schedule_recheck`
             return False
         if ack.offset >= transfer.size:
             transfer.offset = 0
-            transfer.resend_at = now + INSTALL_S
+            transfer.ask_at = now + INSTALL_S
             return False
-        if ack.offset == transfer.offset:
-            return False  # a second answer to the same piece
-        transfer.offset = ack.offset
-        transfer.resend_at = 0.0
+        if ack.read < transfer.sent_in:
+            return False
+        transfer.offset, transfer.is_piece_due = ack.offset, True
         return True
 
     def finish_if_caught_up(self, member: str, index: int) -> None:

@@ -2,7 +2,8 @@
 
 Nothing is ever overwritten: truncation and compaction are records, and whole segments are
 deleted when every entry in them is obsolete. `sync()` (fdatasync) is the one barrier: a member
-acknowledges an entry, counts it as its own, or votes, only after it.
+acknowledges an entry, counts it as its own, or votes, only after it. On a slow disk, entries are
+written between `begin_write` and `finish_write` instead, and count only up to `durable_index`.
 
 A torn tail (power loss) is cut off on opening. A bad record with valid ones behind it is
 corruption: the store does not start, for what was acknowledged may be gone. So is a segment
@@ -49,12 +50,14 @@ from wherry.store.raft.wal_format import (
     segment_number,
     torn_bytes,
 )
+from wherry.store.raft.wal_write import NewSegment, WalWrite
 
 log = logging.getLogger(__name__)
 
 SEGMENT_BYTES: Final = 64 << 20
 _STAMP_MS: Final = 1000
-_LONE_WAITS: Final = 12
+_COMMIT_WAITS: Final = 12
+_MAX_BUFFER_BYTES: Final = 64 << 20
 
 
 class Wal:
@@ -90,7 +93,7 @@ class Wal:
         self.vote: str | None = None
         self.commit = 1  # a hint: everything up to here was committed when it was written
         self._written_commit = self._commit_waits = 0
-        self.alone = False  # the only voter: its durable entries are all committed
+        self.defers_commit = False  # see `save_commit`
         self._first = 0  # of the entries that the files hold; memory may begin later
         self.fresh = fresh
         self.member_id = member_id
@@ -100,6 +103,13 @@ class Wal:
         self._now = now
         self.written_ms = 0  # when entries were written last, to the second; 0: unknown
         self.syncs = 0
+        self.on_fsync: Callable[[float], None] = lambda _seconds: None
+        self._writing: WalWrite | None = None
+        self._writing_index = 0  # what `durable_index` is after that write
+        self._buffered_entry_bytes = 0
+        self._has_new_id = False
+        self._is_segment_due = False
+        self._obsolete: list[str] = []  # segments that the next write deletes
         self._segments: list[tuple[str, int]] = []  # name, highest index in it
         self._buffer: list[bytes] = []
         self._position = 0
@@ -115,15 +125,19 @@ class Wal:
                 unlinked.append((self._segments[-1][0], self._position))
             self._position = self._replay_segment(name, last=name == names[-1])
         self._check_no_segment_missing(names)
+        self.durable_index = self.entries[-1][1] if self.entries else 0
+        """The entries in memory are on the disk up to this one."""
         if names:
             self._file: DiskFile = disk.open_for_append(names[-1], self._position, segment_bytes)
             if not self._position:  # created, but nothing of it was durable
                 self._write_segment_header()
-                self._write()
+                self.sync()
             for name, end in unlinked:
                 self._write_missing_next_record(name, end)
         else:
-            self._file = self._create_segment(1)
+            self._file = disk.create(segment_name(1), segment_bytes)
+            self._segments.append((segment_name(1), 0))
+            self._write_segment_header()
 
     # ---- recovery
 
@@ -248,14 +262,6 @@ class Wal:
 
     # ---- writing
 
-    def _create_segment(self, number: int) -> DiskFile:
-        name = segment_name(number)
-        file = self._disk.create(name, self._segment_bytes)
-        self._segments.append((name, 0))
-        self._position = 0
-        self._write_segment_header()
-        return file
-
     def _write_segment_header(self) -> None:
         """Write the first records of a segment: it must be readable without older segments."""
         self._buffer_meta_record()
@@ -279,14 +285,49 @@ class Wal:
 
     def sync(self) -> None:
         """Write and fdatasync all buffered records. An `OSError` must stop the process."""
-        if self._buffer:
-            if self._commit_waits:
-                self._buffer_hard_state()
-            if self._news:
-                self._buffer_time_record()
-            self._write()
-            if self._position > self._segment_bytes:
-                self._roll_segment()
+        if self._writing is not None:
+            self.finish_write(self._writing)
+        if write := self.begin_write():
+            self.finish_write(write)
+
+    def begin_write(self) -> WalWrite | None:
+        """Return the write of all buffered records; None if there are none, or one is under way."""
+        if self._writing is not None or not (self._buffer or self._is_segment_due):
+            return None
+        if self._commit_waits:
+            self._buffer_hard_state()
+        if self._news:
+            self._buffer_time_record()
+        data = self._take_buffer()
+        is_full = self._is_segment_due or self._position > self._segment_bytes
+        segment = self._plan_segment() if is_full else None
+        obsolete, self._obsolete = self._obsolete, []
+        self._writing = WalWrite(self._disk, self._file, data, segment, obsolete)
+        self._writing_index = self.entries[-1][1] if self.entries else 0
+        return self._writing
+
+    def finish_write(self, write: WalWrite) -> None:
+        """Run `write` unless a thread has done so, and count its entries as durable."""
+        if write is not self._writing:  # `sync` has finished it
+            return
+        write.run()
+        self._file, self._writing = write.file, None
+        self.durable_index = self._writing_index
+        self.syncs += 1
+        self.on_fsync(write.fsync_s)
+
+    def _take_buffer(self) -> bytes:
+        data = b"".join(self._buffer)
+        self._buffer, self._buffered_entry_bytes, self._has_new_id = [], 0, False
+        self._position += len(data)
+        return data
+
+    def _plan_segment(self) -> NewSegment:
+        name = segment_name(segment_number(self._segments[-1][0]) + 1)
+        self._segments.append((name, 0))
+        self._position, self._is_segment_due = 0, False
+        self._write_segment_header()
+        return NewSegment(name, self._segment_bytes, self._take_buffer())
 
     def _buffer_time_record(self) -> None:
         """Add a TIME record for new entries, at most one a second.
@@ -307,29 +348,21 @@ class Wal:
     @property
     def is_durable(self) -> bool:
         """Whether all records are on the disk."""
-        return not self._buffer
+        return not self._buffer and self._writing is None
 
-    def _write(self) -> None:
-        data = b"".join(self._buffer)
-        self._buffer = []
-        self._file.append(data)
-        self._file.sync()
-        self._position += len(data)
-        self.syncs += 1
+    @property
+    def needs_sync(self) -> bool:
+        """Whether the member must wait for its disk: its id is new, or the buffer is full."""
+        return self._has_new_id or self._buffered_entry_bytes > _MAX_BUFFER_BYTES
 
-    def begin_segment(self) -> None:
-        """End the current segment before it is full, so that `drop_before` can delete it."""
-        self.sync()
-        self._roll_segment()
+    def begin_segment(self, *, wait: bool = True) -> None:
+        """End the current segment before it is full, so that `drop_before` can delete it.
 
-    def _roll_segment(self) -> None:
-        """Begin another segment; write NEXT to the full one once the new one is durable."""
-        full = self._file
-        self._file = self._create_segment(segment_number(self._segments[-1][0]) + 1)
-        self._write()
-        full.append(NEXT_RECORD)
-        full.sync()
-        full.close()
+        Without `wait`, it ends with the next write.
+        """
+        self._is_segment_due = True
+        if wait:
+            self.sync()
 
     def _write_missing_next_record(self, name: str, end: int) -> None:
         """Append to the full segment `name` the NEXT record that a crash left unwritten."""
@@ -345,14 +378,20 @@ class Wal:
         self._buffer_record(ENTRY, index, term, command)
         self._add_entry((command, index, term))
         self._news = True
+        self._buffered_entry_bytes += len(command)
 
     def truncate_from(self, index: int) -> None:
         """Truncate the log from `index` on, because a new leader's entries replace these."""
         self._buffer_record(CUT, index)
+        self.durable_index = min(self.durable_index, index - 1)
+        self._writing_index = min(self._writing_index, index - 1)
         self._drop_from(index)
 
-    def drop_before(self, index: int) -> None:
-        """Drop the entries before `index`, which snapshots cover, and delete obsolete segments."""
+    def drop_before(self, index: int, *, wait: bool = True) -> None:
+        """Drop the entries before `index`, which snapshots cover, and delete obsolete segments.
+
+        Without `wait`, the files change with the next write.
+        """
         if not self.entries or index <= self._first:
             return
         if index > self.entries[-1][1]:
@@ -360,9 +399,13 @@ class Wal:
         self._drop_before(index)
         self._first = index
         self._buffer_record(FIRST, index)
-        self.sync()
+        self._mark_obsolete_before(index)
+        if wait:
+            self.sync()
+
+    def _mark_obsolete_before(self, index: int) -> None:
         while len(self._segments) > 1 and self._segments[0][1] < index:
-            self._disk.delete(self._segments.pop(0)[0])
+            self._obsolete.append(self._segments.pop(0)[0])
 
     def free_memory_before(self, index: int, tail_bytes: int) -> None:
         """Free the memory of entries before `index` but for the last `tail_bytes` of them.
@@ -384,9 +427,8 @@ class Wal:
         self.configurations = []
         self._buffer_record(RESET, index, term)
         self._update_highest_index(index)
+        self._mark_obsolete_before(index)
         self.sync()
-        while len(self._segments) > 1 and self._segments[0][1] < index:
-            self._disk.delete(self._segments.pop(0)[0])
 
     def save_vote(self, term: int, vote: str | None) -> None:
         """Make term and vote durable at once; only then may other members learn them."""
@@ -397,11 +439,12 @@ class Wal:
     def save_commit(self) -> None:
         """Record the commit index if it has advanced; called once a second.
 
-        A sole voter defers this to its next write, for up to 12 calls.
+        With `defers_commit` it goes with the next write, after 12 calls at most: a sole voter's
+        durable entries are all committed, and on a slow disk the next entry would wait for it.
         """
         if self.commit > self._written_commit:
             self._commit_waits += 1
-            if not self.alone or self._commit_waits > _LONE_WAITS:
+            if not self.defers_commit or self._commit_waits > _COMMIT_WAITS:
                 self._buffer_hard_state()
 
     def become_voter(self) -> None:
@@ -422,6 +465,7 @@ class Wal:
         """Record this member's id, with the next sync."""
         if self.member_id != member_id:
             self.member_id = member_id
+            self._has_new_id = True
             self._buffer_meta_record()
 
     def term_at(self, index: int) -> int | None:
@@ -431,7 +475,7 @@ class Wal:
 
     def close(self) -> None:
         """Close the file; records that were not synced are lost."""
-        self._file.close()
+        (self._writing or self._file).close()
 
     def _drop_from(self, index: int) -> None:
         if self.entries:

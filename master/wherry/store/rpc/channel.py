@@ -17,9 +17,18 @@ from wherry.api.errors import UnavailableError
 from wherry.client.endpoints import expand
 from wherry.store.rpc import messages
 from wherry.store.rpc.cluster_pin import ClusterPin
-from wherry.store.rpc.framed_connections import Connection, Network, unix_path
+from wherry.store.rpc.framed_connections import (
+    HANDSHAKE_S,
+    Connection,
+    ConnectionHandler,
+    Network,
+    unix_path,
+)
 
-_DIAL_S: Final = 2.0
+_DIAL_S: Final = 2.0  # twice as long after each round in which no endpoint was fast enough
+_TRANSFER_PAUSE_S: Final = 2.0  # a large frame that has not moved for so long has stalled
+_MAX_TRANSFER_S: Final = 60.0  # by so much large frames can put off a request's deadline
+_UPLOAD_BYTES: Final = 4096  # between two looks; fewer are ordinary requests
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
@@ -57,6 +66,8 @@ class Channel:
         self._pending: dict[int, tuple[asyncio.Future[messages.Answer], float]] = {}
         self._number = 0
         self._looks = False  # whether a look for what is overdue is arranged
+        self._moved_at = float("-inf")  # when a part of a large frame last came or went
+        self._acknowledged_bytes = 0
         self.alive = True
 
     def attach(self, connection: Connection) -> None:
@@ -70,7 +81,8 @@ class Channel:
     ) -> "asyncio.Future[messages.Answer]":
         """Send a request; the future gets its answer, or `ConnectionLostError`.
 
-        It gets `TimeoutError` soon after `deadline` (loop time). All requests share one timer,
+        It gets `TimeoutError` soon after `deadline` (loop time), unless a large frame is still
+        moving, behind which it may wait. All requests share one timer,
         because a timer per request costs an eighth of a put.
         """
         self._number += 1
@@ -100,6 +112,8 @@ class Channel:
     def _fail_overdue_requests(self) -> None:
         """Fail the overdue requests, and set the timer again while requests are pending."""
         now = self._loop.time()
+        if self._is_transferring(now):
+            now -= _MAX_TRANSFER_S
         for number in [n for n, (_, deadline) in self._pending.items() if deadline <= now]:
             future, _ = self._pending.pop(number)
             self._held.pop(number, None)
@@ -109,7 +123,16 @@ class Channel:
         if self._looks:
             self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
 
+    def _is_transferring(self, now: float) -> bool:
+        acknowledged = self._connection.acknowledged_bytes if self._connection else 0
+        if acknowledged - self._acknowledged_bytes > _UPLOAD_BYTES:
+            self._moved_at = now
+        self._acknowledged_bytes = acknowledged
+        return now - self._moved_at < _TRANSFER_PAUSE_S
+
     def frames(self, frames: Sequence[bytes]) -> None:
+        if not frames:
+            self._moved_at = self._loop.time()
         for frame in frames:
             answer = messages.decode_answer(frame)
             if self._check is not None:
@@ -185,7 +208,7 @@ class WatchStream:
             self._timer.cancel()
 
     async def next(self, timeout_s: float) -> messages.Answer:
-        """Return the stream's next message, waiting at most `timeout_s` seconds.
+        """Return the stream's next message, waiting until no byte has come for `timeout_s`.
 
         Raises:
             ConnectionLostError: the connection ended, or the store is another cluster's.
@@ -261,6 +284,7 @@ class StoreEndpoints:
         self._barred: dict[str, float] = {}  # until when it is passed over
         self._channels: dict[str, Channel] = {}
         self._dialling: dict[str, asyncio.Lock] = {}
+        self._dial_timeouts = 0  # in a row
 
     def pick(self, now: float) -> str:
         """Return the first endpoint that is not being skipped, or the one that is usable soonest.
@@ -288,8 +312,7 @@ class StoreEndpoints:
             channel = self.ready_channel(endpoint)
             if channel is None:
                 channel = Channel(self._cluster_check_for(endpoint))
-                async with asyncio.timeout(_DIAL_S):
-                    channel.attach(await self._network.dial(endpoint, channel))
+                channel.attach(await self._dial(endpoint, channel))
                 self._channels[endpoint] = channel
             return channel
 
@@ -331,9 +354,19 @@ class StoreEndpoints:
             OSError, TimeoutError: it cannot be made.
         """
         stream = WatchStream(self._cluster_check_for(endpoint))
-        async with asyncio.timeout(_DIAL_S):
-            stream.begin(await self._network.dial(endpoint, stream), request)
+        stream.begin(await self._dial(endpoint, stream), request)
         return stream
+
+    async def _dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
+        rounds = min(self._dial_timeouts // len(self._endpoints), 3)
+        try:
+            async with asyncio.timeout(min(HANDSHAKE_S, _DIAL_S * 2**rounds)):
+                connection = await self._network.dial(endpoint, handler)
+        except TimeoutError:
+            self._dial_timeouts += 1
+            raise
+        self._dial_timeouts = 0
+        return connection
 
     def close(self) -> None:
         """Close the request connections to all endpoints."""

@@ -3,7 +3,8 @@
 Requests are pipelined on one connection to the first endpoint that answers (the local one
 comes first in the list). What fails is tried again, there or elsewhere, with a growing pause,
 until it succeeds or `timeout_s` is over. A command keeps its (session, seq) while it is
-tried again, so that it is applied once however often it arrives.
+tried again, so that it is applied once however often it arrives. A large command is not sent again
+while its store answers and has a leader: on a slow link, the copy would only queue behind it.
 
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
 store fails, the watch continues at another endpoint, after the last revision that it saw.
@@ -56,11 +57,14 @@ from wherry.store.mvcc.log_commands import (
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
-from wherry.store.rpc.channel import StoreEndpoints, WatchStream
+from wherry.store.rpc.channel import Channel, StoreEndpoints, WatchStream
 from wherry.store.rpc.cluster_pin import ClusterPin
+from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
+_LARGE_BYTES: Final = 32 << 10
+_PING_S: Final = 1.0
 _PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
 _MakeCommand = Callable[[CommandOrigin], Command]
@@ -98,9 +102,15 @@ class StoreClient:
     # ---- asking
 
     async def _request_with_failover(
-        self, make_request: Callable[[int], messages.Request], *, timeout_s: float | None = None
+        self,
+        make_request: Callable[[int], messages.Request],
+        *,
+        timeout_s: float | None = None,
+        allowance_s: float = 0.0,
     ) -> tuple[messages.Answer, int]:
         """Send a request with retries and failover; return the answer and the attempt count.
+
+        An attempt may take `allowance_s` longer while its store has a leader.
 
         Raises:
             UnavailableError: there was none in time; it may or may not have been done.
@@ -116,7 +126,7 @@ class StoreClient:
             now = loop.time()
             endpoint = self._endpoints.pick(now)
             answer, failure = await self._try_endpoint(
-                endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S)
+                endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S), allowance_s
             )
             if answer is not None:
                 return answer, attempts
@@ -135,6 +145,7 @@ class StoreClient:
         make_request: Callable[[int], messages.Request],
         deadline: float,
         patience: float,
+        allowance_s: float = 0.0,
     ) -> tuple[messages.Answer | None, str]:
         """Send a request to one endpoint; return (answer, ""), or (None, reason) on failure.
 
@@ -145,7 +156,8 @@ class StoreClient:
             if channel is None:
                 async with asyncio.timeout_at(deadline):
                     channel = await self._endpoints.channel(endpoint)
-            answer = await channel.send_request(make_request, patience)
+            pending = channel.send_request(make_request, patience + allowance_s)
+            answer = await (_await_while_led(channel, pending) if allowance_s else pending)
         except (OSError, TimeoutError, UnavailableError) as error:
             self._endpoints.mark_failed(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
@@ -183,8 +195,11 @@ class StoreClient:
     async def _propose(
         self, command: bytes, *, timeout_s: float | None = None
     ) -> tuple[Outcome, int]:
+        allowance_s = replication_allowance_s(len(command)) if len(command) > _LARGE_BYTES else 0.0
         answer, attempts = await self._request_with_failover(
-            lambda number: messages.Propose(number, command), timeout_s=timeout_s
+            lambda number: messages.Propose(number, command),
+            timeout_s=timeout_s,
+            allowance_s=allowance_s,
         )
         if isinstance(answer, messages.Result):
             return answer.outcome, attempts
@@ -356,6 +371,24 @@ class StoreClient:
                 await self._propose(encode_command(Forget(self._session)), timeout_s=_GOODBYE_S)
         self._closed = True
         self._endpoints.close()
+
+
+async def _await_while_led(
+    channel: Channel, pending: asyncio.Future[messages.Answer]
+) -> messages.Answer:
+    """Wait for an answer for as long as the store responds to pings, and has a leader."""
+    loop = asyncio.get_running_loop()
+    try:
+        while True:
+            await asyncio.wait([pending], timeout=_PING_S)
+            if pending.done():
+                return pending.result()
+            status = await channel.send_request(messages.Status, loop.time() + _ATTEMPT_S - _PING_S)
+            if isinstance(status, messages.Member) and not status.leader and not pending.done():
+                raise UnavailableError("no leader")
+    finally:
+        if not pending.cancel():
+            pending.exception()  # so that asyncio does not report it
 
 
 def _error_from_answer(answer: messages.Answer) -> Exception:

@@ -16,13 +16,21 @@ from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages
 
 _ANSWER_S: Final = 5.0  # the leader has so long
+_SLOWEST_BYTES_PER_S: Final = 20_000  # 500 kbit/s, for the way to the leader and to two followers
 Answered = Callable[[messages.Between | NoResult], None]
+
+
+def replication_allowance_s(size: int) -> float:
+    """Return how much longer a command of `size` bytes may take while its leader is heard."""
+    return size / _SLOWEST_BYTES_PER_S
 
 
 @dataclass(frozen=True, slots=True)
 class _PendingRequest:
     leader: str
     deadline: float
+    allowance_s: float  # added while the request cannot have been lost
+    lost_connections: int
     answered: Answered
 
 
@@ -47,11 +55,17 @@ class Forwarder:
         leader = self._node.leader
         self._last += 1
         number = self._last
-        if leader is None or not self._node.send_payload(leader, messages.encode(request(number))):
+        data = messages.encode(request(number))
+        if leader is None or not self._node.send_payload(leader, data):
             answered(NoResult.NOT_LEADER)
             return
+        answer_s = max(_ANSWER_S, 4 * self._node.latencies.election_s)
         self._pending[number] = _PendingRequest(
-            leader, self._clock.monotonic() + _ANSWER_S, answered
+            leader,
+            self._clock.monotonic() + answer_s,
+            replication_allowance_s(len(data)),
+            self._node.lost_connections[leader],
+            answered,
         )
 
     def handle_answer(self, answer: messages.Between) -> None:
@@ -66,7 +80,12 @@ class Forwarder:
             return
         now, leader = self._clock.monotonic(), self._node.leader
         for number, one in list(self._pending.items()):
-            if one.leader != leader or one.deadline < now:
+            is_under_way = (
+                self._node.active_leader == one.leader
+                and self._node.lost_connections[one.leader] == one.lost_connections
+            )
+            deadline = one.deadline + (one.allowance_s if is_under_way else 0.0)
+            if one.leader != leader or deadline < now:
                 del self._pending[number]
                 one.answered(NoResult.UNKNOWN)
 

@@ -22,6 +22,7 @@ from wherry.api.errors import ConfigError
 from wherry.http.dial import reachable_address
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.shared_revision import RevisionView, map_revision, revision_file
+from wherry.system.tcp_info import read_tcp_info
 
 log = logging.getLogger(__name__)
 
@@ -30,7 +31,10 @@ MAX_FRAME_BYTES: Final = 24 << 20
 revision deleted (`etcdctl del --prefix`, the Events of one lease) reaches a watcher in one
 frame."""
 _HIGH_WATER_BYTES: Final = 1 << 20
-_USER_TIMEOUT_MS: Final = 5000  # unacknowledged for so long: the other machine is gone
+_USER_TIMEOUT_S: Final = 5.0  # unacknowledged for so long: the other machine is gone ...
+_USER_TIMEOUT_ROUND_TRIPS: Final = 20  # ... plus so many, which allows for four retransmissions
+CONNECT_S: Final = 3.0
+HANDSHAKE_S: Final = 10.0  # how long the dialling side waits for a machine that has answered
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +50,7 @@ class ConnectionHandler(Protocol):
     """The callbacks of a connection. A handler that raises `ValueError` ends the connection."""
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        """Handle the complete frames that have just arrived on the connection."""
+        """Handle the complete frames that have just arrived; none if only a part of one has."""
         ...
 
     def on_closed(self) -> None:
@@ -65,6 +69,11 @@ class Connection(Protocol):
     @property
     def buffered_bytes(self) -> int:
         """Return the number of bytes that are queued but not yet sent."""
+        ...
+
+    @property
+    def acknowledged_bytes(self) -> int:
+        """Return how many bytes the peer's machine has acknowledged; 0 if that is not known."""
         ...
 
     def send(self, frame: bytes) -> None:
@@ -144,6 +153,8 @@ class _Stream(asyncio.Protocol):
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._flushing = False
+        self._tcp: socket.socket | None = None
+        self._timeout_set_at = float("-inf")
         self._writable: asyncio.Future[None] | None = None
         self._page: RevisionView | None = None
         self.identity: PeerIdentity | None = None
@@ -156,10 +167,8 @@ class _Stream(asyncio.Protocol):
         stream.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
         self.identity = _parse_identity(transport.get_extra_info("peercert"))
         sock = transport.get_extra_info("socket")
-        is_tcp = sock is not None and sock.family != socket.AF_UNIX
-        if is_tcp and hasattr(socket, "TCP_USER_TIMEOUT"):
-            with contextlib.suppress(OSError):
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _USER_TIMEOUT_MS)
+        if sock is not None and sock.family != socket.AF_UNIX:
+            self._tcp = sock
         tls = transport.get_extra_info("ssl_object")
         if self._trust is not None and tls is not None and not self._trust.admit(self, tls):
             self.refusal = "its CA is no longer trusted"
@@ -189,7 +198,7 @@ class _Stream(asyncio.Protocol):
             position += 4 + length
         if position:
             del buffer[:position]
-        if frames and self._handler is not None:
+        if self._handler is not None:
             try:
                 self._handler.frames(frames)
             except ValueError as error:  # msgspec's are: the peer talks nonsense
@@ -224,6 +233,11 @@ class _Stream(asyncio.Protocol):
         transport = self._transport
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
+    @property
+    def acknowledged_bytes(self) -> int:
+        info = read_tcp_info(self._tcp) if self._transport is not None else None
+        return info.bytes_acked if info else 0
+
     def map_revision_file(self, path: Path) -> None:
         """Map the peer store's shared revision file at `path`, for `published_revision` to read."""
         if self._transport is not None:
@@ -247,6 +261,15 @@ class _Stream(asyncio.Protocol):
         output, self._output, self._output_bytes = self._output, [], 0
         if self._transport is not None and output:
             self._transport.write(b"".join(output))
+            if self._tcp is not None and self._loop.time() - self._timeout_set_at > 1:
+                self._adapt_user_timeout(self._tcp)
+
+    def _adapt_user_timeout(self, tcp: socket.socket) -> None:
+        self._timeout_set_at = self._loop.time()
+        if (info := read_tcp_info(tcp)) is not None:
+            timeout_s = _USER_TIMEOUT_S + _USER_TIMEOUT_ROUND_TRIPS * info.round_trip_s
+            with contextlib.suppress(OSError):
+                tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_s * 1000))
 
     async def wait_drained(self) -> None:
         self._flush()
@@ -303,11 +326,10 @@ class SocketNetwork:
             host, port = split_host_port(endpoint)
             await loop.create_connection(
                 lambda: stream,
-                await reachable_address(host, port),
-                port,
                 ssl=_require_tls_context(self.client_tls),
+                sock=await _connect_tcp(host, port),
                 server_hostname=host,
-                ssl_handshake_timeout=3.0,
+                ssl_handshake_timeout=HANDSHAKE_S,
             )
             if stream.refusal:
                 raise ConnectionAbortedError(f"{endpoint}: {stream.refusal}")
@@ -358,6 +380,19 @@ class _UnixListener:
         with contextlib.suppress(OSError):
             if self._path.stat().st_ino == self._inode:
                 self._path.unlink()
+
+
+async def _connect_tcp(host: str, port: int) -> socket.socket:
+    async with asyncio.timeout(CONNECT_S):
+        address = await reachable_address(host, port)
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with contextlib.ExitStack() as on_failure:
+            tcp = on_failure.enter_context(socket.socket(family, proto=socket.IPPROTO_TCP))
+            tcp.setblocking(False)  # noqa: FBT003
+            tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            await asyncio.get_running_loop().sock_connect(tcp, (address, port))
+            on_failure.pop_all()
+    return tcp
 
 
 def _require_tls_context(context: ssl.SSLContext | None) -> ssl.SSLContext:

@@ -1,9 +1,11 @@
 """Asks all members of the store for their Raft status, concurrently.
 
-No answer needs a quorum or a leader, and a member that is dead or frozen costs `_ANSWER_S` at most.
+No answer needs a quorum or a leader, and a member that is dead or frozen costs `_ANSWER_S`, plus
+some of the longest round trip that another member reports.
 """
 
 import asyncio
+import math
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -18,6 +20,7 @@ from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.framed_connections import Network
 
 _ANSWER_S: Final = 0.75
+_ROUND_TRIPS: Final = 8  # TCP, TLS, the cluster's id and two requests take five
 _Answer = tuple[messages.Member, Sequence[MemberInfo]]
 
 
@@ -29,6 +32,8 @@ class MemberStatusPoller:
     ) -> None:
         self._given = endpoints
         self._endpoints = StoreEndpoints(endpoints, network, pin)
+        self._round_trips_s: dict[str, float] = {}  # the longest that each endpoint has reported
+        self._waits: dict[asyncio.Timeout, float] = {}  # with the time at which each began
 
     async def fetch_statuses(self) -> Raft:
         """Return the leader and each member's status; `UnavailableError` if none answers."""
@@ -41,21 +46,33 @@ class MemberStatusPoller:
         """Close the connections to all members."""
         self._endpoints.close()
 
+    def _set_deadlines(self) -> None:
+        limit_s = _ANSWER_S + _ROUND_TRIPS * max(self._round_trips_s.values(), default=0.0)
+        for wait, began in self._waits.items():
+            if not wait.expired():
+                wait.reschedule(began + limit_s)
+
     async def _fetch_status(self, endpoint: str) -> _Answer | None:
-        deadline = asyncio.get_running_loop().time() + _ANSWER_S
-        channel = None
+        channel, wait = None, asyncio.timeout(None)
         try:
-            async with asyncio.timeout_at(deadline):
+            async with wait:
+                self._waits[wait] = asyncio.get_running_loop().time()
+                self._set_deadlines()
                 channel = await self._endpoints.channel(endpoint)
-                status = await channel.send_request(messages.Status, deadline)
+                status = await channel.send_request(messages.Status, math.inf)
                 listed = await channel.send_request(
-                    partial(messages.ListMembers, serializable=True), deadline
+                    partial(messages.ListMembers, serializable=True), math.inf
                 )
         except (OSError, TimeoutError, UnavailableError):
             if channel is not None:  # its machine may come back without this connection
                 channel.close()
+            self._round_trips_s.pop(endpoint, None)
             return None
+        finally:
+            del self._waits[wait]
         if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
+            self._round_trips_s[endpoint] = max(status.round_trips_s.values(), default=0.0)
+            self._set_deadlines()
             return status, listed.members
         return None
 
@@ -74,7 +91,8 @@ def combine_statuses(answers: Sequence[_Answer]) -> Raft:
             problem = "does not answer" if info.name else "has never started"
             return Member(info.key, info.peer, info.learner, problem)
         numbers = (own.term, own.index, own.applied, max(0, index - own.applied))
-        return Member(info.name, info.peer, info.learner, "", own.leader, *numbers)
+        times = (own.fsync_s, max(own.round_trips_s.values(), default=0.0), own.election_s)
+        return Member(info.name, info.peer, info.learner, "", own.leader, *numbers, *times)
 
     return Raft(
         next(leading, ""), term, tuple(sorted(map(member_status, listed), key=lambda m: m.name))

@@ -141,6 +141,9 @@ class Member(msgspec.Struct, frozen=True, array_like=True, tag=25):
     compact_revision: int
     log_entries: int
     ready: bool
+    fsync_s: float = 0.0  # this and the rest are missing from earlier releases
+    round_trips_s: dict[str, float] = {}
+    election_s: float = 0.0
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=26):

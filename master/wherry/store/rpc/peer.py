@@ -2,8 +2,12 @@
 
 Every member dials every other and sends on that connection only; it receives on those that
 the others dialled. So each direction fails by itself, and a lost connection loses messages but never
-reorders or repeats them. Members dial those in the configuration. A removed member is not dialled
+repeats them. Members dial those in the configuration. A removed member is not dialled
 again, but open connections stay, so that it can be told.
+
+A second connection, the control connection, carries all that must not wait behind entries and
+snapshots: pings, acknowledgements, votes and small forwarded requests. The two end together. Members of
+earlier releases do not offer one, and get all that they understand on the first.
 
 A connection begins with `Hello`. Each side checks that the other's certificate names the member that
 it claims to be, and that both belong to the same cluster; other certificates of the cluster (a
@@ -21,6 +25,7 @@ A new member begins with `Join` instead: see `join.py`.
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from random import Random
 from typing import Final
 
@@ -29,9 +34,21 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.message import Append, Message, SnapshotChunk, decode, encode
+from wherry.store.raft.message import (
+    Append,
+    Heartbeat,
+    Message,
+    Payload,
+    Ping,
+    Probe,
+    ProbeReply,
+    SnapshotChunk,
+    decode,
+    encode,
+)
 from wherry.store.raft.state_machine import JoinResult
 from wherry.store.rpc.framed_connections import (
+    HANDSHAKE_S,
     Connection,
     ConnectionHandler,
     Listener,
@@ -43,7 +60,7 @@ log = logging.getLogger(__name__)
 
 PROTOCOL: Final = 2
 MAX_BUFFERED_BYTES: Final = 16 << 20  # beyond this entries are dropped, and sent again later
-_DIAL_S: Final = 3.0
+_SMALL_PAYLOAD_BYTES: Final = 4096
 _REDIAL_S: Final = (0.1, 0.3)
 _LISTEN_AGAIN_S: Final = 1.0
 
@@ -58,6 +75,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
     id: int
     address: str
     committed_members: bytes = b""
+    offers_control: bool = False
+    is_control: bool = False
 
 
 class Join(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -122,6 +141,7 @@ class NetworkLink:
         self._address = advertise or listen
         self._rng = rng
         self._outgoing: dict[str, Connection] = {}
+        self._control: dict[str, Connection] = {}
         self._incoming: dict[str, IncomingHandler] = {}
         self._foreign: dict[str, str] = {}  # members of other clusters that were logged
         self._changed = asyncio.Event()
@@ -142,6 +162,10 @@ class NetworkLink:
     def send(self, member: str, message: Message) -> bool:
         connection = self._outgoing.get(member)
         if connection is None:
+            return False
+        if not _is_bulk(message) and member in self._control:
+            connection = self._control[member]
+        elif isinstance(message, Ping | Probe | ProbeReply):
             return False
         bulky = isinstance(message, SnapshotChunk) or (
             isinstance(message, Append) and bool(message.entries)
@@ -174,11 +198,8 @@ class NetworkLink:
         finally:
             if listener is not None:
                 listener.close()
-            for connection in self._outgoing.values():
-                connection.close()
             for incoming in list(self._incoming.values()):
-                incoming.connection.close()
-            self._outgoing.clear()
+                incoming.close()
             self._incoming.clear()
 
     async def _open_listener(self, *, first: bool) -> Listener:
@@ -211,36 +232,59 @@ class NetworkLink:
             await asyncio.sleep(self._rng.uniform(*_REDIAL_S))
 
     async def _connect(self, member: str, endpoint: str, receiver: LinkReceiver) -> None:
-        outgoing = _OutgoingHandler()
-        connection: Connection | None = None
+        """Open both connections to a member, and return when one of them has ended."""
+        bulk, control = _OutgoingHandler(), _OutgoingHandler()
+
+        async def dial(handler: _OutgoingHandler) -> tuple[Connection, Hello]:
+            async with asyncio.timeout(HANDSHAKE_S):
+                connection = await self._network.dial(endpoint, handler)
+                opened.callback(connection.close)
+                connection.send(_encode(self._build_hello(member, control=handler is control)))
+                answer = await handler.welcome
+            return connection, self._check_answer(answer, connection, member, receiver)
+
         try:
-            async with asyncio.timeout(_DIAL_S):
-                connection = await self._network.dial(endpoint, outgoing)
-                connection.send(_encode(self._build_hello(member)))
-                answer = await outgoing.welcome
-            if isinstance(answer, Refused) and answer.removed:
-                receiver.on_removed()
-            if not isinstance(answer, Hello):
-                raise ValueError(f"{member} refuses: {answer}")  # noqa: TRY004, TRY301  # the peer's fault
-            self._check_hello(answer, connection.identity, member)
-            if not receiver.check_peer_membership(member, answer.committed_members):
-                return
-            self._outgoing[member] = connection
-            receiver.on_connected(member)
-            await outgoing.end
-        except (OSError, TimeoutError, ValueError) as error:
+            with ExitStack() as opened:
+                connection, hello = await dial(bulk)
+                if hello.offers_control:
+                    self._control[member], _ = await dial(control)
+                self._outgoing[member] = connection
+                receiver.on_connected(member)
+                await asyncio.wait([bulk.end, control.end], return_when=asyncio.FIRST_COMPLETED)
+        except (OSError, ValueError) as error:  # TimeoutError is one
             log.debug("cannot reach member", extra={"member": member, "why": str(error)})
         finally:
-            if connection is not None:
-                connection.close()
-                if self._outgoing.get(member) is connection:
-                    del self._outgoing[member]
-                    receiver.on_disconnected(member)
+            self._control.pop(member, None)
+            if self._outgoing.pop(member, None) is not None:
+                receiver.on_disconnected(member)
 
-    def _build_hello(self, to: str) -> Hello:
+    def _check_answer(
+        self, answer: Answer, connection: Connection, member: str, receiver: LinkReceiver
+    ) -> Hello:
+        """Return the `Hello` with which `member` has accepted a connection, or raise `ValueError`."""
+        if isinstance(answer, Refused) and answer.removed:
+            receiver.on_removed()
+        if not isinstance(answer, Hello):
+            raise ValueError(f"{member} refuses: {answer}")  # noqa: TRY004  # the peer's fault
+        self._check_hello(answer, connection.identity, member)
+        if not receiver.check_peer_membership(member, answer.committed_members):
+            raise ValueError("this member has stopped")
+        return answer
+
+    def _build_hello(self, to: str, *, control: bool = False) -> Hello:
         receiver = self.receiver
         number, members = (receiver.member_id, receiver.committed_members) if receiver else (0, b"")
-        return Hello(PROTOCOL, self._cluster, self._name, to, number, self._address, members)
+        return Hello(
+            PROTOCOL,
+            self._cluster,
+            self._name,
+            to,
+            number,
+            self._address,
+            members,
+            offers_control=True,
+            is_control=control,
+        )
 
     def _check_hello(self, hello: Hello, identity: PeerIdentity | None, member: str) -> None:
         """Raise `ValueError` unless `hello` is from `member` of this cluster, addressed to us."""
@@ -289,15 +333,23 @@ class NetworkLink:
             connection.send(_encode(Refused(REMOVED, removed=True)))
             connection.close()
             return ""
+        self._register_incoming(hello, incoming)
+        connection.send(_encode(self._build_hello(hello.member)))
+        return hello.member
+
+    def _register_incoming(self, hello: Hello, incoming: "IncomingHandler") -> None:
+        known = self._incoming.get(hello.member)
+        if hello.is_control:
+            if known is None or known.control is not None:
+                raise ValueError(f"the first connection of {hello.member!r} has ended")
+            known.control = incoming.connection
+            return
         if hello.member not in self._peers and hello.member != self._name:
             self._guests[hello.member] = hello.address
             self._changed.set()
-        older = self._incoming.get(hello.member)
         self._incoming[hello.member] = incoming
-        if older is not None:
-            older.connection.close()
-        connection.send(_encode(self._build_hello(hello.member)))
-        return hello.member
+        if known is not None:
+            known.close()
 
     def _handle_join(self, connection: Connection, request: Join) -> None:
         if request.protocol != PROTOCOL:
@@ -333,6 +385,8 @@ class _OutgoingHandler:
         self.end: asyncio.Future[None] = loop.create_future()
 
     def frames(self, frames: Sequence[bytes]) -> None:
+        if not frames:
+            return
         if self.welcome.done() or len(frames) != 1:
             raise ValueError("unexpected data after the welcome message")
         self.welcome.set_result(_decode_answer.decode(frames[0]))
@@ -350,10 +404,19 @@ class IncomingHandler:
     def __init__(self, link: NetworkLink, connection: Connection) -> None:
         self._link = link
         self.connection = connection
+        self.control: Connection | None = None
         self._member = ""
+
+    def close(self) -> None:
+        """Close this connection, and the control connection that belongs to it."""
+        self.connection.close()
+        if self.control is not None:
+            self.control.close()
 
     def frames(self, frames: Sequence[bytes]) -> None:
         receiver = self._link.receiver
+        if not frames and self._member and receiver is not None:
+            receiver.on_partial_message(self._member)
         for frame in frames:
             if not self._member:
                 self._member = self._link.handle_handshake(self, frame)
@@ -361,8 +424,17 @@ class IncomingHandler:
                 receiver.receive(self._member, decode(frame))
 
     def on_closed(self) -> None:
+        if self.control is not None:
+            self.control.close()
         if self._member:
             self._link.on_incoming_closed(self._member, self)
+
+
+def _is_bulk(message: Message) -> bool:
+    """Whether a message is large, or must stay in order with large ones."""
+    if isinstance(message, Payload):
+        return len(message.data) > _SMALL_PAYLOAD_BYTES
+    return isinstance(message, Append | SnapshotChunk | Heartbeat)
 
 
 async def ask_to_join(network: Network, endpoint: str, name: str, address: str) -> Welcome | str:
@@ -372,7 +444,7 @@ async def ask_to_join(network: Network, endpoint: str, name: str, address: str) 
         OSError: it does not answer (`TimeoutError` is one).
     """
     outgoing = _OutgoingHandler()
-    async with asyncio.timeout(_DIAL_S):
+    async with asyncio.timeout(HANDSHAKE_S):
         connection = await network.dial(endpoint, outgoing)
         try:
             connection.send(_encode(Join(PROTOCOL, name, address)))

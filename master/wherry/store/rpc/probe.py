@@ -14,7 +14,7 @@ from wherry.store.rpc.channel import Channel
 from wherry.store.rpc.framed_connections import Network
 
 ANSWER_S: Final = 3.0
-"""A running store answers within this time, even without a majority."""
+"""A running store answers each step within this time, even without a majority."""
 _UNKNOWN_ISSUER: Final = (2, 7, 18, 19, 20, 21)
 """OpenSSL's X509_V_ERR codes for a certificate that no trusted authority has signed."""
 
@@ -38,13 +38,13 @@ class ProbeFailure(Enum):
 
 async def probe(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
     """Ask the store at `endpoint` for its status and members, or return why that failed."""
-    channel, deadline = Channel(), asyncio.get_running_loop().time() + ANSWER_S
+    channel, loop = Channel(), asyncio.get_running_loop()
     try:
-        async with asyncio.timeout_at(deadline):
+        async with asyncio.timeout(ANSWER_S):
             channel.attach(await network.dial(endpoint, channel))
-        status = await channel.send_request(messages.Status, deadline)
+        status = await channel.send_request(messages.Status, loop.time() + ANSWER_S)
         listed = await channel.send_request(
-            partial(messages.ListMembers, serializable=True), deadline
+            partial(messages.ListMembers, serializable=True), loop.time() + ANSWER_S
         )
     except ssl.SSLCertVerificationError as error:
         foreign = error.verify_code in _UNKNOWN_ISSUER

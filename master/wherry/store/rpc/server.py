@@ -32,6 +32,7 @@ from wherry.store.rpc.framed_connections import (
     Network,
     PeerIdentity,
 )
+from wherry.system.silence_timeout import SilenceTimeout
 
 log = logging.getLogger(__name__)
 MAX_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first
@@ -317,7 +318,9 @@ class ClientConnection:
             async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
                 async for data in pieces:
                     self._send(messages.Piece(number, data))
-                    async with asyncio.timeout(_STALLED_S):
+                    async with SilenceTimeout(
+                        _STALLED_S, lambda: self.connection.acknowledged_bytes
+                    ):
                         await self.connection.wait_drained()
             self._send(messages.Piece(number, b""))
         except UnavailableError as error:

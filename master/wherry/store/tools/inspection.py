@@ -93,8 +93,9 @@ class _NullFile:
     def append(self, data: bytes) -> None:
         """Discard the data."""
 
-    def sync(self) -> None:
+    def sync(self) -> float:
         """Do nothing: nothing was written."""
+        return 0.0
 
     def close(self) -> None:
         """Do nothing: no file is open."""

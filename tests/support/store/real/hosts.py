@@ -23,6 +23,7 @@ class Hosts:
 
     def __init__(self, count: int) -> None:
         self._name = f"{PREFIX}-{os.getpid()}"
+        self.bridge_netns = f"{self._name}-net"
         self.names = tuple(f"m{number + 1}" for number in range(count))
         self.hosts = {
             name: Host(f"192.168.78.{number + 1}", ("nsenter", f"--net={self.path(name)}", "--"))
@@ -37,7 +38,7 @@ class Hosts:
 
     def start(self) -> None:
         remove_stale(PREFIX)
-        net = f"{self._name}-net"
+        net = self.bridge_netns
         sh("ip", "netns", "add", net)
         sh("ip", "-n", net, "link", "add", "br0", "type", "bridge")
         sh("ip", "-n", net, "link", "set", "br0", "up")

@@ -1,0 +1,122 @@
+"""Keeps the measured round trips and fsync times, and derives the election timeout. Pure.
+
+    election timeout = 10 round trips + 5 fsyncs, each of the slowest voter
+
+It stays between the configured timeout and `MAX_ELECTION_S`. Ten round trips is etcd's advice, and
+an election has four fsyncs in a row: the candidate's vote, a voter's term and vote, the first entry.
+
+    round trip   fsync     timeout
+    0.3 ms       2 ms      0.5 s    the lower bound
+    100 ms       2 ms      1.01 s
+    0.3 ms       300 ms    1.5 s
+
+One pause of a process or a disk must not make the next failover slow. So a round trip is the lowest
+of the last three, and an fsync time the median of the last nine. The timeout rises at once and falls
+slowly, so that no running election timer is much longer than the timeout that the others were told.
+"""
+
+from collections import deque
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Final
+
+MAX_ELECTION_S: Final = 5.0
+_ROUND_TRIPS: Final = 10
+_FSYNCS: Final = 5
+_ROUND_TRIP_SAMPLES: Final = 3
+_FSYNC_SAMPLES: Final = 9
+_ELECTION_HALF_LIFE_S: Final = 15.0
+_SLOW_FSYNC_S: Final = 0.025
+_PEAK_HALF_LIFE_S: Final = 60.0
+"""After a stall of 3 s a disk counts as slow for seven minutes, after one of 50 ms for one."""
+
+
+@dataclass(slots=True)
+class _Peer:
+    sampled_at: float
+    round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=_ROUND_TRIP_SAMPLES))
+    fsync_s: float = 0.0
+
+
+class Latencies:
+    """What one member has measured, and what the others have told it; `now` is in seconds.
+
+    Attributes:
+        election_s: The shortest silence after which this member campaigns.
+    """
+
+    def __init__(self, election_s: float, *, adapts: bool) -> None:
+        self.election_s = self._lowest_s = election_s
+        self._highest_s = max(election_s, MAX_ELECTION_S) if adapts else election_s
+        self._adapted_at = 0.0
+        self._peers: dict[str, _Peer] = {}  # those that are connected
+        self._peer_election_s: dict[str, float] = {}  # kept for a member that is away
+        self._fsyncs_s = deque([0.0, 0.0], maxlen=_FSYNC_SAMPLES)  # the first ones decide nothing
+        self._peak_fsync_s = 0.0
+        self._peak_at = 0.0
+
+    def record_fsync(self, seconds: float, now: float) -> None:
+        self._fsyncs_s.append(seconds)
+        earlier_s = _decayed(self._peak_fsync_s, now - self._peak_at, _PEAK_HALF_LIFE_S)
+        self._peak_fsync_s, self._peak_at = max(seconds, earlier_s), now
+
+    @property
+    def fsync_s(self) -> float:
+        """Return this member's usual fsync time."""
+        return sorted(self._fsyncs_s)[(len(self._fsyncs_s) - 1) // 2]
+
+    @property
+    def is_disk_slow(self) -> bool:
+        """Whether an fsync in the event loop would be likely to delay a heartbeat."""
+        return self._peak_fsync_s > _SLOW_FSYNC_S
+
+    def on_connected(self, member: str, now: float) -> None:
+        self._peers[member] = _Peer(now)
+
+    def on_disconnected(self, member: str) -> None:
+        self._peers.pop(member, None)
+
+    def record_probe(self, member: str, fsync_s: float, election_s: float) -> None:
+        """Record what `member` says of itself."""
+        self._peer_election_s[member] = election_s
+        if member in self._peers:
+            self._peers[member].fsync_s = fsync_s
+
+    def record_reply(self, member: str, sent_at: float, now: float) -> bool:
+        """Record a probe's round trip; return False if it overlaps the last one, and is ignored.
+
+        A member that was frozen answers many probes at once, which is one sample.
+        """
+        peer = self._peers.get(member)
+        if peer is None or not peer.sampled_at <= sent_at <= now:
+            return False
+        peer.round_trips_s.append(now - sent_at)
+        peer.sampled_at = now
+        return True
+
+    @property
+    def round_trips_s(self) -> dict[str, float]:
+        """Return the round trip to each member of which there are enough samples."""
+        return {
+            name: min(peer.round_trips_s)
+            for name, peer in self._peers.items()
+            if len(peer.round_trips_s) == _ROUND_TRIP_SAMPLES
+        }
+
+    def adapt(self, voters: Collection[str], now: float) -> None:
+        """Compute `election_s` anew; `voters` are the other members that an election may need."""
+        round_trips_s = [each for name, each in self.round_trips_s.items() if name in voters]
+        fsyncs_s = [peer.fsync_s for name, peer in self._peers.items() if name in voters]
+        needed_s = _ROUND_TRIPS * max(round_trips_s, default=0.0)
+        needed_s += _FSYNCS * max([self.fsync_s, *fsyncs_s])
+        earlier_s = _decayed(self.election_s, now - self._adapted_at, _ELECTION_HALF_LIFE_S)
+        self.election_s = min(self._highest_s, max(self._lowest_s, needed_s, earlier_s))
+        self._adapted_at = now
+
+    def longest_election_s(self, voters: Collection[str]) -> float:
+        """Return the longest election timeout of this member and of `voters`, as far as known."""
+        return max([self.election_s, *(self._peer_election_s.get(name, 0.0) for name in voters)])
+
+
+def _decayed(value: float, elapsed_s: float, half_life_s: float) -> float:
+    return float(value * 0.5 ** (elapsed_s / half_life_s))

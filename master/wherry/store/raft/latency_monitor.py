@@ -1,0 +1,79 @@
+"""Measures the round trips to the other members, and warns of slow links and disks."""
+
+import logging
+from collections.abc import Callable, Collection
+from typing import Final
+
+from wherry.store.raft import message as msg
+from wherry.store.raft.latency import Latencies
+
+log = logging.getLogger(__name__)
+
+PROBE_S: Final = 2.0
+_WARN_FSYNC_S: Final = 1.0  # as etcd
+_WARN_FACTOR: Final = 1.5
+"""A change of the election timeout by this factor is logged."""
+
+
+class LatencyMonitor:
+    """Feeds `latencies`; `now` is the loop's time.
+
+    Attributes:
+        probe_at: When `probe` is due.
+        on_fsync: Gets the seconds of each fsync of the log, for metrics.
+        on_round_trip: Gets the member and the seconds of each probe, for metrics.
+    """
+
+    def __init__(self, latencies: Latencies, send: Callable[[str, msg.Message], object]) -> None:
+        self.latencies = latencies
+        self._send = send
+        self._logged_election_s = latencies.election_s
+        self.probe_at = 0.0
+        self.on_fsync: Callable[[float], None] = lambda _seconds: None
+        self.on_round_trip: Callable[[str, float], None] = lambda _member, _seconds: None
+
+    def record_fsync(self, seconds: float, now: float) -> None:
+        self.latencies.record_fsync(seconds, now)
+        self.on_fsync(seconds)
+        if seconds > _WARN_FSYNC_S:
+            log.warning("slow fdatasync", extra={"took": f"{seconds:.2f}s", "expected": "1s"})
+
+    def on_connected(self, member: str, now: float) -> None:
+        self.latencies.on_connected(member, now)
+        self.probe_at = now
+
+    def probe(self, members: Collection[str], voters: Collection[str], now: float) -> None:
+        """Adapt the election timeout, and probe `members`, which thereby learn of it at once."""
+        latencies = self.latencies
+        latencies.adapt(voters, now)
+        self.probe_at = now + PROBE_S
+        for member in members:
+            self._send(member, msg.Probe(now, latencies.fsync_s, latencies.election_s))
+        self._log_election_timeout()
+
+    def receive(self, member: str, message: msg.Probe | msg.ProbeReply, now: float) -> None:
+        if isinstance(message, msg.Probe):
+            self.latencies.record_probe(member, message.fsync_s, message.election_s)
+            self._send(member, msg.ProbeReply(message.sent_at))
+            return
+        is_new = member not in self.latencies.round_trips_s
+        if self.latencies.record_reply(member, message.sent_at, now):
+            self.on_round_trip(member, now - message.sent_at)
+            if is_new:  # the first samples follow each other without a pause
+                self.probe_at = now
+
+    def _log_election_timeout(self) -> None:
+        latencies = self.latencies
+        factor = latencies.election_s / self._logged_election_s
+        if 1 / _WARN_FACTOR < factor < _WARN_FACTOR:
+            return
+        self._logged_election_s = latencies.election_s
+        facts = {
+            "election_timeout_ms": round(latencies.election_s * 1000),
+            "fsync_ms": round(latencies.fsync_s * 1000),
+            "round_trip_ms": round(max(latencies.round_trips_s.values(), default=0.0) * 1000),
+        }
+        if factor > 1:
+            log.warning("a master's link or disk is slow, so a failover takes longer", extra=facts)
+        else:
+            log.info("lowered the election timeout", extra=facts)
