@@ -21,6 +21,7 @@ from wherry.apiserver.cpu_offload import QUEUE
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.flowcontrol.event_loop_pacing import RequestPacer, skips_pacing
 from wherry.apiserver.flowcontrol.schemas import Flow
+from wherry.apiserver.store_loss import StoreLoss
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})
@@ -44,6 +45,7 @@ class RequestFilters:
         self._flows = flows
         self.pace = RequestPacer()
         self.sessions = LongRunningSessions()
+        self.store_loss = StoreLoss()
         self.audited = audit is not None
         """Whether a `AuditRecord` needs more than its attributes."""
 

@@ -7,14 +7,14 @@ caller sees of it:
     no connection (never sent)      next server             next server
     connection lost, no answer,     next server             UnavailableError: it may have happened
     503 (its store is away)
-    deadline passed                 UnavailableError        UnavailableError
+    silence for the whole timeout   UnavailableError        UnavailableError
     any other refusal               StatusError             StatusError
     a watch loses its server        UnavailableError        -
 
 So a write is sent to a second server only if the first one surely never got it. Between
 rounds over all servers there is a pause with jitter. HTTP/2 pings notice a dead host in
 four seconds (`grpc_channel`) while a call is under way (a watch always is); a closed port is
-noticed at once.
+noticed at once. A call's timeout counts from the last bytes that moved on its connection.
 
 Certificates may be renewed at any time: connections are then made anew (`grpc_channel`). Calls
 under way come to their end, watches end as when their server drains. A server that answers 401
@@ -35,7 +35,7 @@ from wherry.api.errors import (
     UnauthorizedError,
     UnavailableError,
 )
-from wherry.api.kinds import Kind
+from wherry.api.kinds import LEASE, Kind
 from wherry.client import warnings
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
@@ -43,9 +43,13 @@ from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
 from wherry.client.grpc_channel import PING_S, Files, Link, Server
 from wherry.client.grpc_failure import LARGE_ERRORS, LostError, translate, was_too_slow
 from wherry.client.servers import Servers
+from wherry.system.silence_timeout import SilenceTimeout
 from wherry.wire.v1 import cluster_pb2 as pb
 
 _PAGE_BYTES = 4 << 20
+_MIN_PAGE_BYTES = 64 << 10
+_MAX_TIMEOUTS = 12
+"""An attempt ends after so many timeouts although bytes move: they may be those of other calls."""
 _Metadata = tuple[tuple[str, str], ...]
 _EVENT_TYPES = {
     pb.Event.ADDED: EventType.ADDED,
@@ -70,7 +74,7 @@ class GrpcApi:
         token: A bearer token. It is enough on the HTTPS port. Port 6444 needs a certificate too,
             and the token then names the user.
         rng: For the first endpoint and jitter.
-        timeout_s: How long a call may take, with all its attempts.
+        timeout_s: How long a call may take with all its attempts, unless data is still moving.
         batch_writes: Whether concurrent writes may share a call (`grpc_batching`).
         ping_s: How often a quiet connection is checked, to notice a lost server.
     """
@@ -94,6 +98,7 @@ class GrpcApi:
         listed = [endpoints] if isinstance(endpoints, str) else endpoints
         self._servers = Servers(listed, self._make_server, self._rng)
         self._timeout_s = timeout_s
+        self._page_bytes = _PAGE_BYTES
         self._metadata: _Metadata = (LARGE_ERRORS,)
         if token:
             self._metadata += (("authorization", f"Bearer {token}"),)
@@ -159,16 +164,18 @@ class GrpcApi:
             limit=limit,
             continue_token=continue_token,
             cached=cached,
-            max_bytes=_PAGE_BYTES,
         )
         whole = limit <= 0 or (cached and not continue_token)  # as resourceVersion=0 has no limit
         items: list[bytes] = []
         while True:
-            reply: pb.ListReply = await self._read("List", request)
+            reply = await self._read_page(request)
             items += reply.items
-            if not (whole and reply.continue_token):
+            # A reduced page must not make the caller's shorter.
+            is_short = request.max_bytes < _PAGE_BYTES and len(items) < limit
+            if not ((whole or is_short) and reply.continue_token):
                 return ObjectList(items, reply.revision, reply.continue_token)
-            request.limit, request.continue_token = 0, reply.continue_token
+            request.limit = 0 if whole else limit - len(items)
+            request.continue_token = reply.continue_token
 
     async def watch(
         self,
@@ -325,6 +332,17 @@ class GrpcApi:
     async def _read(self, method: str, request: Any) -> Any:
         return await self._call(method, request, again=True)
 
+    async def _read_page(self, request: pb.ListRequest) -> pb.ListReply:
+        """Read one page; after a failure the next ones are smaller, so that less is lost."""
+        request.max_bytes = self._page_bytes
+        try:
+            reply: pb.ListReply = await self._read("List", request)
+        except UnavailableError:
+            self._page_bytes = max(_MIN_PAGE_BYTES, request.max_bytes // 4)
+            raise
+        self._page_bytes = min(_PAGE_BYTES, request.max_bytes * 2)
+        return reply
+
     async def _write(self, method: str, request: Any) -> bytes:
         batches = None if warnings.are_collected() else self._batches  # a batch drops them
         if batches and (written := await batches.write(method, request)) is not None:
@@ -346,18 +364,17 @@ class GrpcApi:
         A request that may have reached a server is sent again only if `again` is True.
         """
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._timeout_s
+        deadline = loop.time() + self._timeout_s + self._servers.current.quality.travel_s
         backoff = Backoff(self._rng, first_s=0.05, most_s=1.0)
         tried = 0
         while True:
             server = self._servers.current
             left_s = deadline - loop.time()
             if again and len(self._servers) > 1:  # leave time for another when the first one hangs
-                left_s = min(left_s, max(self._timeout_s / 2, 1.0))
-            link = await server.acquire()
+                left_s = min(left_s, max(self._timeout_s / 2, 1.0) + server.quality.travel_s)
+            link = await server.acquire(urgent=_is_about_lease(method, request))
             try:
-                call = getattr(link.stub, method)
-                return await call(request, timeout=left_s, metadata=self._metadata)
+                return await self._attempt(link, method, request, left_s)
             except grpc.aio.AioRpcError as failure:
                 error = translate(failure, server.address)
                 if isinstance(error, UnauthorizedError) and await _is_link_retired(server, link):
@@ -380,6 +397,16 @@ class GrpcApi:
             finally:
                 await link.release()
 
+    async def _attempt(self, link: Link, method: str, request: Any, timeout_s: float) -> Any:
+        try:
+            async with _silence_timeout(link, timeout_s):
+                return await getattr(link.stub, method)(request, metadata=self._metadata)
+        except TimeoutError:
+            nothing = grpc.aio.Metadata()
+            raise grpc.aio.AioRpcError(
+                grpc.StatusCode.DEADLINE_EXCEEDED, nothing, nothing, "Deadline Exceeded", None
+            ) from None
+
     async def _open_watch(
         self, request: pb.WatchRequest
     ) -> tuple[Server, Link, "grpc.aio.UnaryStreamCall[pb.WatchRequest, pb.WatchBatch]"]:
@@ -394,7 +421,7 @@ class GrpcApi:
             call = link.stub.Watch(request, metadata=self._metadata)
             opened = False
             try:
-                async with asyncio.timeout(self._timeout_s):
+                async with _silence_timeout(link, self._timeout_s + server.quality.travel_s):
                     await call.initial_metadata()  # sent at once by a server that is there
                 if call.done():
                     await call.wait_for_connection()
@@ -421,6 +448,14 @@ class GrpcApi:
                     await link.release()
             if opened:
                 return server, link, call
+
+
+def _silence_timeout(link: Link, seconds: float) -> SilenceTimeout:
+    return SilenceTimeout(seconds, link.moved_bytes, _MAX_TIMEOUTS * seconds)
+
+
+def _is_about_lease(method: str, request: Any) -> bool:
+    return method in ("Get", "Update", "Patch") and request.resource.plural == LEASE.plural
 
 
 async def _is_link_retired(server: Server, link: Link) -> bool:

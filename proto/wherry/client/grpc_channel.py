@@ -19,9 +19,12 @@ import grpc
 import grpc.aio
 
 from wherry.api.errors import ConfigError
+from wherry.client._grpc_socket import SocketMonitor
+from wherry.client._link_quality import LinkQuality
 from wherry.client.grpc_failure import NO_RETRIES
 from wherry.client.grpc_renewals import Renewals
 from wherry.pki.tls import TlsFiles, client_context, modification_times
+from wherry.system import tcp_info
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
 if TYPE_CHECKING:
@@ -37,9 +40,8 @@ RARE_PING_S: Final = 10.0
 several times, which is most of an idle client's CPU time."""
 PONG_S: Final = 2.0
 SLOW_PONG_S: Final = 20.0
-_PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
-"""gRPC's options for how long a ping's answer may take; the second is the one that counts, and
-is 60 s by default."""
+_GRPC_PONG_S: Final = 120.0 if tcp_info.IS_AVAILABLE else SLOW_PONG_S
+"""grpcio's own limit for a ping's answer, which may wait behind data. `SocketMonitor` needs Linux."""
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
 MAX_CONNECT_S: Final = 16.0
@@ -132,7 +134,14 @@ class Link:
     Each call lasts from `Server.acquire` to `release`.
     """
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
+    def __init__(
+        self,
+        channel: grpc.aio.Channel,
+        monitor: SocketMonitor | None = None,
+        connect_s: float = CONNECT_S,
+    ) -> None:
+        self._monitor = monitor
+        self.connect_s = connect_s
         self._channel = channel
         self._calls = 0
         self._watches: set[grpc.aio.Call] = set()
@@ -151,13 +160,26 @@ class Link:
     def calls(self) -> int:
         return self._calls
 
+    @property
+    def carries_bulk(self) -> bool:
+        """Tell whether a small call may have to wait behind much data."""
+        return self._monitor is not None and self._monitor.carries_bulk
+
+    def moved_bytes(self) -> int:
+        """Return the bytes that the connection has carried so far; 0 if that is not known."""
+        return self._monitor.moved_bytes() if self._monitor else 0
+
     def enter(self) -> None:
         """Count one more call as running on this channel, until `release`."""
         self._calls += 1
+        if self._monitor is not None:
+            self._monitor.start()
 
     async def release(self, watch: grpc.aio.Call | None = None) -> None:
         """Count a call as finished; close the channel if it is retired and no call is left."""
         self._calls -= 1
+        if self._monitor is not None:
+            self._monitor.is_busy = self.busy
         if watch is not None:
             self._watches.discard(watch)
         if self.given_up and not self.busy:
@@ -179,6 +201,8 @@ class Link:
 
     async def close(self) -> None:
         """Close the channel; calls under way are cancelled."""
+        if self._monitor is not None:
+            self._monitor.close()
         if self not in _INHERITED_LINKS:
             _OPEN_LINKS.discard(self)
             await self._channel.close(None)
@@ -206,11 +230,17 @@ class Server:
         self._links: list[Link] = []
         self._given_up: list[Link] = []
         self._looked_s = 0.0
-        self._connect_s = CONNECT_S
+        self._timed_out_at = float("-inf")
         self._pong_s = PONG_S
+        self.quality = LinkQuality()
+        """`Servers` gives all servers of a client the same one."""
+        self.was_silent = False
+        """Whether the last connection was ended because nothing arrived on it."""
 
-    async def acquire(self) -> Link:
+    async def acquire(self, *, urgent: bool = False) -> Link:
         """Return this server's channel for one call, opening it if needed; `release` it after.
+
+        An `urgent` call gets a second channel while the first one carries much data.
 
         Raises:
             ConfigError: a file cannot be read, or this process is a fork in which gRPC cannot work.
@@ -218,26 +248,47 @@ class Server:
         await self.look()
         if self._links and self._links[0].loop is not asyncio.get_running_loop():
             await self.close()  # those of an earlier `asyncio.run`
-        link = next((each for each in self._links if each.calls != self._max_calls), None)
+        skipped = 1 if urgent and self._links and self._links[0].carries_bulk else 0
+        link = next((each for each in self._links[skipped:] if each.calls != self._max_calls), None)
         if link is None and self._links and await self.renew():  # `credentials` would hide that
             return await self.acquire()
         if link is None:
-            if _INHERITED_LINKS:
-                raise ConfigError(_FORKED)
-            credentials = self._files.credentials()
-            connect = ("grpc.min_reconnect_backoff_ms", int(self._connect_s * 1000))
-            ping = ("grpc.keepalive_time_ms", int(self._ping_s * 1000))
-            options = (
-                *_OPTIONS,
-                connect,
-                ping,
-                *self._name_options,
-                *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS),
-            )
-            link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))
+            link = self._open_link()
             self._links.append(link)
         link.enter()
         return link
+
+    def _open_link(self) -> Link:
+        if _INHERITED_LINKS:
+            raise ConfigError(_FORKED)
+        credentials = self._files.credentials()
+        monitor = SocketMonitor(self._ping_s, self._pong_limit_s, self._on_alive, self._on_silent)
+        connect_s = self._connect_limit_s()
+        options = (
+            *_OPTIONS,
+            *self._name_options,
+            ("grpc.min_reconnect_backoff_ms", int(connect_s * 1000)),
+            ("grpc.keepalive_time_ms", int(self._ping_s * 1000)),
+            ("grpc.keepalive_timeout_ms", monitor.user_timeout_ms),
+            ("grpc.http2.ping_timeout_ms", int(_GRPC_PONG_S * 1000)),
+        )
+        channel = grpc.aio.secure_channel(self.address, credentials, options=options)
+        return Link(channel, monitor, connect_s)
+
+    def _connect_limit_s(self) -> float:
+        return min(MAX_CONNECT_S, CONNECT_S * self.quality.factor + self.quality.travel_s)
+
+    def _pong_limit_s(self) -> float:
+        return max(self._pong_s, min(SLOW_PONG_S, self._pong_s * self.quality.factor))
+
+    def _on_alive(self, round_trip_s: float) -> None:
+        self.was_silent = False
+        self.quality.record_alive(round_trip_s, asyncio.get_running_loop().time())
+
+    def _on_silent(self) -> None:
+        log.info("API server %s does not answer pings: closing the connection", self.address)
+        self.was_silent = True
+        self.quality.record_timeout()
 
     async def look(self) -> None:
         """Retire the channel if the certificate files were renewed; check at most once a second."""
@@ -255,20 +306,23 @@ class Server:
         return True
 
     async def allow_more_time(self, link: Link) -> None:
-        """Double the connect timeout, and retire `link`, after a TLS handshake timed out.
+        """Note that connecting has timed out, and retire `link` if a new one gets more time.
 
         When many clients connect at once, a slow server is busy with all their handshakes. If each
         client began again after two seconds, none might ever come to its end.
         """
-        if link in self._links and self._connect_s < MAX_CONNECT_S:
-            self._connect_s *= 2
+        if link not in self._links:
+            return
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._timed_out_at >= link.connect_s:  # all calls get one attempt's error
+            self._timed_out_at = now_s
+            self.quality.record_timeout()
+        if self._connect_limit_s() > link.connect_s + 1:
             await self.give_up()
 
     async def wait_for_pongs(self, seconds: float) -> None:
-        """Set the HTTP/2 ping timeout to `seconds`, replacing the channel if that is a change."""
-        if seconds != self._pong_s:
-            self._pong_s = seconds
-            await self.give_up()
+        """Set the HTTP/2 ping timeout to `seconds`; a slow link adds to it."""
+        self._pong_s = seconds
 
     async def give_up(self) -> None:
         """Retire the current channel: running calls finish, and new calls get a new channel."""

@@ -1,5 +1,6 @@
 """Maps gRPC errors to API errors, distinguishing a refusal from an unreachable API server."""
 
+import re
 from typing import Any, Final
 
 import grpc
@@ -24,8 +25,8 @@ NO_RETRIES: Final = ("grpc.enable_retries", 0)
 stops can spin inside grpcio (seen in 1.85), and take 200 MB a second until the process is killed."""
 _NEVER_SENT = "failed to connect to all addresses"
 """How gRPC begins the details of an UNAVAILABLE that never left this process."""
-_UNFINISHED = "Handshake read failed"
-"""gRPC's message for a server that accepted the connection, and did not finish TLS in time."""
+_TOO_SLOW = re.compile("Handshake read failed|timed out|timeout", re.IGNORECASE)
+"""gRPC's messages for a server that did not finish TLS, TCP or HTTP/2's settings in time."""
 _REQUEST_TOO_LARGE = "SERVER: Received message larger than max"
 """grpcio refuses such a request itself, so the answer has no Status."""
 _LOST = (
@@ -73,5 +74,5 @@ def was_never_sent(failure: grpc.aio.AioRpcError) -> bool:
 
 
 def was_too_slow(failure: grpc.aio.AioRpcError) -> bool:
-    """Tell whether the server accepted the TCP connection but the TLS handshake timed out."""
-    return was_never_sent(failure) and _UNFINISHED in (failure.details() or "")
+    """Tell whether connecting to the server has timed out."""
+    return was_never_sent(failure) and bool(_TOO_SLOW.search(failure.details() or ""))

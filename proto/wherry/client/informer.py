@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 _OBJECTS_PER_TURN = 500
 """How many listed objects are handled before yielding: listeners of a large kind take seconds,
 and a leader must renew its Lease."""
+_RETRY_CYCLE_S = 20.0  # the longest back-off, and a call's timeout
 
 
 class HasMetadata(Protocol):
@@ -95,9 +96,17 @@ class Informer(Generic[T]):
         self._relist_listeners: list[Callable[[T], None]] = []
         self._indices: dict[str, tuple[Callable[[T], Iterable[str]], dict[str, dict[str, T]]]] = {}
         self._failing = False
+        self._failed_at = 0.0
         self.items: dict[str, T] = {}
         self.revision = 0
         self.synced = asyncio.Event()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the list has arrived and the watch works; a quiet one shows that by lasting."""
+        if self._failing and asyncio.get_running_loop().time() - self._failed_at < _RETRY_CYCLE_S:
+            return False
+        return bool(self.revision)
 
     def get(self, key: str) -> T | None:
         """Return the cached object with `key` (`namespace/name` or name), or None."""
@@ -144,7 +153,7 @@ class Informer(Generic[T]):
             except (UnavailableError, StatusError) as error:
                 # Logged once, not at each retry.
                 level = logging.DEBUG if self._failing else logging.WARNING
-                self._failing = True
+                self._failing, self._failed_at = True, asyncio.get_running_loop().time()
                 log.log(level, "%s: %s", self.kind.qualified, error)
                 await asyncio.sleep(self._backoff.next_s())
 

@@ -137,7 +137,7 @@ class RestApi:
             UnavailableError: no whole response, or one of more than `most_bytes`.
         """
         responding = self.stream(method, path, body, headers=headers)
-        async with responding as response, self._transport.deadline():
+        async with responding as response, self._transport.deadline(response.connection):
             return b"" if method == "HEAD" else await response.read(most_bytes)
 
     @asynccontextmanager

@@ -21,6 +21,7 @@ from wherry.client.kubeconfig import ClientConfig
 from wherry.http.client import ClientConnection, ClientResponse, connect, send_request
 from wherry.http.forward_proxy import open_tunnel, parse_proxy
 from wherry.pki.server_trust import LegacyCaller, insecure_context, load_key_pair, verifying_context
+from wherry.system.silence_timeout import SilenceTimeout
 
 Headers = Sequence[tuple[str, str]]
 _MAX_IDLE: Final = 25
@@ -120,10 +121,11 @@ class Transport:
             _abort_connection(connection)
 
     @asynccontextmanager
-    async def deadline(self) -> AsyncIterator[None]:
-        """Raise `NoAnswerError` if the block takes longer than a request may."""
+    async def deadline(self, connection: ClientConnection | None = None) -> AsyncIterator[None]:
+        """Raise `NoAnswerError` once no data has moved on `connection` for a request's timeout."""
+        moved_bytes = connection.moved_bytes if connection else lambda: 0
         try:
-            async with asyncio.timeout(self._timeout_s):
+            async with SilenceTimeout(self._timeout_s, moved_bytes):
                 yield
         except TimeoutError as error:
             raise NoAnswerError(
@@ -189,7 +191,7 @@ class Transport:
         while True:
             tls, idle = self._tls, self._take_idle()
             connection = idle or await self._connect(tls)
-            async with self.deadline():
+            async with self.deadline(connection):
                 try:
                     return await send_request(connection, method, target, sent, body), tls
                 except UnavailableError as error:

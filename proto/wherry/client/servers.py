@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from wherry.api.errors import ConfigError
+from wherry.client._link_quality import LinkQuality
 from wherry.client.endpoints import expand
 from wherry.client.grpc_channel import PONG_S, SLOW_PONG_S, Server
 
@@ -25,8 +26,14 @@ class Servers:
             raise ConfigError("no API server is given: use --apiserver HOST:PORT")
         self._endpoints = tuple(endpoints)
         self._make = make
-        self._servers = [make(address) for address in addresses]
+        self._quality = LinkQuality()
+        self._servers = [self._add(address) for address in addresses]
         self._at = rng.randrange(len(addresses))
+
+    def _add(self, address: str) -> Server:
+        server = self._make(address)
+        server.quality = self._quality
+        return server
 
     def __len__(self) -> int:
         return len(self._servers)
@@ -60,7 +67,7 @@ class Servers:
         if len(self._servers) > 1:
             log.debug("switching from API server %s to %s", server.address, self.current.address)
             await server.wait_for_pongs(PONG_S)
-        elif silent:
+        elif silent or server.was_silent:
             await server.wait_for_pongs(SLOW_PONG_S)
         await server.renew()
         for one in gone:
@@ -76,7 +83,7 @@ class Servers:
         if not addresses or addresses == list(known):
             return []
         left = known[self.current.address]
-        self._servers = [known.get(a) or self._make(a) for a in addresses]
+        self._servers = [known.get(a) or self._add(a) for a in addresses]
         here = left in self._servers
         self._at = self._servers.index(left) if here else len(self._servers) - 1
         log.info("API servers are now %s", ", ".join(addresses))

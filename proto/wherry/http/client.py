@@ -21,6 +21,7 @@ import httptools
 
 from wherry.api.errors import BadGatewayError, UnavailableError
 from wherry.http import dial
+from wherry.system.tcp_info import moved_bytes
 
 HEAD_BYTES = 64 * 1024
 """The longest head of an answer, which is also the limit of a connection's reader."""
@@ -53,6 +54,10 @@ class ClientConnection:
         """Raise `UnsolicitedBytesError` if bytes wait to be read."""
         if self._has_unread_bytes():
             raise UnsolicitedBytesError(message)
+
+    def moved_bytes(self) -> int:
+        """Return the bytes that have passed in both directions; 0 where the system does not tell."""
+        return moved_bytes(self.writer)
 
     def is_reusable(self) -> bool:
         """Tell whether an idle connection is open, and has been silent since its last answer."""

@@ -10,7 +10,7 @@ import logging
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 
 from wherry.api import mesh
 from wherry.api.errors import ConfigError
+from wherry.client._grpc_socket import SocketMonitor
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_failure import NO_RETRIES
 from wherry.process.files import atomic_write
@@ -38,7 +39,7 @@ _CHANNEL: Final = (
     *stream.KEEPALIVE,
     NO_RETRIES,
     ("grpc.max_receive_message_length", -1),
-    ("grpc.min_reconnect_backoff_ms", 5000),  # the time for connecting
+    ("grpc.min_reconnect_backoff_ms", 10_000),  # for connecting: three round trips
     ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1),
 )
@@ -207,14 +208,18 @@ class Relay:
     async def _subscribe(self, host: str) -> AsyncIterator[DeltaDiscoveryResponse]:
         target = f"[{host.strip('[]')}]" if ":" in host else host
         versions = {str(key): each.version for key, each in self._store.items()}
+        monitor = SocketMonitor(stream.PING_S, lambda: stream.PONG_S)
+        options = dict(_CHANNEL) | {"grpc.keepalive_timeout_ms": monitor.user_timeout_ms}
         async with grpc.aio.secure_channel(
-            f"{target}:{self._pilots.port}", self._pilots.credentials(), _CHANNEL
+            f"{target}:{self._pilots.port}", self._pilots.credentials(), [*options.items()]
         ) as channel:
-            call = stream.open_xds_stream(channel)
-            with suppress(asyncio.InvalidStateError):  # the call has failed, and reading says why
-                await call.write(DeltaDiscoveryRequest(initial_resource_versions=versions))
-            async for response in call:
-                yield response
+            with closing(monitor):
+                monitor.start()
+                call = stream.open_xds_stream(channel)
+                with suppress(asyncio.InvalidStateError):  # the call has failed; reading says why
+                    await call.write(DeltaDiscoveryRequest(initial_resource_versions=versions))
+                async for response in call:
+                    yield response
 
     async def _apply(self, response: DeltaDiscoveryResponse) -> None:
         """Checkpoint an xDS update from Pilot, and then pass it to the sidecars.

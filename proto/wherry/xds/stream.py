@@ -13,15 +13,18 @@ Context = Any
 Handler = Callable[[AsyncIterator[DeltaDiscoveryRequest], Context], Awaitable[None]]
 _SERVICE: Final = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 _METHOD: Final = "DeltaAggregatedResources"
+PING_S: Final = 3
+PONG_S: Final = 10
 KEEPALIVE: Final = (
-    ("grpc.keepalive_time_ms", 3000),
-    ("grpc.keepalive_timeout_ms", 10_000),
-    ("grpc.http2.ping_timeout_ms", 10_000),
+    ("grpc.keepalive_time_ms", PING_S * 1000),
+    ("grpc.keepalive_timeout_ms", PONG_S * 1000),
+    ("grpc.http2.ping_timeout_ms", 120_000),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", 1000),
 )
 """gRPC's keep-alive options: a stream is silent while nothing changes, so only pings show that a
-machine has lost power."""
+machine has lost power. The keepalive timeout is the kernel's, and measures silence; a ping's answer
+may wait behind a large configuration."""
 
 
 def create_xds_server(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
+from contextlib import aclosing, nullcontext, suppress
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -17,7 +17,7 @@ from wherry.apiserver.aggregation.grpc_forwarder import Forwarder
 from wherry.apiserver.aggregation.metrics_adapters import ADAPTER, list_metric
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.filters import RequestFilters
-from wherry.apiserver.grpc import json_struct_conversion
+from wherry.apiserver.grpc import compression, json_struct_conversion
 from wherry.apiserver.grpc.batching import GATHER_S, WatchBatchPolicy
 from wherry.apiserver.grpc.call_handler import Call, CallCredentials, CallHandler, call_credentials
 from wherry.apiserver.grpc.conversion import (
@@ -61,7 +61,6 @@ _STREAM_BYTES = 4 * BATCH_BYTES
 """The estimated memory of a watch whose client does not read: one batch as objects, bytes and
 frames."""
 _WATCH_ENDED = "the watch has ended: watch again from the last revision"
-_STORE_LOST = "the watch has ended: this API server reaches no store with a quorum"
 T = TypeVar("T")
 
 
@@ -89,9 +88,11 @@ class ClusterService(ClusterServicer):
         self._aggregator = aggregator
         self._reviews = ReviewHandler(gate, clock)
         self._metrics = metrics
+        filters = filters or RequestFilters(gate)
+        self._store_loss = filters.store_loss
         self.calls = CallHandler(
             gate,
-            filters or RequestFilters(gate),
+            filters,
             catalogue,
             clock=clock,
             metrics=metrics,
@@ -99,7 +100,6 @@ class ClusterService(ClusterServicer):
             aggregator=aggregator,
         )
         self._streams: set[asyncio.Task[Any]] = set()
-        self._component_watches: set[asyncio.Timeout] = set()
         self._draining = False
         self.turnover = HeapTrimmer()
 
@@ -108,14 +108,6 @@ class ClusterService(ClusterServicer):
         self._draining = True
         for task in self._streams:
             task.cancel()
-
-    def end_component_watches(self) -> None:
-        """End the watches of Wherry's own processes with 503, so that they try another server.
-
-        Unlike those on the public port, these watches have no time limit.
-        """
-        while self._component_watches:
-            self._component_watches.pop().reschedule(0)
 
     async def Discover(self, message: pb.DiscoverRequest, context: Call) -> pb.DiscoverReply:
         """Return the masters' addresses and the served resources."""
@@ -136,6 +128,7 @@ class ClusterService(ClusterServicer):
 
         async def perform(request: ApiRequest) -> pb.ObjectReply:
             raw = await self._read_backend(request).get(request)
+            await compression.compress_reply_if_large(context, len(raw))
             return pb.ObjectReply(object=raw, warnings=request.warnings)
 
         return await self._handle_call(context, "get", message, perform)
@@ -158,6 +151,7 @@ class ClusterService(ClusterServicer):
                 page = await list_metric(self._aggregator, request, options)
             else:
                 page = await self._read_backend(request).list(request, options)
+            await compression.compress_reply_if_large(context, sum(map(len, page.items)))
             return pb.ListReply(
                 items=page.items, revision=page.revision, continue_token=page.continue_token
             )
@@ -212,9 +206,11 @@ class ClusterService(ClusterServicer):
             )
             events = self._verbs.watch(request, options)
             with suppress(grpc.aio.InternalError):  # the client went away during a write
-                await context.send_initial_metadata(())
-                async with self._until_store_is_lost() if bounds is None else nullcontext():
-                    await self._stream_replies(context, self._watch_batches(events, message))
+                async with self._store_loss.until_lost():
+                    compresses = compression.compress_if_remote(context)
+                    await context.send_initial_metadata(())
+                    batches = self._watch_batches(events, message)
+                    await self._stream_replies(context, batches, compresses=compresses)
 
         await self._handle_call(context, "watch", message, perform, streams=True)
         if bounds is not None:  # a loop that simply ends looks like success
@@ -310,19 +306,6 @@ class ClusterService(ClusterServicer):
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
 
-    @asynccontextmanager
-    async def _until_store_is_lost(self) -> AsyncIterator[None]:
-        """Let `end_component_watches` interrupt the block with `ServiceUnavailableError`."""
-        limit = asyncio.timeout(None)
-        try:
-            async with limit:
-                self._component_watches.add(limit)
-                yield
-        except TimeoutError as error:
-            raise ServiceUnavailableError(_STORE_LOST) from error
-        finally:
-            self._component_watches.discard(limit)
-
     async def _watch_batches(
         self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest
     ) -> AsyncGenerator[pb.WatchBatch, None]:
@@ -341,7 +324,9 @@ class ClusterService(ClusterServicer):
         finally:
             self._metrics.long_running_ended("grpc")
 
-    async def _stream_replies(self, context: Call, replies: AsyncGenerator[Any, None]) -> None:
+    async def _stream_replies(
+        self, context: Call, replies: AsyncGenerator[Any, None], *, compresses: bool = False
+    ) -> None:
         """Send replies until they end, or this server drains."""
         task = asyncio.current_task()
         if task is None or self._is_draining():
@@ -350,6 +335,8 @@ class ClusterService(ClusterServicer):
         try:
             async with aclosing(replies):
                 async for reply in replies:
+                    if compresses and reply.ByteSize() < compression.MIN_BYTES:
+                        context.disable_next_message_compression()
                     await context.write(reply)
         except asyncio.CancelledError:
             if not self._is_draining():

@@ -146,7 +146,7 @@ class RestHandler:
         self._aggregator = aggregator
         self._own = own or HistoryAndRaftHandler(gate, metrics)
         self._documents = documents
-        self._objects = ResourceHandler(verbs, clock, metrics, watch_s)
+        self._objects = ResourceHandler(verbs, clock, metrics, watch_s, self._filters.store_loss)
         self._streams = PodStreams(verbs, dialer, metrics, gate)
         self._proxies = ProxyHandler(verbs, dialer, direct or TcpDialer(), metrics, rng)
         self._reviews = ReviewHandler(gate, clock)

@@ -48,6 +48,7 @@ from wherry.apiserver.rest.render import (
     split_event_batch,
     to_yaml_async,
 )
+from wherry.apiserver.store_loss import StoreLoss, StoreLostError
 from wherry.apiserver.verbs import ApiRequest, Verbs, WriteResult
 from wherry.client.api import PatchType, WatchEvent
 from wherry.http.message import (
@@ -76,8 +77,10 @@ class ResourceHandler:
         clock: Clock,
         metrics: RequestMetrics,
         watch_s: Callable[[], float | None],
+        store_loss: StoreLoss,
     ) -> None:
         self._watch_s = watch_s
+        self._store_loss = store_loss
         self._verbs = verbs
         self._clock = clock
         self._metrics = metrics
@@ -144,6 +147,7 @@ class ResourceHandler:
             name = re.sub(r"[\\,=]", r"\\\g<0>", request.name)
             options = replace(options, fields=f"metadata.name={name}")
         check_selectors(resource, options.labels, options.fields)
+        self._store_loss.raise_if_lost()
         renderer = WatchRenderer(resource, form, include=parse_include_object(query, form))
 
         def push_batch(batch: Sequence[WatchEvent]) -> bool:
@@ -164,11 +168,15 @@ class ResourceHandler:
     ) -> AsyncGenerator[bytes, None]:
         self._metrics.long_running_started("rest", request.attributes)
         try:
-            async for batch in events:
+            while True:
+                async with self._store_loss.until_lost():
+                    batch = await anext(events)
                 for index, piece in enumerate(split_event_batch(batch)):
                     if index:
                         await asyncio.sleep(0)  # the first batch is a whole list
                     yield renderer.render_lines(piece, now=self._clock.now())
+        except (StopAsyncIteration, StoreLostError):
+            pass  # after an ERROR event, client-go would list everything again
         except StatusError as error:
             yield error_line(error.to_status())
         finally:

@@ -57,7 +57,7 @@ _PROBE_S: Final = 2.0
 _FORGET_S: Final = 2.0
 _PROBE_TIMEOUT_S: Final = 3.0
 _STALE_WATCH_S: Final = 10.0
-"""How long the store may fail before the watches of components end; far longer than an election."""
+"""How long the store may fail before watches end: with the probe's own delay, about 15 s."""
 _MEASURED_S: Final = 4.0
 """How long a node may take to tell its usage: `GrpcApi` waits 5 s for an answer."""
 _KEPT_S: Final = 5.0
@@ -352,11 +352,7 @@ class ApiServer:
             )
 
     async def _probe_store(self, rpc: "GrpcServer | None") -> None:
-        """Probe the store regularly, and report readiness through gRPC health.
-
-        While the store fails, the watches of components are ended from time to time. They would
-        look quiet for ever, although the other masters may have a quorum.
-        """
+        """Probe the store regularly; report readiness through gRPC health, and a lost store."""
         serving: bool | None = None
         loop = asyncio.get_running_loop()
         end_watches_at: float | None = None
@@ -373,9 +369,8 @@ class ApiServer:
                 end_watches_at = None
             elif end_watches_at is None:
                 end_watches_at = loop.time() + _STALE_WATCH_S
-            elif rpc is not None and loop.time() >= end_watches_at:
-                rpc.service.end_component_watches()
-                end_watches_at = None
+            lost = end_watches_at is not None and loop.time() >= end_watches_at
+            self._filters.store_loss.set_lost(lost=lost)
             ready = self.is_ready
             if ready:
                 self._was_ready.set()

@@ -16,6 +16,8 @@ from wherry.proxy.policy.views import NetworkPolicy, Pod, PolicySnapshot
 
 LIST_S: Final = 3.0
 """After this time the masters count as dead, and the last known policies as current."""
+_SLOW_LIST_S: Final = 30.0
+"""The same while the watch works: then the masters live, and the link is slow."""
 CATCH_UP_S: Final = 10.0
 _POLL_S: Final = 0.02
 _decode: Final = Decoder(Meta)
@@ -54,7 +56,7 @@ class PolicySource:
         be faster than this one. While no master answers, `remembered` policies are enough.
         """
         try:
-            async with asyncio.timeout(LIST_S):
+            async with asyncio.timeout(_SLOW_LIST_S if self._policies.is_current else LIST_S):
                 page = await self._api.list(kinds.NETWORK_POLICY, namespace)
             listed = [_decode(raw).metadata for raw in page.items]
         except (TimeoutError, UnavailableError, StatusError) as error:

@@ -101,15 +101,19 @@ class ResumingWatch:
         Without a revision to resume from, return the changes that the whole list shows.
         """
         backoff, why = Backoff(None, first_s=_PAUSE_S, most_s=1.0), ""
+        deadline = asyncio.get_running_loop().time() + patience_s
         with suppress(TimeoutError):
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout_at(deadline) as patience:
                 while True:
                     try:
                         async with self._slots:
-                            if self._revision is None:
-                                return await self._relist()
-                            return await self._probe_server()
+                            if self._revision is not None:
+                                return await self._probe_server()
+                            if not why:  # a list may be large, and times out on silence by itself
+                                patience.reschedule(None)
+                            return await self._relist()
                     except (*TRANSIENT, ExpiredError) as error:
+                        patience.reschedule(deadline)
                         why = f": {error}"
                     await asyncio.sleep(backoff.next_s())
         raise UnavailableError(f"no API server has answered for {patience_s:g} s{why}")
