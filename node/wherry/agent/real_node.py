@@ -17,6 +17,7 @@ from wherry.agent.node.known_services import ServiceCache
 from wherry.agent.node.node_and_lease import NodeIdentity, pressure_problem
 from wherry.agent.node.orphans import OrphanCleaner
 from wherry.agent.node.resource_housekeeping import NodeResources, ResourceSettings
+from wherry.agent.node.service_sync import ServiceSyncMonitor
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.node.shutdown.logind import Logind
 from wherry.agent.node.static.mirror import MirrorPods, NonMirrorPodSource
@@ -229,6 +230,7 @@ class NodeAgent:
         self._registries = NodeRegistries(
             config.registries, config.root, api, runtime, clock, rng, self._warn
         )
+        self._service_sync = ServiceSyncMonitor(config.neighbours, lambda: self._pods.is_current)
         parts = AgentDependencies(
             runtime=runtime,
             host=host,
@@ -239,6 +241,7 @@ class NodeAgent:
             statuses=self._statuses,
             logins=self._registries.credentials_for,
             disk_problem=self._disks.problem,
+            services_problem=lambda: self._service_sync.problem,
             event=self._recorder.event,
         )
         agent_config = AgentConfig(identity, settings)
@@ -367,7 +370,14 @@ class NodeAgent:
                 self.agent,
             ):
                 tasks.create_task(component.run(), name=type(component).__name__)
-            parts = (self._registries, self._static, self._shutdown, self._orphans, self._dra)
+            parts = (
+                self._registries,
+                self._static,
+                self._shutdown,
+                self._orphans,
+                self._service_sync,
+                self._dra,
+            )
             for part in (*parts, self._sidecars, self._files):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
             tasks.create_task(self._release_freed_memory(), name="memory")

@@ -21,6 +21,7 @@ from wherry.process.api_client_flags import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
+from wherry.process.sync_report import report_sync
 
 log = logging.getLogger(__name__)
 
@@ -97,6 +98,7 @@ def command(process: ProcessOptions, flags: DnsFlags) -> None:
             clock=runtime.clock,
         )
         runtime.health.add_check("services", dns.not_ready_reason)
+        report_sync(runtime.health, dns.is_synced)
         runtime.health.add_check("listening", lambda: None if listener.serving else "not yet")
         try:
             await dns.run()

@@ -111,6 +111,10 @@ class DnsServer:
         self._services.add_listener(self._service_changed)
         self._slices.add_listener(self._slice_changed)
 
+    def is_synced(self) -> bool:
+        """Tell whether the answers follow the API, and are not only the last known ones."""
+        return self._services.is_current and self._slices.is_current
+
     def not_ready_reason(self) -> str | None:
         """Return why names of the cluster cannot be answered, None when they can."""
         return None if self.resolver.loaded else "no Services known yet"

@@ -21,6 +21,7 @@ from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag
 from wherry.process.health import Health
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
+from wherry.process.sync_report import report_sync
 from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
@@ -140,6 +141,7 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
             runtime.rng,
         )
         runtime.health.add_check("rules", proxy.not_ready_reason)
+        report_sync(runtime.health, lambda: proxy.services.is_current and proxy.slices.is_current)
         runtime.health.pages["/healthz"] = proxy.healthz
         runtime.health.pages["/proxyMode"] = lambda: (200, "text/plain", mode.encode())
         policy = PolicyConfig(config.node, config.cluster_dns, config.resync_s)

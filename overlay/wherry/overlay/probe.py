@@ -101,7 +101,8 @@ async def probe(path: ProbePath, packets: PacketSender) -> ProbeFinding | None:
             "PodNetworkMTU",
             f"packets to {path} are lost above {passes} bytes, but pods have an MTU of {path.mtu}: "
             f"set Backend.MTU to {passes + path.overhead} in NetworkConfig config, "
-            "then recreate the pods",
+            "then recreate the pods; for the nodes' own connections, give their interfaces that "
+            "MTU too, or set net.ipv4.tcp_mtu_probing=1 on all machines",
         )
     if path.device and await _repair_offload(gateway, path.device, packets):
         return ProbeFinding(

@@ -32,6 +32,7 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     else:
         answer = (
             _explain_pressure(node, reader)
+            or _explain_outdated_services(node)
             or _explain_cordon(node, reader)
             or _explain_ready_node(node, reader)
         )
@@ -72,6 +73,16 @@ def _explain_pressure(node: Node, reader: CachedReader) -> Answer | None:
         helps = f"check the CNI plugin's pod on {name}, and the cloud's routes"
     cause = f"is ready, but gets no new pods: {told}"
     return Answer(Ref.of(NODE, node.metadata), BROKEN, "NodePressure", cause, helps)
+
+
+def _explain_outdated_services(node: Node) -> Answer | None:
+    true = (c for c in node.status.conditions if c.status == "True")
+    if (found := next((c for c in true if c.type == "ServicesOutdated"), None)) is None:
+        return None
+    about = Ref.of(NODE, node.metadata)
+    cause = f"is ready, but its pods miss changes of Services: {found.message}"
+    helps = f"check 'wherry status', logs/proxy.log and logs/dns.log on {about.name}, and its link to the masters"
+    return Answer(about, BROKEN, "ConditionFailed", cause, helps)
 
 
 def _explain_cordon(node: Node, reader: CachedReader) -> Answer | None:

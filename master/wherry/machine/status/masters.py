@@ -11,6 +11,7 @@ from typing import Final
 
 from wherry.machine.remedy_messages import MachineService, RenewCredentials, StartedBy
 from wherry.machine.shared.compare import SettingDifference
+from wherry.machine.status.latency import StoreLatency
 from wherry.machine.status.rows import Severity, StatusRow
 
 _OTHER_CLUSTER: Final = "see 'wherry docs emergencies#a-master-runs-another-cluster'"
@@ -30,6 +31,7 @@ class MasterStatus:
         api_server: Why its API server is not ready, "" if it is; None if it was not asked.
         version: The Wherry version that its API server reports; "" for an older release.
         uses_etcd: Whether its API server serves from an etcd; None if that is not known.
+        latency: What its store has measured; None for an earlier release.
     """
 
     name: str
@@ -44,6 +46,7 @@ class MasterStatus:
     api_server: str | None = None
     version: str = ""
     uses_etcd: bool | None = None
+    latency: StoreLatency | None = None
 
     def is_foreign(self, cluster_id: str) -> bool:
         """Tell whether this master's store has another CA, or an id other than `cluster_id`."""

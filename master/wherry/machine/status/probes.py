@@ -31,6 +31,7 @@ from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import join_host_port
 from wherry.machine.shared import settings_config_map
 from wherry.machine.shared.compare import find_differences
+from wherry.machine.status.latency import StoreLatency
 from wherry.machine.status.masters import EndpointProbe, MasterStatus, SettingsComparison
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.health import failed_checks
@@ -140,6 +141,9 @@ class _MasterProber:
         if name not in self.stores:
             return replace(found, other_authority=name in self._other_authority)
         status = self.stores[name].status
+        if status.election_s:
+            latency = StoreLatency(status.fsync_s, status.round_trips_s, status.election_s)
+            found = replace(found, latency=latency)
         return replace(found, answers=True, cluster_id=status.cluster, leader=status.leader)
 
     async def probe_all(self, hosts: Sequence[ClusterHost]) -> None:

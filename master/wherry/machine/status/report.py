@@ -13,6 +13,7 @@ from wherry.api.quantity import format_size
 from wherry.api.times import format_time
 from wherry.machine.remedy_messages import MachineService, RestartMachine, StartedBy
 from wherry.machine.status.etcd import EtcdStatus, etcd_rows
+from wherry.machine.status.latency import latency_rows
 from wherry.machine.status.masters import (
     EndpointProbe,
     LocalMaster,
@@ -446,6 +447,7 @@ def _master_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     )
     yield from etcd_rows(facts.etcd)
     yield from master_rows(facts.masters, here)
+    yield from latency_rows({one.name: one.latency for one in facts.masters if one.latency})
     yield from api_address_rows(facts.api_address, facts.cluster_id)
     yield from settings_rows(facts.settings)
     yield from node_connectivity_rows(facts.api_servers)

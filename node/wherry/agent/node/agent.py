@@ -85,6 +85,7 @@ class AgentDependencies:
     statuses: StatusWriter
     event: Event
     logins: NodeLogins | None = None
+    services_problem: Callable[[], str] = lambda: ""
     disk_problem: Callable[[], str | None] = lambda: None
 
 
@@ -425,6 +426,7 @@ class Agent:
             shutting_down=self.shutting_down,
             disk_problem=self._parts.disk_problem() or "",
             overlayfs_problem=overlayfs_problem,
+            services_problem=self._parts.services_problem(),
         )
         self._node_state = state
         return state

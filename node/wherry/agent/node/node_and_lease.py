@@ -60,6 +60,7 @@ class NodeState:
     shutting_down: bool = False
     disk_problem: str = ""
     overlayfs_problem: str = ""
+    services_problem: str = ""
 
 
 def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
@@ -185,7 +186,8 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
     """Return the three pressure conditions, Ready, and the conditions of other components.
 
     A disk that cannot be written is DiskPressure, which keeps new pods away. With Ready=False the
-    pods that run would lose their Services.
+    pods that run would lose their Services. ServicesOutdated, which a kubelet lacks, appears when it
+    first holds.
     """
     under = {*state.offer.pressures, *(["DiskPressure"] if state.disk_problem else [])}
     pressures = (
@@ -217,6 +219,11 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
         if trouble
         else ("KubeletReady", "kubelet is posting ready status")
     )
+    if (stale := state.services_problem) or "ServicesOutdated" in known:
+        sync = ("NotSynced", stale) if stale else ("Synced", "proxy and dns follow the API")
+        conditions.append(
+            _build_condition("ServicesOutdated", bool(stale), *sync, known=known, now=now)
+        )
     conditions.append(_build_condition("Ready", not trouble, *words, known=known, now=now))
     ours = {c["type"] for c in conditions}
     return conditions + [_foreign_condition_json(c) for c in known.values() if c.type not in ours]
