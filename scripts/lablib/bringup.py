@@ -189,8 +189,9 @@ def launch(
     at: Sequence[Host],
     process: str,
     flags: Sequence[str] = (),
+    wrapper: Sequence[str] = (),
 ) -> None:
-    """Start one process on several hosts, with `flags` after its usual ones.
+    """Start one process on several hosts, with `wrapper` before its command and `flags` after it.
 
     Raises:
         LabError: it runs already, a port it needs is taken, or it ended at once.
@@ -202,7 +203,7 @@ def launch(
             write_address_files(machine)
         processes.check_dead(host, process)
         check_ports(layout, host, process)
-        command = [*components.command(layout, host, process), *flags]
+        command = [*wrapper, *components.command(layout, host, process), *flags]
         if process in ("containerd", "agent"):
             command = mounts.inside(layout, host, command)
         elif process in kubelet.PORTS:

@@ -1,6 +1,7 @@
 """The command line of scripts/lab."""
 
 import os
+import re
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -22,6 +23,7 @@ from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime, validate_lab
 from lablib.processes import Processes
 from lablib.shell import in_netns
+from lablib.slow.link import FULL_MTU, LinkShape
 from lablib.steps import Steps, consoles, explain
 from wherry.api.errors import ConfigError
 from wherry.machine.ranges import (
@@ -260,8 +262,40 @@ def cut(layout: Layout, host: str) -> None:
 @cli.command()
 @_layout
 @click.argument("host")
+@click.option("--rate", default="", metavar="RATE", help="Such as 500kbit or 10mbit.")
+@click.option(
+    "--queue",
+    type=click.IntRange(1, 60_000),
+    metavar="MS",
+    help="The longest wait for --rate; default: 100.",
+)
+@click.option("--delay", type=click.IntRange(0, 10_000), default=0, metavar="MS", help="Each way.")
+@click.option(
+    "--loss", type=click.FloatRange(0, 100), default=0, metavar="PERCENT", help="Each way."
+)
+@click.option(
+    "--mtu", type=click.IntRange(576, FULL_MTU), default=FULL_MTU, help="Larger packets vanish."
+)
+def slow(
+    layout: Layout, host: str, rate: str, queue: int | None, delay: int, loss: float, mtu: int
+) -> None:
+    """Make a host's link slow in both directions, until `heal`."""
+    if rate and not re.fullmatch(r"[1-9]\d*(\.\d+)?[kmg]bit", rate, re.IGNORECASE):
+        raise LabError(f"cannot read --rate {rate}", "write it like 500kbit or 10mbit")
+    if queue and not rate:
+        raise LabError("--queue has no effect without --rate")
+    shape = LinkShape(rate, delay, loss, queue or 100, mtu)
+    if shape == LinkShape():
+        raise LabError("nothing would be slow", "give --rate, --delay, --loss or --mtu")
+    network.bridge_port(layout, layout.host(host)).slow_down(shape)
+    click.echo(f"slowed {host}: {shape}")
+
+
+@cli.command()
+@_layout
+@click.argument("host")
 def heal(layout: Layout, host: str) -> None:
-    """Plug a host's network cable in again."""
+    """Plug a host's network cable in again, and make its link fast."""
     network.heal(layout, layout.host(host))
     click.echo(f"healed {host}")
     _follow(layout)

@@ -19,6 +19,7 @@ from lablib import ranges
 from lablib.layout import NETNS, Layout
 from lablib.names import Host
 from lablib.shell import attempt, in_netns, run
+from lablib.slow.link import BridgePort
 
 _ROUTER: Final = """
 table ip router {
@@ -150,8 +151,13 @@ def cut(layout: Layout, host: Host) -> None:
     run(["ip", "-n", layout.underlay, "link", "set", layout.port(host), "down"])
 
 
+def bridge_port(layout: Layout, host: Host) -> BridgePort:
+    return BridgePort(layout.underlay, layout.port(host))
+
+
 def heal(layout: Layout, host: Host) -> None:
-    """Connect the host again."""
+    """Connect the host again, at full speed."""
+    bridge_port(layout, host).restore()
     run(["ip", "-n", layout.underlay, "link", "set", layout.port(host), "up"])
 
 

@@ -23,6 +23,8 @@ def rows(layout: Layout) -> Iterator[Row]:
     processes = Processes(layout)
     for host in layout.hosts:
         cut = " (host is cut)" if network.is_cut(layout, host) else ""
+        if not cut and network.bridge_port(layout, host).is_slow:
+            cut = " (host is slow)"
         for process in layout.processes(host):
             pid, state = processes.state(host, process)
             yield Row(host.name, process, pid, f"{state}{cut}")

@@ -20,6 +20,7 @@ from lablib.chaos import (
     node_soak,
     partition,
     scenarios,
+    slow,
     timeline,
 )
 from lablib.chaos import database as database_of
@@ -190,6 +191,18 @@ for _process in NODE_PROCESSES:
 def reset_master(_layout: Layout) -> Scenario:
     """Give one store an older copy of its directory, a restored one, and an empty one."""
     return lost_directory.reset_master
+
+
+@_experiment("slow_link", masters=3)
+def slow_link(_layout: Layout) -> Scenario:
+    """Give every host 10 Mbit/s with delay and loss, and write a large object."""
+    return slow.slow_link
+
+
+@_experiment("slow_disk", masters=3)
+def slow_disk(_layout: Layout) -> Scenario:
+    """Make every store's fsync slow; then let the leader's stall, and hang."""
+    return slow.slow_disk
 
 
 @_experiment("fill_store")

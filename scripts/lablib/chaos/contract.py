@@ -46,6 +46,9 @@ class Clause(Enum):
     MAJORITY = "the side with the majority accepts writes"
     MINORITY_WRITES = "the other side serves no writes"
     MINORITY_READS = "the other side serves no linearizable reads"
+    LEADER = "the store keeps its leader"
+    LARGE_WRITES = "a ConfigMap of 900 KB is stored"
+    HUNG_DISK = "a leader whose disk hangs gives way"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
@@ -108,6 +111,14 @@ CONTRACT: Final = (
     ),
     Failure("the store has no room", {"fill_store": (*_ESSENTIAL, Clause.ROOM, Clause.DURABILITY)}),
     Failure("a link between the masters fails", {"cut_master": (*_SIDES, Clause.DURABILITY)}),
+    Failure(
+        "every link is slow",
+        {"slow_link": (Clause.LEADER, Clause.LARGE_WRITES, Clause.CHANGES, Clause.DURABILITY)},
+    ),
+    Failure(
+        "the masters' disks are slow",
+        {"slow_disk": (Clause.LEADER, Clause.CHANGES, Clause.HUNG_DISK, Clause.DURABILITY)},
+    ),
 )
 
 

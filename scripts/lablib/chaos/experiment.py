@@ -364,7 +364,7 @@ def _check_whole(layout: Layout, processes: Processes) -> None:
 def restore(layout: Layout, processes: Processes, steps: Steps) -> None:
     """Plug in every cable and start every process that is dead."""
     for host in layout.hosts:
-        if network.is_cut(layout, host):
+        if network.is_cut(layout, host) or network.bridge_port(layout, host).is_slow:
             network.heal(layout, host)
             steps.note(f"  healed {host.name}")
         for process in host.processes(layout.runtime):

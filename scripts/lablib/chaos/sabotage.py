@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from lablib import bringup, network
-from lablib.chaos import pods, stores
+from lablib.chaos import pods, slow, stores
 from lablib.chaos.contract import WORST_S, Clause
 from lablib.chaos.experiment import BYSTANDER, Experiment, Sabotage, aside
 from lablib.chaos.lost_node import subnet_leases
@@ -132,6 +132,12 @@ async def _reconnect(experiment: Experiment, host: Host) -> AsyncIterator[None]:
         await aside(network.cut, experiment.layout, host)
 
 
+@asynccontextmanager
+async def _restart_store(experiment: Experiment, host: Host) -> AsyncIterator[None]:
+    await slow.restart_store(experiment, host)
+    yield
+
+
 def _drop_incoming(what: str, protocol: str, port: int) -> Sabotage:
     return Sabotage(f"{{host}} drops {what}", partial(_drop, "PREROUTING", protocol, port))
 
@@ -170,4 +176,7 @@ SABOTAGES: Final = {
     Clause.MAJORITY: _FREEZE_STORES,
     Clause.MINORITY_WRITES: _RECONNECT,
     Clause.MINORITY_READS: _RECONNECT,
+    Clause.LEADER: Sabotage("the store on {host} restarts", _restart_store),
+    Clause.LARGE_WRITES: _FREEZE_STORES,
+    Clause.HUNG_DISK: _FREEZE_STORES,
 }

@@ -1,6 +1,6 @@
 """What scenarios do to the stores: find the leader, restart a member, list its keys."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -49,7 +49,9 @@ async def wait_until_ready(experiment: Experiment, host: Host) -> None:
 
 
 @asynccontextmanager
-async def stopped(experiment: Experiment, host: Host, *flags: str) -> AsyncIterator[Path]:
+async def stopped(
+    experiment: Experiment, host: Host, *flags: str, wrapper: Sequence[str] = ()
+) -> AsyncIterator[Path]:
     """Stop a store and yield its directory; then start it with `flags`, and wait until it is ready."""
     layout, processes = experiment.layout, experiment.processes
     if processes.state(host, "store")[0] is not None:
@@ -57,7 +59,7 @@ async def stopped(experiment: Experiment, host: Host, *flags: str) -> AsyncItera
     try:
         yield directory(layout, host)
     finally:
-        await aside(bringup.launch, layout, processes, [host], "store", flags)
+        await aside(bringup.launch, layout, processes, [host], "store", flags, wrapper)
     await wait_until_ready(experiment, host)
 
 

@@ -20,6 +20,8 @@ BEFORE_A_RELEASE = (
     ),
     "cut_node",
     "cut_master",
+    "slow_link",
+    "slow_disk",
     "reset_master",
     "fill_store",
     "fill_store --disk",

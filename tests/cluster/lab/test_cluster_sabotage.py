@@ -18,6 +18,8 @@ RUNS = {
     "cut_node": "replacement subnet services dns durability",
     "fill_store": "reads deletions leases node-status room durability",
     "cut_master": "majority minority-writes minority-reads durability",
+    "slow_link": "leader large-writes changes durability",
+    "slow_disk": "leader changes hung-disk durability",
 }
 
 

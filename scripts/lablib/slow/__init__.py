@@ -1,0 +1,1 @@
+"""Slow links and slow disks, for the lab, its experiments and the benchmarks."""
