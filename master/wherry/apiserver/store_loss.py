@@ -10,12 +10,11 @@ from contextlib import asynccontextmanager
 
 from wherry.api.errors import ServiceUnavailableError
 
+_MESSAGE = "cannot watch: this API server reaches no store with a quorum"
+
 
 class StoreLostError(ServiceUnavailableError):
     """A watch has ended, or cannot begin, because the store is lost."""
-
-    def __init__(self) -> None:
-        super().__init__("cannot watch: this API server reaches no store with a quorum")
 
 
 class StoreLoss:
@@ -32,7 +31,7 @@ class StoreLoss:
 
     def raise_if_lost(self) -> None:
         if self._is_lost:
-            raise StoreLostError
+            raise StoreLostError(_MESSAGE)
 
     @asynccontextmanager
     async def until_lost(self) -> AsyncIterator[None]:
@@ -44,6 +43,6 @@ class StoreLoss:
                 self._waits[wait] = None
                 yield
         except TimeoutError as error:
-            raise StoreLostError from error
+            raise StoreLostError(_MESSAGE) from error
         finally:
             self._waits.pop(wait, None)

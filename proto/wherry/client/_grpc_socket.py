@@ -101,6 +101,7 @@ class SocketMonitor:
         if self._silent_s > self._ping_s + self._pong_s() + _ROUND_TRIPS * info.round_trip_s:
             self._on_silent()
             self._shut_down()
+            self._last = None
 
     def _read(self) -> TcpInfo | None:
         info = self._read_descriptor(self._descriptor)

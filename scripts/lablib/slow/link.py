@@ -13,7 +13,6 @@ from typing import Final
 
 from lablib.shell import attempt, in_netns, run
 
-_VLAN_BYTES: Final = 4  # by which a veth lets a frame exceed its MTU
 FULL_MTU: Final = 1500
 
 
@@ -89,9 +88,8 @@ class BridgePort:
         if delays and not uses_netem:
             self._start_delay_line(shape)
         else:
-            mtu = shape.mtu if shape.mtu == FULL_MTU else shape.mtu - _VLAN_BYTES
-            # Or a packet of 64 KB would pass any MTU, and be lost as one.
-            options = ("mtu", str(mtu), "gso_max_segs", "1")
+            # Unless it is segmented, a packet of 64 KB would pass any MTU, and be lost as one.
+            options = ("mtu", str(shape.mtu), "gso_max_segs", "1")
             self._ip("link", "add", near, *options, "type", "veth", "peer", "name", far, *options)
         for end in (near, far):
             if uses_netem:

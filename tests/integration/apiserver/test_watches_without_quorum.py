@@ -4,6 +4,8 @@ import asyncio
 from contextlib import AsyncExitStack
 from random import Random
 
+import pytest
+
 from support.apiserver.world import running_apiserver
 from support.pki.certificates import TestPki
 from support.waiting import eventually
@@ -14,6 +16,7 @@ from wherry.apiserver.serving import server
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
+from wherry.client.rest import RestApi
 from wherry.store.memory import MemoryStore
 
 
@@ -70,5 +73,40 @@ def test_informer_moves_to_a_master_with_a_quorum(tmp_path, monkeypatch):
                     stores[lost].connected.set()
                 watching.cancel()
             assert sorted(informer.items) == ["n0", "n1", "n2"]
+
+    asyncio.run(main())
+
+
+def test_watches_on_every_port_end_and_new_ones_get_503(tmp_path, monkeypatch):
+    monkeypatch.setattr(server, "_PROBE_S", 0.1)
+    monkeypatch.setattr(server, "_STALE_WATCH_S", 0.2)
+    path = "/api/v1/nodes?watch=1&resourceVersion=0"
+
+    async def main():
+        store = PartitionedStore(MemoryStore(SystemClock()))
+        async with AsyncExitStack() as stack, asyncio.timeout(60):
+            enter = stack.enter_async_context
+            master = await enter(running_apiserver(TestPki(tmp_path), store=store))
+            rest, tls = await enter(RestApi(master.client_config)), master.admin
+            await rest.create(NODE, b'{"metadata": {"name": "n"}}')
+            clients = [
+                await enter(GrpcApi(address, ca=tls.ca, cert=tls.cert, key=tls.key))
+                for address in (master.grpc_address, master.url.removeprefix("https://"))
+            ]
+            watches = [api.watch(NODE, revision=0) for api in clients]
+            for watch in watches:
+                await anext(watch)
+            async with rest.stream("GET", path) as response:
+                store.connected.clear()
+                assert (await response.read()).count(b"\n") == 1, "ADDED, and no ERROR"
+            async with rest.stream("GET", path, check=False) as refusal:
+                assert refusal.status == 503
+            for watch in (*watches, *(api.watch(NODE, revision=1) for api in clients)):
+                with pytest.raises(UnavailableError, match="no store with a quorum"):
+                    await anext(watch)
+            store.connected.set()
+            await eventually(lambda: master.server.is_ready)
+            async with rest.stream("GET", path) as again:
+                assert again.status == 200
 
     asyncio.run(main())

@@ -34,6 +34,7 @@ from typing import Any, Final
 from support import virtual_loop
 from support.apiserver.widgets import CRD
 from support.apiserver.widgets import V1 as WIDGET
+from support.slow_link import SlowLink
 from support.waiting import eventually
 from support.world.cluster import MASTER_PROCESSES, World
 from support.world.deeds import Deeds
@@ -50,6 +51,8 @@ _WEIGHTS: Final[dict[str, float]] = {
     "cut": 10,
     "late": 20,
     "slow": 5,
+    "narrow": 1,
+    "slowdisk": 1,
     "remake": 50,
     "rollback": 1.2,
     "empty": 0.4,
@@ -170,6 +173,27 @@ class Trouble:
     def _slow(self) -> tuple[str, Fault]:
         host = self._rng.choice(self._world.masters)
         return host, partial(self._delay, self._world.wires.slow_s, host, 1.0)
+
+    def _narrow(self) -> tuple[str, Fault]:
+        host, uplinks = self._rng.choice(self._world.masters), self._world.wires.uplinks
+
+        async def narrow() -> None:
+            uplinks[host] = SlowLink(self._rng.choice([0.5e6, 2e6]), delay_s=0.02)
+            await asyncio.sleep(self._rng.uniform(0.5, 5.0))
+            del uplinks[host]
+
+        return host, narrow
+
+    def _slowdisk(self) -> tuple[str, Fault]:
+        host = self._rng.choice(self._world.masters)
+
+        async def slow_down() -> None:
+            disk = self._world.disks[host]
+            disk.slow_s = self._rng.choice([0.03, 0.3])
+            await asyncio.sleep(self._rng.uniform(0.5, 5.0))
+            disk.slow_s = 0.0
+
+        return host, slow_down
 
     async def _delay(self, table: dict[Any, float], key: Any, most_s: float) -> None:
         table[key] = self._rng.uniform(0.05, most_s)

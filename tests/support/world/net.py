@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from random import Random
 from typing import Any, TypeVar
 
+from support.slow_link import SlowLink
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import Kind
 from wherry.client.api import Api, ObjectList, PatchType, WatchEvent
@@ -37,6 +38,8 @@ class Network:
         """How late every client sees each batch of a watch of one kind."""
         self.slow_s: dict[str, float] = {}
         """The longest that a request from a host is held up on its way."""
+        self.uplinks: dict[str, SlowLink] = {}
+        """The rate and queue of what a master's store sends to the others."""
 
     def cut(self, one: str, other: str) -> None:
         """Let nothing pass between two hosts."""

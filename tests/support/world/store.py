@@ -2,12 +2,13 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from support.world.net import Life, Network
 from wherry.store.members.membership import MemberConfiguration
 from wherry.store.raft.link import LinkReceiver
-from wherry.store.raft.message import Message
+from wherry.store.raft.message import Message, encode
 from wherry.store.rpc.framed_connections import Accept, Connection, ConnectionHandler, PeerIdentity
 
 APISERVER: Final = PeerIdentity("system:apiserver", ("system:masters",))
@@ -74,6 +75,8 @@ class _Listener:
 
 class _End:
     """One side of a connection; implements `Connection`."""
+
+    acknowledged_bytes = 0
 
     def __init__(
         self, wires: Network, host: str, life: Life, identity: PeerIdentity | None
@@ -173,9 +176,10 @@ class MemberLink:
         found = self._members.get(member)
         if self._life.over or found is None or not self._wires.connected(self._host, member):
             return False
-        asyncio.get_running_loop().call_later(
-            self._wires.delay_s(), self._deliver, member, found, message
-        )
+        deliver = partial(self._deliver, member, found, message)
+        if (link := self._wires.uplinks.get(self._host)) is not None:
+            deliver = partial(link.carry, (member, type(message)), len(encode(message)), deliver)
+        asyncio.get_running_loop().call_later(self._wires.delay_s(), deliver)
         return True
 
     def _deliver(self, member: str, found: "tuple[Life, LinkReceiver]", message: Message) -> None:
