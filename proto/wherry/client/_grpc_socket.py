@@ -92,8 +92,7 @@ class SocketMonitor:
         received = info.bytes_received - last.bytes_received
         sent = info.bytes_acked - last.bytes_acked
         self.carries_bulk = received + sent >= _BULK_BYTES_PER_S * step_s
-        # The kernel of a frozen server acknowledges too, but leaves nothing under way.
-        if received or (sent >= PROGRESS_BYTES and info.is_sending):
+        if received or (sent >= PROGRESS_BYTES and (last.has_backlog or info.has_backlog)):
             self._silent_s = min(info.silent_s, step_s)
             self._on_alive(info.round_trip_s)
             return

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 IS_AVAILABLE: Final = sys.platform == "linux"
-_LAYOUT: Final = struct.Struct("=B23xI24xI12xII44xQQ")
-"""Of `struct tcp_info`: state, unacked, last_data_recv, rtt, rttvar, bytes_acked, bytes_received."""
+_LAYOUT: Final = struct.Struct("=B51xI12xII44xQQ8xI")
+"""Of `struct tcp_info`: state, last_data_recv, rtt, rttvar, bytes_acked, bytes_received, notsent_bytes."""
 _ESTABLISHED: Final = 1
 
 
@@ -26,14 +26,15 @@ class TcpInfo:
         round_trip_s: The smoothed round trip plus its variation.
         bytes_acked: Sent, and acknowledged by the peer's kernel.
         bytes_received: Received in order.
-        is_sending: Whether sent data waits for its acknowledgement.
+        has_backlog: Whether written data still waits to be sent. The kernel of a frozen process
+            acknowledges too, so only progress with a backlog shows a slow upload.
     """
 
     silent_s: float
     round_trip_s: float
     bytes_acked: int
     bytes_received: int
-    is_sending: bool
+    has_backlog: bool
 
 
 def read_tcp_info(connection: _Socket | None) -> TcpInfo | None:
@@ -42,12 +43,12 @@ def read_tcp_info(connection: _Socket | None) -> TcpInfo | None:
         return None
     try:
         data = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAYOUT.size)
-        state, unacked, silent_ms, rtt_us, variation_us, acked, received = _LAYOUT.unpack(data)
+        state, silent_ms, rtt_us, variation_us, acked, received, unsent = _LAYOUT.unpack(data)
     except (OSError, struct.error):
         return None
     if state != _ESTABLISHED:
         return None
-    return TcpInfo(silent_ms / 1e3, (rtt_us + variation_us) / 1e6, acked, received, unacked > 0)
+    return TcpInfo(silent_ms / 1e3, (rtt_us + variation_us) / 1e6, acked, received, unsent > 0)
 
 
 def moved_bytes(writer: asyncio.StreamWriter) -> int:

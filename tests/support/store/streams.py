@@ -129,7 +129,7 @@ class SimConnection:
 
     identity: PeerIdentity | None = None
     buffered_bytes = 0
-    acknowledged_bytes = 0
+    uploaded_bytes = 0
 
     def __init__(self, streams: SimStreams, host: str, peer_host: str) -> None:
         self.number = streams.number()

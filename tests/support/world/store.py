@@ -76,7 +76,7 @@ class _Listener:
 class _End:
     """One side of a connection; implements `Connection`."""
 
-    acknowledged_bytes = 0
+    uploaded_bytes = 0
 
     def __init__(
         self, wires: Network, host: str, life: Life, identity: PeerIdentity | None

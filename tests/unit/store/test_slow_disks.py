@@ -9,6 +9,7 @@ from support.store.three import node, three, write
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
+from wherry.store.raft.wal import Wal
 
 
 async def with_slow_disks(fsync_s, **config):
@@ -50,6 +51,31 @@ def test_leader_whose_disk_hangs_gives_way_within_two_seconds(fsync_s):
             lambda: any(node(one).is_leader and node(one).is_ready for one in followers), within_s=2
         )
         await world.stop()
+
+    run(main())
+
+
+def test_leader_whose_disk_hangs_gives_way_although_it_reaches_only_one_follower():
+    async def main():
+        world, leader, one, other = await with_slow_disks(0.03)
+        world.network.partition({leader.name}, {other.name})
+        leader.disk.slow_s = 3600
+        node(leader).propose(b"%08d" % 20, lambda _: None)
+        await eventually(lambda: node(one).is_leader and node(one).is_ready, within_s=5)
+        await world.stop()
+
+    run(main())
+
+
+def test_slow_disk_gets_the_commit_index_soon():
+    """Without it, a later leader that lacks the entry would cut it off unnoticed."""
+
+    async def main():
+        world, leader, *_ = await with_slow_disks(0.03)
+        await asyncio.sleep(2.3)
+        committed = node(leader).commit_index
+        await world.stop()
+        assert Wal(leader.disk, cluster="sim", member=leader.name).commit == committed
 
     run(main())
 

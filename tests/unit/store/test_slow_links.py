@@ -130,3 +130,23 @@ def test_raft_status_includes_distant_members_and_still_names_a_lost_one():
         await world.stop()
 
     run(main())
+
+
+@pytest.mark.parametrize("round_trip_s", [0.3, 0.5])
+def test_restarted_members_wait_for_a_distant_leader_to_check_for_a_rollback(round_trip_s):
+    async def main():
+        world, leader, rolled_back, behind = await started()
+        link = world.streams.uplinks[leader] = SlowLink(10e6, delay_s=0.2)
+        await asyncio.sleep(10)
+        link.delay_s = round_trip_s
+        await asyncio.sleep(10)
+        copy = world.disks[rolled_back].copy()
+        await world.kill(behind)
+        await world.client(leader).txn([], [Put(b"/kept", b"")])
+        await world.kill(rolled_back)
+        world.disks[rolled_back].take_files(copy)
+        world.start_all()
+        assert (await world.client(behind, timeout_s=60).range(Range(b"/kept"))).count == 1
+        await world.stop()
+
+    run(main())

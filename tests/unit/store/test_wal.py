@@ -55,7 +55,7 @@ def test_everything_synced_is_read_back(disk: Disk) -> None:
 
 def test_single_voter_syncs_its_commit_index_only_when_idle(disk: Disk) -> None:
     log = wal(disk)
-    log.defers_commit = True
+    log.commit_deferrals = 12
     before = log.syncs
     for index in range(1, 6):
         fill(log, index, index)

@@ -40,7 +40,7 @@ message (`held`). A follower whose log ends before that is fresh until it has ca
 replaced meanwhile, it also asks for a new one. Until a leader has reached it nobody can know. So for
 two election timeouts after its start, or until it has caught up, a member's pre-vote counts as that
 of a new disk: the others get the time to elect one of themselves. That timeout is the longest of all
-voters, which each pre-vote and its answer tell. `divergence.py` handles the rest.
+voters, which the log keeps, and each pre-vote and its answer tell. `divergence.py` handles the rest.
 
 **Replication.** `log_matching.py` decides what a follower does with entries. A follower acknowledges only
 what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
@@ -121,8 +121,10 @@ _MAX_BATCH: Final = 1024  # commands appended, and entries applied, in one tick
 _MAX_BATCH_BYTES: Final = 2 << 20
 _TAIL_BYTES: Final = 16 << 20  # behind the newest snapshot, for members that are a little late
 _MAX_APPEND_BYTES: Final = 512 << 10  # a broken connection loses the message that is under way
+_SOLE_VOTER_DEFERRALS: Final = 12
 _STALL_TIMEOUTS: Final = 3  # election timeouts that a leader waits for its own disk
-HUNG_DISK_S: Final = 20.0  # a follower whose fsync takes longer stops answering
+HUNG_DISK_S: Final = 20.0  # a member whose fsync takes longer stops leading and answering
+_MEASURING_S: Final = 30.0  # after a start, until the round trips are sure to be known
 _LOOK_S: Final = 0.1  # how often the leader tries to replace and promote members with new disks
 _MAX_QUEUE_BYTES: Final = 64 << 20
 Reply = Callable[[R | NoResult], None]
@@ -332,14 +334,17 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _give_way_if_disk_hangs(self) -> None:
         """Transfer leadership if a majority has synced entries for which this leader still waits.
 
-        If the others' disks stall as well, an election would only add to the delay.
+        If the others' disks stall as well, an election would only add to the delay. After twice
+        the time one follower is enough, since it may reach voters that this leader does not.
         """
         stalled_s = self._syncer.stalled_s
         if stalled_s < _STALL_TIMEOUTS * self._election_min_s or self._successor is not None:
             return
         others = self._other_voters
         ahead = sum(self._match_index[node] > self._wal.durable_index for node in others)
-        if ahead > (len(others) + 1) / 2 and self.transfer_leadership():
+        is_hopeless = stalled_s > 2 * _STALL_TIMEOUTS * self._election_min_s
+        needed = 1 if is_hopeless else (len(others) + 1) // 2 + 1
+        if ahead >= needed and self.transfer_leadership():
             log.warning("transferring leadership: an fdatasync has taken %.1f s so far", stalled_s)
 
     # ---- driven by RaftNode
@@ -354,8 +359,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         if now >= self._monitor.probe_at:
             self._monitor.probe(self._peers, self._other_voter_names, now)
             self._update_check_quorum_timeout()
+            self._remember_election_timeout()
         alone = self.is_leader and not self._other_voters
-        self._wal.defers_commit = alone or self._latencies.is_disk_slow
+        # A sole voter's durable entries are all committed. Others need the record soon, to detect
+        # divergence; but on a slow disk, the next entry would wait for its fsync.
+        deferrals = 1 if self._latencies.is_disk_slow else 0
+        self._wal.commit_deferrals = _SOLE_VOTER_DEFERRALS if alone else deferrals
         if alone:
             self._append_queued()
         self._sync_log()
@@ -602,7 +611,17 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def _longest_election_s(self) -> float:
-        return self._latencies.longest_election_s(self._other_voter_names)
+        """Return the longest election timeout of all voters: as measured, or as before the start."""
+        measured_s = self._latencies.longest_election_s(self._other_voter_names)
+        return max(measured_s, self._wal.election_s)
+
+    def _remember_election_timeout(self) -> None:
+        """Keep the longest timeout in the log: after a start, a distant leader takes long to tell it."""
+        longest_s = self._latencies.longest_election_s(self._other_voter_names)
+        wanted_s = math.ceil(longest_s) if longest_s > self._config.election_min_s else 0
+        is_measured = self._caught_up and loop_time() - self._started_at > _MEASURING_S
+        if wanted_s > self._wal.election_s or (wanted_s < self._wal.election_s and is_measured):
+            self._wal.set_election_timeout(wanted_s)
 
     @property
     def _awaits_rollback_check(self) -> bool:
@@ -678,6 +697,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         alone = not self._other_voters
+        if self._syncer.stalled_s > HUNG_DISK_S:  # check-quorum fails, and no campaign follows
+            self._last_response.update(dict.fromkeys(self._last_response, -math.inf))
+            self._postpone_campaign()
         if not self._voter or (
             self._wal.fresh and (alone or self._lacks_original_voter(self.known_member_ids))
         ):

@@ -65,7 +65,7 @@ class DiskFile(Protocol):
         ...
 
     def sync(self) -> float:
-        """Make durable everything appended, and return how many seconds that took.
+        """Make durable everything appended, and return the seconds for writing and syncing it.
 
         An error is final: never try fsync again.
         """
@@ -134,6 +134,9 @@ class _PreallocatedFile:
         self._position = position
         self._reserved = reserved
         self._written = position  # zeros, or data, up to here
+        self._writing_s = (
+            0.0  # since the last sync; a write stalls too while the page cache is full
+        )
 
     def append(self, data: bytes) -> None:
         start, self._position = self._position, self._position + len(data)
@@ -142,18 +145,20 @@ class _PreallocatedFile:
             if len(data) < _SMALL_BYTES:
                 self._written += max(0, min(_AHEAD_BYTES, self._reserved - self._position))
             data += bytes(self._written - self._position)
-        view = memoryview(data)
+        view, began = memoryview(data), _CLOCK.monotonic()
         with _as_disk_error("write", self._path):
             while view:
                 written = os.pwrite(self._fd, view, start)
                 start += written
                 view = view[written:]
+        self._writing_s += _CLOCK.monotonic() - began
 
     def sync(self) -> float:
         began = _CLOCK.monotonic()  # uvloop's time stands still while a callback runs
         with _as_disk_error("fdatasync", self._path):
             sync_data(self._fd)
-        return _CLOCK.monotonic() - began
+        writing_s, self._writing_s = self._writing_s, 0.0
+        return writing_s + _CLOCK.monotonic() - began
 
     def close(self) -> None:
         if self._fd >= 0:

@@ -56,7 +56,6 @@ log = logging.getLogger(__name__)
 
 SEGMENT_BYTES: Final = 64 << 20
 _STAMP_MS: Final = 1000
-_COMMIT_WAITS: Final = 12
 _MAX_BUFFER_BYTES: Final = 64 << 20
 
 
@@ -93,7 +92,8 @@ class Wal:
         self.vote: str | None = None
         self.commit = 1  # a hint: everything up to here was committed when it was written
         self._written_commit = self._commit_waits = 0
-        self.defers_commit = False  # see `save_commit`
+        self.commit_deferrals = 0  # see `save_commit`
+        self.election_s = 0.0
         self._first = 0  # of the entries that the files hold; memory may begin later
         self.fresh = fresh
         self.member_id = member_id
@@ -251,7 +251,7 @@ class Wal:
                 f"the data directory belongs to member {meta.member!r} of cluster "
                 f"{meta.cluster!r}, not to {self._identity[1]!r} of {self._identity[0]!r}"
             )
-        self._claimed = True
+        self._claimed, self.election_s = True, meta.election_s
         self.fresh, self.member_id = meta.fresh, meta.id
         self.spare, self.base = meta.spare or self.spare, meta.base
 
@@ -273,7 +273,16 @@ class Wal:
 
     def _buffer_meta_record(self) -> None:
         cluster, member = self._identity
-        meta = WalMeta(FORMAT, cluster, member, self.fresh, self.member_id, self.spare, self.base)
+        meta = WalMeta(
+            FORMAT,
+            cluster,
+            member,
+            self.fresh,
+            self.member_id,
+            self.spare,
+            self.base,
+            self.election_s,
+        )
         self._buffer_record(META, payload=msgspec.msgpack.encode(meta))
 
     def _buffer_record(self, kind: int, a: int = 0, b: int = 0, payload: bytes = b"") -> None:
@@ -439,12 +448,11 @@ class Wal:
     def save_commit(self) -> None:
         """Record the commit index if it has advanced; called once a second.
 
-        With `defers_commit` it goes with the next write, after 12 calls at most: a sole voter's
-        durable entries are all committed, and on a slow disk the next entry would wait for it.
+        For `commit_deferrals` calls, the record waits for another write to go with.
         """
         if self.commit > self._written_commit:
             self._commit_waits += 1
-            if not self.defers_commit or self._commit_waits > _COMMIT_WAITS:
+            if self._commit_waits > self.commit_deferrals:
                 self._buffer_hard_state()
 
     def become_voter(self) -> None:
@@ -467,6 +475,11 @@ class Wal:
             self.member_id = member_id
             self._has_new_id = True
             self._buffer_meta_record()
+
+    def set_election_timeout(self, seconds: float) -> None:
+        """Record the longest election timeout for the next start, with the next sync."""
+        self.election_s = seconds
+        self._buffer_meta_record()
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if it is not in memory."""

@@ -76,6 +76,7 @@ class WalMeta(msgspec.Struct, frozen=True, array_like=True):
     id: int = 0  # under which this disk belongs to the cluster; 0: under none yet
     spare: int = 0  # what a new disk would be called, should another have had its place
     base: bytes = b""  # the members when this one joined; empty: the flags say it
+    election_s: float = 0.0  # at least the longest election timeout of all voters; 0: the default
 
 
 def segment_names(names: Sequence[str]) -> list[str]:

@@ -28,7 +28,6 @@ from wherry.store.rpc.framed_connections import (
 _DIAL_S: Final = 2.0  # twice as long after each round in which no endpoint was fast enough
 _TRANSFER_PAUSE_S: Final = 2.0  # a large frame that has not moved for so long has stalled
 _MAX_TRANSFER_S: Final = 60.0  # by so much large frames can put off a request's deadline
-_UPLOAD_BYTES: Final = 4096  # between two looks; fewer are ordinary requests
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
@@ -67,7 +66,7 @@ class Channel:
         self._number = 0
         self._looks = False  # whether a look for what is overdue is arranged
         self._moved_at = float("-inf")  # when a part of a large frame last came or went
-        self._acknowledged_bytes = 0
+        self._uploaded_bytes = 0
         self.alive = True
 
     def attach(self, connection: Connection) -> None:
@@ -124,10 +123,10 @@ class Channel:
             self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
 
     def _is_transferring(self, now: float) -> bool:
-        acknowledged = self._connection.acknowledged_bytes if self._connection else 0
-        if acknowledged - self._acknowledged_bytes > _UPLOAD_BYTES:
+        uploaded = self._connection.uploaded_bytes if self._connection else 0
+        if uploaded > self._uploaded_bytes:
             self._moved_at = now
-        self._acknowledged_bytes = acknowledged
+        self._uploaded_bytes = uploaded
         return now - self._moved_at < _TRANSFER_PAUSE_S
 
     def frames(self, frames: Sequence[bytes]) -> None:

@@ -72,8 +72,8 @@ class Connection(Protocol):
         ...
 
     @property
-    def acknowledged_bytes(self) -> int:
-        """Return how many bytes the peer's machine has acknowledged; 0 if that is not known."""
+    def uploaded_bytes(self) -> int:
+        """Return a count that grows only while the link works off a backlog of sent data."""
         ...
 
     def send(self, frame: bytes) -> None:
@@ -153,6 +153,7 @@ class _Stream(asyncio.Protocol):
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._flushing = False
+        self._uploaded_bytes = 0
         self._tcp: socket.socket | None = None
         self._timeout_set_at = float("-inf")
         self._writable: asyncio.Future[None] | None = None
@@ -234,9 +235,11 @@ class _Stream(asyncio.Protocol):
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
     @property
-    def acknowledged_bytes(self) -> int:
+    def uploaded_bytes(self) -> int:
         info = read_tcp_info(self._tcp) if self._transport is not None else None
-        return info.bytes_acked if info else 0
+        if info is not None and info.has_backlog:
+            self._uploaded_bytes = info.bytes_acked
+        return self._uploaded_bytes
 
     def map_revision_file(self, path: Path) -> None:
         """Map the peer store's shared revision file at `path`, for `published_revision` to read."""

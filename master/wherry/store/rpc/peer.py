@@ -246,10 +246,10 @@ class NetworkLink:
         try:
             with ExitStack() as opened:
                 connection, hello = await dial(bulk)
-                if hello.offers_control:
-                    self._control[member], _ = await dial(control)
                 self._outgoing[member] = connection
                 receiver.on_connected(member)
+                if hello.offers_control:
+                    self._control[member], _ = await dial(control)
                 await asyncio.wait([bulk.end, control.end], return_when=asyncio.FIRST_COMPLETED)
         except (OSError, ValueError) as error:  # TimeoutError is one
             log.debug("cannot reach member", extra={"member": member, "why": str(error)})

@@ -318,9 +318,7 @@ class ClientConnection:
             async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
                 async for data in pieces:
                     self._send(messages.Piece(number, data))
-                    async with SilenceTimeout(
-                        _STALLED_S, lambda: self.connection.acknowledged_bytes
-                    ):
+                    async with SilenceTimeout(_STALLED_S, lambda: self.connection.uploaded_bytes):
                         await self.connection.wait_drained()
             self._send(messages.Piece(number, b""))
         except UnavailableError as error:
