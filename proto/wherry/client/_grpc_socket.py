@@ -71,6 +71,7 @@ class SocketMonitor:
     def close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+        self._descriptor, self._searched_at = -1, float("inf")
 
     def moved_bytes(self) -> int:
         """Return the bytes that have passed in both directions; 0 if that is not known."""

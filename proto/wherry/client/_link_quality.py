@@ -5,6 +5,9 @@ the cause is probably the link that leads to all of them:
 
     timeouts in a row   0    1    2    3
     factor              1    1    4    16
+
+A handshake that times out with a machine that has answered counts as three. On a path that drops large
+packets in silence, the kernels need about 10 s to find the MTU, and each new connection begins anew.
 """
 
 from typing import Final
@@ -23,8 +26,8 @@ class LinkQuality:
         self._alive_since: float | None = None
         self._round_trip_s = 0.0
 
-    def record_timeout(self) -> None:
-        self._timeouts = min(self._timeouts + 1, _MAX_TIMEOUTS)
+    def record_timeout(self, *, in_handshake: bool = False) -> None:
+        self._timeouts = _MAX_TIMEOUTS if in_handshake else min(self._timeouts + 1, _MAX_TIMEOUTS)
         self._alive_since = None
 
     def record_alive(self, round_trip_s: float, now: float) -> None:

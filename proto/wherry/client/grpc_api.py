@@ -41,7 +41,13 @@ from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
 from wherry.client.grpc_channel import PING_S, Files, Link, Server
-from wherry.client.grpc_failure import LARGE_ERRORS, LostError, translate, was_too_slow
+from wherry.client.grpc_failure import (
+    LARGE_ERRORS,
+    LostError,
+    failed_in_handshake,
+    translate,
+    was_too_slow,
+)
 from wherry.client.servers import Servers
 from wherry.system.silence_timeout import SilenceTimeout
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -384,9 +390,7 @@ class GrpcApi:
                 # It refers to the call, which would keep a closed channel reconnecting.
                 failure.__traceback__ = None
                 self._raise_if_permanent(error)
-                if was_too_slow(failure):
-                    await server.allow_more_time(link)
-                await self._servers.leave(server)
+                await self._fail_over(server, link, failure)
                 if error.sent and not again:
                     raise UnavailableError(str(error)) from failure
                 tried += 1
@@ -396,6 +400,14 @@ class GrpcApi:
                 await asyncio.sleep(pause_s)
             finally:
                 await link.release()
+
+    async def _fail_over(self, server: Server, link: Link, failure: Exception) -> None:
+        """Leave `server`, unless the link is known to be slow and its handshake is under way."""
+        if isinstance(failure, grpc.aio.AioRpcError) and was_too_slow(failure):
+            await server.allow_more_time(link, in_handshake=failed_in_handshake(failure))
+        elif server.quality.factor > 1 and not link.given_up and link.is_shaking_hands:
+            return
+        await self._servers.leave(server)
 
     async def _attempt(self, link: Link, method: str, request: Any, timeout_s: float) -> Any:
         try:
@@ -436,9 +448,7 @@ class GrpcApi:
                     continue
                 if not isinstance(error, LostError):
                     raise error from failure
-                if isinstance(failure, grpc.aio.AioRpcError) and was_too_slow(failure):
-                    await server.allow_more_time(link)
-                await self._servers.leave(server)
+                await self._fail_over(server, link, failure)
                 tried += 1
                 if tried >= len(self._servers):
                     raise UnavailableError(str(error)) from failure

@@ -165,6 +165,13 @@ class Link:
         """Tell whether a small call may have to wait behind much data."""
         return self._monitor is not None and self._monitor.carries_bulk
 
+    @property
+    def is_shaking_hands(self) -> bool:
+        """Tell whether the server's machine has answered, and TLS is still under way."""
+        return bool(self.moved_bytes()) and (
+            self._channel.get_state() is grpc.ChannelConnectivity.CONNECTING
+        )
+
     def moved_bytes(self) -> int:
         """Return the bytes that the connection has carried so far; 0 if that is not known."""
         return self._monitor.moved_bytes() if self._monitor else 0
@@ -305,7 +312,7 @@ class Server:
         await self.give_up()
         return True
 
-    async def allow_more_time(self, link: Link) -> None:
+    async def allow_more_time(self, link: Link, *, in_handshake: bool = True) -> None:
         """Note that connecting has timed out, and retire `link` if a new one gets more time.
 
         When many clients connect at once, a slow server is busy with all their handshakes. If each
@@ -316,7 +323,7 @@ class Server:
         now_s = asyncio.get_running_loop().time()
         if now_s - self._timed_out_at >= link.connect_s:  # all calls get one attempt's error
             self._timed_out_at = now_s
-            self.quality.record_timeout()
+            self.quality.record_timeout(in_handshake=in_handshake)
         if self._connect_limit_s() > link.connect_s + 1:
             await self.give_up()
 

@@ -25,7 +25,8 @@ NO_RETRIES: Final = ("grpc.enable_retries", 0)
 stops can spin inside grpcio (seen in 1.85), and take 200 MB a second until the process is killed."""
 _NEVER_SENT = "failed to connect to all addresses"
 """How gRPC begins the details of an UNAVAILABLE that never left this process."""
-_TOO_SLOW = re.compile("Handshake read failed|timed out|timeout", re.IGNORECASE)
+_UNFINISHED = "Handshake read failed"
+_TOO_SLOW = re.compile(f"{_UNFINISHED}|timed out|timeout", re.IGNORECASE)
 """gRPC's messages for a server that did not finish TLS, TCP or HTTP/2's settings in time."""
 _REQUEST_TOO_LARGE = "SERVER: Received message larger than max"
 """grpcio refuses such a request itself, so the answer has no Status."""
@@ -76,3 +77,8 @@ def was_never_sent(failure: grpc.aio.AioRpcError) -> bool:
 def was_too_slow(failure: grpc.aio.AioRpcError) -> bool:
     """Tell whether connecting to the server has timed out."""
     return was_never_sent(failure) and bool(_TOO_SLOW.search(failure.details() or ""))
+
+
+def failed_in_handshake(failure: grpc.aio.AioRpcError) -> bool:
+    """Tell whether the server accepted the TCP connection, but TLS did not finish in time."""
+    return f"{_UNFINISHED} (Endpoint closing)" in (failure.details() or "")

@@ -172,7 +172,7 @@ class Probes:
         if core is None or core._wal is None or not core._wal.entries:
             return
         wal, last = core._wal, core._wal.entries[-1][1]
-        if wal._buffer or wal._writing is None or replica.node.disk_stalled_s:
+        if wal._buffer or replica.node.disk_stalled_s:
             last = _last_durable_index(self._world.disks[name], wal)
         self._durable[name] = last
         if last < self._held.get(name, 0) and self._is_solid(name):
