@@ -19,10 +19,10 @@ import grpc
 import grpc.aio
 
 from wherry.api.errors import ConfigError
-from wherry.client._grpc_socket import SocketMonitor
-from wherry.client._link_quality import LinkQuality
 from wherry.client.grpc_failure import NO_RETRIES
 from wherry.client.grpc_renewals import Renewals
+from wherry.client.liveness.link_quality import LinkQuality
+from wherry.client.liveness.socket_monitor import SocketMonitor
 from wherry.pki.tls import TlsFiles, client_context, modification_times
 from wherry.system import tcp_info
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub

@@ -5,9 +5,9 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from wherry.api.errors import ConfigError
-from wherry.client._link_quality import LinkQuality
 from wherry.client.endpoints import expand
 from wherry.client.grpc_channel import PONG_S, SLOW_PONG_S, Server
+from wherry.client.liveness.link_quality import LinkQuality
 
 log = logging.getLogger(__name__)
 

@@ -24,9 +24,9 @@ from google.protobuf.message import DecodeError
 
 from wherry.api import mesh
 from wherry.api.errors import ConfigError
-from wherry.client._grpc_socket import SocketMonitor
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_failure import NO_RETRIES
+from wherry.client.liveness.socket_monitor import SocketMonitor
 from wherry.process.files import atomic_write
 from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
 from wherry.xds import stream
