@@ -5,7 +5,7 @@ A request passes these parts in order, as one `ApiRequest` (`verbs.py`):
     rest, grpc    the listeners, which parse paths and messages; `bodies` decodes objects, patches
     access        authentication and authorization
     filters       impersonation, `audit` and `flowcontrol`, in the same order for both listeners
-    registry      creates, changes, deletes and reads objects; each write is one `plan`
+    registry      creates, changes, deletes and reads objects; each write is one `write_plan`
     admission     plugins that change or refuse an object on its way into the store
     apply         field managers and server-side apply
     encryption    of the values in the store

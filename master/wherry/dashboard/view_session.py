@@ -250,7 +250,7 @@ def selected_time(place: PageLocation) -> float | None:
 
 
 class _BlockingReader:
-    """A blocking `explain` `Reader` for a worker thread; its requests run on the event loop."""
+    """A blocking `ClusterReader` for a worker thread; its requests run on the event loop."""
 
     is_past = True
 
@@ -282,7 +282,7 @@ class _BlockingReader:
 
 
 class _LiveBlockingReader(_BlockingReader):
-    """A blocking `Reader` of the live cluster, which can also fetch logs, sockets and history."""
+    """A blocking `ClusterReader` of the live cluster, which can also fetch logs, sockets and history."""
 
     is_past = False
 

@@ -425,7 +425,7 @@ def _is_older_copy(situation: UndoState, secret: Json) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _SingleObjectReader:
-    """A `Reader` of `wherry why` that knows one object."""
+    """A `ClusterReader` of `wherry why` that knows one object."""
 
     obj: Json
     now: float = 0.0

@@ -2,7 +2,7 @@
 
 `parser` turns bytes into `Request` values and refuses what is malformed, ambiguous or too
 large. `connection` serves one client: requests and answers in order (`encode`), streams, upgrades.
-`server` listens, enforces the bounds on all connections (`bounds`), and drains. The handler
+`server` listens, enforces the bounds on all connections (`client_limits`), and drains. The handler
 (`wherry.apiserver.rest`) gives a request its meaning: an async function from `Request` to
 `Response`, `StreamingResponse` or `Upgrade` (`message`).
 

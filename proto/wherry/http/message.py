@@ -49,7 +49,7 @@ class Limits:
     connections: int = 10_000
     held_bytes: int = 256 * 1024 * 1024
     """The memory limit for all connections' incomplete or waiting requests and unread answers;
-    see `bounds.BufferBudget`."""
+    see `client_limits.BufferBudget`."""
     large_bytes: int = 1024 * 1024
     """A larger answer to a GET waits until there is room for it in `held_bytes`."""
     handshake_s: float = 10.0

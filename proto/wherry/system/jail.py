@@ -58,7 +58,7 @@ class Jail:
     ) -> int:
         """Run the program in the chroot, and return its exit status; cancellation kills it.
 
-        The status is `confine.FAILED` if the program could not be started.
+        The status is `chroot_exec.FAILED` if the program could not be started.
         """
         script = (chroot_exec.__file__, str(os.getpid()), str(self.root), self.program)
         # Files, not pipes: the limit of the program's file size then bounds its output too.

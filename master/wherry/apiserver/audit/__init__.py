@@ -1,1 +1,1 @@
-"""The audit log: `policy` selects requests, `event` describes them, `file` writes and rotates."""
+"""The audit log: `policy` selects requests, `event` describes them, `rotated_file` writes and rotates."""

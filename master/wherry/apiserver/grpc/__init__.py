@@ -4,8 +4,8 @@ One service has two listeners. `server` is port 6444, for Wherry's own processes
 certificate, and a bearer token takes precedence over that. `public` shares REST's port, and takes
 either. Both have server reflection and `grpc.health.v1`.
 
-`service` implements the methods, with `discovery` and `logs`. `calls` takes each request through the
-filters. `message` and `structs` convert messages, `errors` converts refusals, and `unreadable`
+`service` implements the methods, with `discovery` and `logs`. `call_handler` takes each request through the
+filters. `conversion` and `json_struct_conversion` convert messages, `errors` converts refusals, and `malformed_messages`
 refuses messages that cannot be decoded.
 """
 

@@ -58,7 +58,7 @@ class EventLease:
 class RegistryDependencies:
     """The dependencies that the registry's verbs share, such as caches, reader and writer.
 
-    `RegistryDependencies` also implements `admission.view.AdmissionView`, by which admission plugins read other objects.
+    `RegistryDependencies` also implements `admission.object_reader.AdmissionView`, by which admission plugins read other objects.
     """
 
     clock: Clock

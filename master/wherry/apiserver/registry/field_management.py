@@ -76,7 +76,7 @@ def set_initial_managed_fields(
 ) -> None:
     """Set `metadata.managedFields` of the new object `obj`, in place.
 
-    `asked` is the result of `intent.copy_sent_for_create`. `managers` are given if a server-side apply has
+    `asked` is the result of `sent_fields.copy_sent_for_create`. `managers` are given if a server-side apply has
     already computed them.
     """
     metadata = obj["metadata"]
@@ -102,7 +102,7 @@ def with_updated_managed_fields(
 ) -> Object:
     """Return the updated object `new` with its `metadata.managedFields` recomputed.
 
-    `asked` is the result of `intent.copy_sent_for_update` or `intent.copy_sent_status`.
+    `asked` is the result of `sent_fields.copy_sent_for_update` or `sent_fields.copy_sent_status`.
     """
     managers = edited.managers
     if managers is None:

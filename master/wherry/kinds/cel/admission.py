@@ -67,7 +67,7 @@ class Compiler:
     `spec` is the policy's spec, and is empty for a webhook. `obj` and `params` are the CEL types of
     `object` and `params`; they are given only for `status.typeChecking`, since a policy may match
     many kinds. `strict` is for expressions that are being written: they must also pass
-    `later.check_like_kubernetes`.
+    `strict_checks.check_like_kubernetes`.
     """
 
     def __init__(

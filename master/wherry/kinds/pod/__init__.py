@@ -9,8 +9,8 @@ spec           validates the whole spec, and templates; it uses
   security       security contexts; windows: their `windowsOptions`
 annotations    annotations with a meaning for pods
 warnings       what is allowed and probably a mistake
-gated          fields that are dropped, because their feature gates are off
-status, update which changes of an existing pod are allowed; reports: users and devices in a status
+feature_gates  fields that are dropped, because their feature gates are off
+status, update which changes of an existing pod are allowed; container_status: users and devices in a status
 columns        what `kubectl get pods` shows
 """
 

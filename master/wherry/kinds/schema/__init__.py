@@ -1,11 +1,11 @@
 """The OpenAPI schemas of all API types, and type checking of objects against them. Pure.
 
     definitions   the generated table (`scripts/schema`), by name and address
-    own           writes the schema of a kind that Kubernetes does not have
+    builders      writes the schema of a kind that Kubernetes does not have
     scalar        values with a format: quantities, times, base64, int-or-string
-    zeros         which zero values Go leaves out, and which it always writes
-    check         a definition compiled into a function that checks and normalises a value
-    prose         descriptions for `kubectl explain`, where the optional extra is installed
+    zero_values   which zero values Go leaves out, and which it always writes
+    type_check    a definition compiled into a function that checks and normalises a value
+    descriptions  descriptions for `kubectl explain`, where the optional extra is installed
 
 Every object is checked here before it is stored: one pod with `image: true` would make every Go
 client's list of pods fail, because it cannot decode the answer.

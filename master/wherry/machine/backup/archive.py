@@ -42,7 +42,7 @@ _SYNC_BYTES: Final = 16 << 20
 
 @dataclass(frozen=True, slots=True)
 class TarMemberReader:
-    """Reads members of an open tar archive without extracting them; implements `Reader`.
+    """Reads members of an open tar archive without extracting them; implements `DiskReader`.
 
     `places` maps each member's name to its (offset, size) in bytes.
     """

@@ -1,8 +1,8 @@
 """Chooses devices for ResourceClaims, for the plugin DynamicResources (docs/devices.md). Pure.
 
-inventory   the devices that each node reaches
-capacity    what a request takes of a device that several claims share
-allocator   the search for devices that satisfy all claims of a pod
-result      the chosen devices as `status.allocation`
-status      writes allocation and reservation before the binding
+inventory     the devices that each node reaches
+capacity      what a request takes of a device that several claims share
+allocator     the search for devices that satisfy all claims of a pod
+allocation    the chosen devices as `status.allocation`
+claim_writes  writes allocation and reservation before the binding
 """

@@ -44,7 +44,7 @@ class ConnectionLostError(UnavailableError):
 
 def _cluster_id_from_status(answer: messages.Answer) -> str:
     if not isinstance(answer, messages.Member):
-        raise ValueError("the store does not name its cluster")  # noqa: TRY004  # see `net.ConnectionHandler`
+        raise ValueError("the store does not name its cluster")  # noqa: TRY004  # see `ConnectionHandler`
     return answer.cluster
 
 

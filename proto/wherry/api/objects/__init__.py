@@ -1,8 +1,8 @@
 """Typed views of API objects: frozen, compared by content, safe to share between tasks.
 
-A view has only the fields that decisions need; `decode` skips the rest. Objects are sent and
+A view has only the fields that decisions need; `Decoder` skips the rest. Objects are sent and
 stored as JSON bytes, so a view is never written back: writers send a dict or a patch.
-camelCase exists only here, through `rename`.
+camelCase exists only here, through msgspec's renaming.
 
 A package that needs other fields of a kind declares its own view in the same way.
 """

@@ -1,10 +1,10 @@
-"""The OpenAPI documents: what `kubectl explain`, `create`, `apply` and code generators read. Pure.
+"""The OpenAPI documents: what kubectl's explain, create and apply, and code generators read. Pure.
 
-    operations   every verb of every resource as a value; the documents are two renderings of it
-    custom       the types of custom kinds
-    v3           /openapi/v3 (the root, with hashes) and one document for each group version
-    v2           /openapi/v2 as JSON, and
-    gnostic      as protobuf, which kubectl up to 1.27 cannot do without; `gnostic_v3` likewise
+    operations       every verb of every resource as a value; the documents are two renderings of it
+    crd_definitions  the types of custom kinds
+    v3               /openapi/v3 (the root, with hashes) and one document for each group version
+    v2               /openapi/v2 as JSON, and
+    v2_protobuf      as protobuf, which kubectl up to 1.27 cannot do without; `v3_protobuf` likewise
 
 kubectl looks at the PATCH operation of a kind for the parameters dryRun and fieldValidation before
 it trusts the server with either. All documents are built at first use and kept with their

@@ -1,1 +1,1 @@
-"""The subresources, one module each; `actions` dispatches binding, eviction and token."""
+"""The subresources, one module each; `action_dispatch` dispatches binding, eviction and token."""
