@@ -198,6 +198,8 @@ def _build_option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
         details["required"] = True
     if any(isinstance(note, Argument) for note in notes):
         details["nargs"] = -1 if details.pop("multiple", False) else 1
+        if details.get("default") == ():  # click before 8.3 refuses any default for these
+            del details["default"]
         return click.argument(name, **details)
     return click.option(*spellings, name, **{"show_default": True, **details})
 

@@ -5,7 +5,7 @@ import warnings
 
 from wherry.wire.dra import dra_pb2 as wherry_dot_wire_dot_dra_dot_dra__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

@@ -5,7 +5,7 @@ import warnings
 
 from wherry.wire.etcd import lock_pb2 as wherry_dot_wire_dot_etcd_dot_lock__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
