@@ -70,6 +70,7 @@ def test_manifest_that_is_not_an_object_is_rejected(source, said):
 
 def test_a_kustomization_is_not_applied_as_plain_files(tmp_path):
     (tmp_path / "kustomization.yaml").write_text("resources: [a.yaml]")
+    (tmp_path / "a_patch.yaml").write_text("- {op: add, path: /a, value: b}")
     with pytest.raises(ConfigError, match="kubectl kustomize"):
         read([tmp_path])
 

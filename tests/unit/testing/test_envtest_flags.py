@@ -19,6 +19,7 @@ DEFAULTS = translate([], KNOWN)
         ("--secure-port=1 --bind-address=::1", "--secure-port=1 --bind-address=::1"),
         ("--allow-privileged=true --authorization-mode=RBAC --etcd-servers=x --v=5", ""),
         ("--feature-gates=A=true --wherry-ignore-flag=feature-gates", ""),
+        ("--feature-gates=WatchList=true,ImageVolume=true --endpoint-reconciler-type=none", ""),
         ("--wherry-ignore-flag=secure-port --secure-port=1", ""),
         ("--allow-privileged --secure-port 1 --authorization-mode RBAC -v -1", "--secure-port=1"),
         ("--wherry-ignore-flag=feature-gates --feature-gates A=true", ""),
@@ -30,7 +31,12 @@ def test_flags_are_passed_on_after_the_defaults_or_dropped(given: str, added: st
 
 @pytest.mark.parametrize(
     "flag",
-    ["--feature-gates=A=true", "--allow-privileged=false", "--authorization-mode=AlwaysAllow"],
+    [
+        "--feature-gates=WatchList=true,A=true",
+        "--feature-gates=WatchList=false",
+        "--allow-privileged=false",
+        "--authorization-mode=AlwaysAllow",
+    ],
 )
 def test_unimplemented_flag_is_rejected_with_an_ignore_flag_hint(flag: str) -> None:
     name = flag[2:].partition("=")[0]
@@ -50,8 +56,17 @@ def test_different_flags_change_the_binary_path_to_bust_the_go_test_cache(tmp_pa
 
 
 def test_help_names_no_flag_that_envtest_would_then_pass(tmp_path: Path) -> None:
-    for program in write_programs(tmp_path, []).iterdir():
-        assert b"--" not in subprocess.check_output([program, "--help"])
+    for name in ("etcd", "kube-apiserver"):
+        assert b"--" not in subprocess.check_output([write_programs(tmp_path, []) / name, "--help"])
+
+
+def test_directory_has_a_kubectl_which_runs_that_of_the_path(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    without = write_programs(tmp_path, [])
+    assert b"install kubectl" in subprocess.run(without / "kubectl", capture_output=True).stderr
+    (tmp_path / "kubectl").symlink_to("/bin/echo")
+    monkeypatch.setenv("PATH", f"{without}:{tmp_path}")
+    assert subprocess.check_output([write_programs(tmp_path, []) / "kubectl", "a b"]) == b"a b\n"
 
 
 def test_user_envtest_assets_are_kept_and_stale_wherry_ones_replaced(tmp_path: Path) -> None:
@@ -62,7 +77,11 @@ def test_user_envtest_assets_are_kept_and_stale_wherry_ones_replaced(tmp_path: P
     again = envtest_variables(
         ours, {"KUBEBUILDER_ASSETS": f"{ours.parent}/old", "PATH": str(tmp_path)}
     )
-    assert again == theirs | {"KUBEBUILDER_ASSETS": str(ours), "TEST_ASSET_KUBECTL": str(kubectl)}
+    assert again == theirs | {
+        "KUBEBUILDER_ASSETS": str(ours),
+        "TEST_ASSET_KUBECTL": str(kubectl),
+        "ENVTEST_USE_ENV": "true",
+    }
 
 
 def test_a_cache_that_cannot_be_written_is_named(tmp_path: Path) -> None:

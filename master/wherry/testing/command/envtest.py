@@ -60,5 +60,5 @@ def env(flags: EnvtestFlags) -> None:
 
 @command.command()
 def path(flags: EnvtestFlags) -> None:
-    """Print the directory of the two programs, for KUBEBUILDER_ASSETS."""
+    """Print the directory of the programs, for KUBEBUILDER_ASSETS."""
     click.echo(_write_envtest_binaries(flags))

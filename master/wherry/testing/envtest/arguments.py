@@ -12,8 +12,46 @@ _WITHOUT_MEANING: Final = (
     "service-account-key-file",  # the public half of the signing key
     *("v", "vmodule", "logtostderr", "alsologtostderr", "profiling"),
 )
-_ALWAYS: Final = {"allow-privileged": ("true", ""), "authorization-mode": ("RBAC", "Node,RBAC")}
+_ALWAYS: Final = {
+    "endpoint-reconciler-type": (
+        "none",
+        "lease",
+    ),  # suites only want no error for a loopback address
+    "allow-privileged": ("true", ""),
+    "authorization-mode": ("RBAC", "Node,RBAC"),
+}
 """Flags that Wherry lacks, with the values that say what it does anyway."""
+_ENABLED_GATES: Final = frozenset(
+    (
+        "AdmissionWebhookMatchConditions",
+        "APIPriorityAndFairness",
+        "ClusterTrustBundle",
+        "ClusterTrustBundleProjection",
+        "CRDValidationRatcheting",
+        "CustomResourceFieldSelectors",
+        "CustomResourceValidationExpressions",
+        "DRAConsumableCapacity",
+        "DynamicResourceAllocation",
+        "EphemeralContainers",
+        "HostnameOverride",
+        "ImageVolume",
+        "InPlacePodVerticalScaling",
+        "JobManagedBy",
+        "MultiCIDRServiceAllocator",
+        "MutatingAdmissionPolicy",
+        "PodCertificateRequest",
+        "PodLevelResources",
+        "PodSchedulingReadiness",
+        "ProcMountType",
+        "ServerSideApply",
+        "SidecarContainers",
+        "UserNamespacesSupport",
+        "ValidatingAdmissionPolicy",
+        "VolumeAttributesClass",
+        "WatchList",
+    )
+)
+"""Feature gates whose API Wherry always serves."""
 
 
 def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
@@ -34,7 +72,7 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     flags += ["--tls-min-version=VersionTLS12", "--no-dns-service"]
     passed, enabled = list[str](), set[str]()
     for name, equals, value in given:
-        if name in dropped or value in _ALWAYS.get(name, ()):
+        if name in dropped or _holds_anyway(name, value):
             continue
         if name == "cert-dir":
             flags += [f"--tls-cert-file={value}/apiserver.crt"]
@@ -50,6 +88,14 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     if "NodeRestriction" not in enabled:
         flags.append("--disable-admission-plugins=NodeRestriction")
     return flags + passed
+
+
+def _holds_anyway(name: str, value: str) -> bool:
+    """Tell whether a flag that Wherry lacks asks only for what it does without it."""
+    if name != "feature-gates":
+        return value in _ALWAYS.get(name, ())
+    gates = (each.partition("=") for each in value.replace(" ", "").split(",") if each)
+    return all(gate in _ENABLED_GATES and state.lower() == "true" for gate, _, state in gates)
 
 
 def _join_flag_values(arguments: Sequence[str]) -> list[str]:

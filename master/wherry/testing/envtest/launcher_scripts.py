@@ -14,7 +14,7 @@ from wherry.process.files import atomic_write
 
 
 def write_programs(cache: Path, flags: Sequence[str]) -> Path:
-    """Write `etcd` and `kube-apiserver` into a directory below `cache`, and return it.
+    """Write `etcd`, `kube-apiserver` and `kubectl` into a directory below `cache`, and return it.
 
     The directory is named after their content. `go test` keeps a passing result until a variable
     that the test has read changes, so another setting or release must have another path.
@@ -31,6 +31,7 @@ def write_programs(cache: Path, flags: Sequence[str]) -> Path:
         "kube-apiserver": _render_script(
             "kube-apiserver", ["-Pm", f"{__package__}.apiserver", *flags]
         ),
+        "kubectl": _render_kubectl(cache),
     }
     name = hashlib.sha256(b"".join(scripts.values())).hexdigest()[:16]
     directory = cache.absolute() / "wherry" / "envtest" / name
@@ -55,6 +56,15 @@ def _render_script(program: str, arguments: Sequence[str]) -> bytes:
     )
 
 
+def _render_kubectl(cache: Path) -> bytes:
+    """Return a script for the PATH's kubectl; setup-envtest takes no directory that lacks one."""
+    ours = cache.absolute() / "wherry" / "envtest"
+    path = os.pathsep.join(each for each in os.get_exec_path() if Path(each).parent != ours)
+    if (found := shutil.which("kubectl", path=path)) is None:
+        return b'#!/bin/sh\necho "install kubectl, and run wherry envtest again" >&2\nexit 127\n'
+    return os.fsencode(f'#!/bin/sh\nexec {shlex.quote(str(Path(found).absolute()))} "$@"\n')
+
+
 def envtest_variables(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables to add to `environment` so that envtest runs the scripts in `directory`.
 
@@ -68,6 +78,7 @@ def envtest_variables(directory: Path, environment: Mapping[str, str]) -> dict[s
     assets = environment.get("KUBEBUILDER_ASSETS")
     if not assets or Path(assets).parent == directory.parent:
         found["KUBEBUILDER_ASSETS"] = str(directory)
+        found["ENVTEST_USE_ENV"] = "true"  # so that setup-envtest downloads nothing
         kubectl = shutil.which("kubectl", path=environment.get("PATH", ""))
         if kubectl and "TEST_ASSET_KUBECTL" not in environment:
             found["TEST_ASSET_KUBECTL"] = str(Path(kubectl).absolute())

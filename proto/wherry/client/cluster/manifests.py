@@ -47,6 +47,7 @@ def _load_source(source: Source) -> Iterator[tuple[str, Any]]:
         for file in files:
             if file.stem == "kustomization":
                 raise ConfigError(f"{file}: apply the output of 'kubectl kustomize {file.parent}'")
+        for file in files:
             yield from _parse(str(file), read_text(file))
     else:
         for number, value in enumerate([source] if isinstance(source, Mapping) else source, 1):
