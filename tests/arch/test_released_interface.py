@@ -5,6 +5,7 @@ import importlib
 import inspect
 import re
 from collections.abc import Callable, Iterator
+from functools import cache
 from types import ModuleType
 from typing import Any
 
@@ -17,6 +18,9 @@ from wherry.api.errors import UnreadableError
 from wherry.cli.main import wherry
 
 PAGE = "docs/public-interface.md"
+NAMES = "docs/public-names.txt"
+UNLISTED = r"wherry\.(wire|client\.(cluster|claim_hold|interactive\.(channels|volume_stream)))"
+"""Generated modules, which are public as a whole, and those that the releases' pages exclude."""
 every_release = pytest.mark.parametrize("revision", released.ALL, ids=lambda each: each[:8])
 NOT_PUBLIC = "the release's page excludes the modules in `cluster`"
 HARMLESS = {
@@ -46,7 +50,12 @@ def documented(revision: str, page: str) -> str:
     return released.texts(released.SECOND if revision == released.FIRST else revision, page)[page]
 
 
-def public_modules(revision: str) -> Iterator[tuple[str, list[ast.stmt]]]:
+@cache
+def public_modules(revision: str) -> list[tuple[str, list[ast.stmt]]]:
+    return list(read_public_modules(revision))
+
+
+def read_public_modules(revision: str) -> Iterator[tuple[str, list[ast.stmt]]]:
     """Yield the name and the public statements of each module that a release calls public."""
     packages = re.findall(r"^\| `wherry\.(\w+)` \| (.*)", documented(revision, PAGE), re.MULTILINE)
     assert {"api", "client", "wire"} <= dict(packages).keys()
@@ -59,8 +68,30 @@ def public_modules(revision: str) -> Iterator[tuple[str, list[ast.stmt]]]:
         }
         if about.startswith("the names that the package exports"):
             yield f"wherry.{package}", exported(f"wherry.{package}", bodies)
+        elif package != "wire" and "public-names.txt" in documented(revision, PAGE):
+            listed = listed_names(documented(revision, NAMES))
+            for module, body in bodies.items():
+                if public := [node for node in body if (module, defined(node)) in listed]:
+                    yield module, public
         else:
             yield from bodies.items()
+
+
+def listed_names(text: str) -> set[tuple[str, str]]:
+    """Return module and name of each entry of the list of public names."""
+    rows = re.findall(r"^(wherry\S*): (.*(?:\n .*)*)", text, re.MULTILINE)
+    return {(module, name) for module, names in rows for name in names.split()}
+
+
+def released_names() -> set[tuple[str, str]]:
+    return {
+        (module, name)
+        for revision in released.ALL
+        for module, body in public_modules(revision)
+        if not re.match(UNLISTED, module)
+        for name in filter(None, map(defined, body))
+        if f"{module}.{name} is gone" not in HARMLESS
+    }
 
 
 def exported(package: str, bodies: dict[str, list[ast.stmt]]) -> list[ast.stmt]:
@@ -192,6 +223,28 @@ def test_checker_detects_breaking_api_changes(then, now, said):
     exec(f"from dataclasses import dataclass\n{now}", vars(module))  # noqa: S102
     found = "\n".join(breaks(ast.parse(then).body, module, "m"))
     assert said in found if said else not found
+
+
+def test_list_of_public_names_holds_all_released_ones_and_only_existing_ones():
+    listed = listed_names((ROOT / NAMES).read_text())
+    assert released_names() - listed == set()
+    assert [each for each in listed if not hasattr(importlib.import_module(each[0]), each[1])] == []
+
+
+def test_manual_and_examples_import_only_public_names():
+    assert taught_names() - listed_names((ROOT / NAMES).read_text()) == set()
+
+
+def taught_names() -> set[tuple[str, str]]:
+    files = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("examples/**/*.py")]
+    statement = r"from (wherry\.(?:api|client|control|testing)\S*) import (\([^)]*\)|[\w, ]+)"
+    return {
+        (module, name)
+        for file in files
+        for module, names in re.findall(statement, file.read_text())
+        for name in re.findall(r"\w+", re.sub(r" as \w+", "", names))
+        if not (ROOT / "proto" / module.replace(".", "/") / f"{name}.py").exists()
+    }
 
 
 def test_yaml_text_stays_compatible_with_the_second_release():
