@@ -5,6 +5,7 @@ minutes on two cores, unless its name begins with `vm` or `soak`. Suites run one
 """
 
 import functools
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -137,3 +138,7 @@ def suite_of(file: str) -> Suite | None:
 def files_of(suite: Suite, files: Sequence[str]) -> list[str]:
     repeated = tuple(f"tests/{prefix}" for prefix in suite.repeats)
     return [file for file in files if suite_of(file) is suite or file.startswith(repeated)]
+
+
+if __name__ == "__main__":  # for .github/workflows/release-suites.yml
+    print(json.dumps([suite.name for suite in SUITES]))
