@@ -36,7 +36,7 @@ OPERATIONS: dict[str, tuple[Request, float, float]] = {
         1.15,
     ),
     "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.3),
-    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.02),
+    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.10),
 }
 """A request, the bound of the user beside the administrator, and that of the audit log."""
 

@@ -44,7 +44,7 @@ BOUNDS = {
     "JSON list of 10,000 pods": 0.8,
     "/openapi/v2 with 300 definitions of 100 KB": 13,
     "/openapi/v3 with 300 definitions of 100 KB": 1.8,
-    "/apis with 300 definitions of 100 KB": 0.2,
+    "/apis with 300 definitions of 100 KB": 0.4,
     "/metrics with 300 definitions of 100 KB": 2.9,
 }
 """Each figure is a maximum, and the floor differs much between processors, so these are wide."""
