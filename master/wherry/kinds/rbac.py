@@ -63,6 +63,16 @@ class RoleStrategy(Strategy):
         ("rules[]", _check_rule_targets),
     )
 
+    def prepare_create(self, obj: Object) -> None:
+        """Store empty `rules` as null, as Kubernetes returns them.
+
+        Argo CD tells null from [] and from no field, and would never find the role in sync.
+        """
+        obj["rules"] = obj.get("rules") or None
+
+    def prepare_update(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        self.prepare_create(new)
+
 
 class ClusterRoleStrategy(RoleStrategy):
     """Validates an RBAC ClusterRole, which may have `nonResourceURLs` and `aggregationRule`."""

@@ -101,7 +101,7 @@ def _status_writers(kind: Kind, reader: CachedReader) -> set[tuple[str, str]]:
     names = {
         role["metadata"]["name"]
         for role in roles
-        for rule in role.get("rules", ())
+        for rule in role.get("rules") or ()
         if kind.group in rule.get("apiGroups", ())
         and not role.get("aggregationRule")
         and {"*", "*/status", f"{kind.plural}/status"}.intersection(rule.get("resources", ()))

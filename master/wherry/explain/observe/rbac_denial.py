@@ -116,7 +116,7 @@ def _bound_service_accounts(
                 ]
                 if accounts and not ref.name.startswith(("system:", "wherry:")):
                     of = k.ROLE if role["kind"] == k.ROLE.kind else k.CLUSTER_ROLE
-                    rules = (reader.get_json(of, role["name"], namespace) or {}).get("rules", ())
+                    rules = (reader.get_json(of, role["name"], namespace) or {}).get("rules") or ()
                     allows = any(
                         all({"*", value} & {*rule.get(key, ())} for key, value in wanted.items())
                         and "resourceNames" not in rule
