@@ -101,6 +101,23 @@ def is_granular(value: Any, typ: MergeType) -> bool:
     return _is_struct(value, typ) or _is_associative_list(value, typ)
 
 
+def collapse_atomic_fields(fields: Node, typ: MergeType) -> Node:
+    """Adapt a stored field set to a changed schema; return `fields` itself if it fits.
+
+    The owner of a part of a map or list that has become atomic owns all of it.
+    """
+    if typ.shape is MergeShape.LEAF:
+        return LEAF
+    changed = {}
+    for step, node in fields.items():
+        if not node:
+            continue
+        below = typ.child_type(step[2:]) if step.startswith("f:") else typ.element
+        if below is not None and (collapsed := collapse_atomic_fields(node, below)) is not node:
+            changed[step] = collapsed
+    return fields | changed if changed else fields
+
+
 # -- configurations -----------------------------------------------------------------------------
 
 

@@ -9,8 +9,9 @@ A manager's time changes only when the manager changed something. An object with
 older than tracking, or a client asked for that with `managedFields: [{}]`) has none until the first
 apply, which ascribes the existing fields to `before-first-apply`.
 
-Objects are passed in and returned in their storage version. A manager's paths are those of the
-version that it used, so a change is worked out in each version that has a manager:
+Built-in objects are passed in and returned in their storage version, custom ones in the request's.
+A manager's paths are those of the version that it used, so a change is worked out in each version
+that has a manager:
 
     a applies in autoscaling/v1    owns .spec.targetCPUUtilizationPercentage
     b applies in autoscaling/v2    changes .spec.metrics, which in v1 changes a's field: a conflict
@@ -24,7 +25,13 @@ from msgspec.structs import replace
 
 from wherry.api import Object
 from wherry.apiserver.apply import last_applied, managed_fields
-from wherry.apiserver.apply.field_diff import FieldChanges, configured_fields, diff_fields
+from wherry.apiserver.apply.custom_versions import CustomVersions
+from wherry.apiserver.apply.field_diff import (
+    FieldChanges,
+    collapse_atomic_fields,
+    configured_fields,
+    diff_fields,
+)
 from wherry.apiserver.apply.fieldset import (
     FieldSet,
     difference,
@@ -42,11 +49,11 @@ from wherry.apiserver.apply.managed_fields import (
 from wherry.apiserver.apply.merge import merge, prune, remove_fields
 from wherry.apiserver.apply.merge_strategies import MergeType, merge_type_of
 from wherry.kinds.catalogue import normalize
-from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Conversion
 from wherry.kinds.schema import GVK
 
 BEFORE_FIRST_APPLY = "before-first-apply"
+_NEVER_CONVERTED: FieldSet = {"f:metadata": {"f:finalizers": {}, "f:ownerReferences": {}}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,22 +72,24 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         manager: The name of the request's field manager.
         now: The time for the manager's entry, in RFC 3339.
         subresource: The subresource of the request.
-        custom: The schema, if the kind is a custom resource.
+        custom: The versions of a custom kind. With them, a method may raise `ConversionNeededError`.
         conversion: The conversion between the API versions of a kind that has two.
         unowned: Paths that the manager never owns, nor any path below them.
+        has_status: The kind has the status subresource.
     """
 
     gvk: GVK
     manager: str
     now: str
     subresource: str = ""
-    custom: CustomVersion | None = None
+    custom: CustomVersions | None = None
     conversion: Conversion | None = None
     unowned: FieldSet | None = None
+    has_status: bool = False
 
     @property
     def _type(self) -> MergeType:
-        return merge_type_of(self.gvk, self.custom)
+        return self.custom.type_in(self._api_version) if self.custom else merge_type_of(self.gvk)
 
     @property
     def _api_version(self) -> str:
@@ -117,11 +126,14 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         if not had:
             return []
         diff = self._changes_in_version(old, new, self._api_version)
-        if not diff.changed and not diff.removed:
+        unchanged = not diff.changed and not diff.removed
+        if unchanged and self.custom is None:
             return had
-        managed = managed_fields.decode(had) or {}
+        managed = self._decode(had)
+        if unchanged and managed == (managed_fields.decode(had) or {}):
+            return had
         managed = _without_changed_fields(
-            managed, diff, self._changes_by_other_version(managed, old, new)
+            managed, diff, self._changes_by_other_version(managed, old, new, diff)
         )
         if diff.changed:
             me = self._field_manager(UPDATE)
@@ -148,7 +160,11 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         managed[me.identity] = mine
         shown = self._to_served_version(live, self._api_version)
         merged = merge(shown, config, typ)
-        if last is not None:
+        if last is not None and self.custom is not None:
+            pruned = self.custom.prune(merged, last, managed.values())
+            if pruned is not merged:  # a null takes the place of a map that is empty now
+                merged = merge(pruned, config, typ)
+        elif last is not None:
             owned: FieldSet = {}
             for each in managed.values():
                 owned = union(owned, self._convert_field_set(each, live))
@@ -156,7 +172,7 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         diff = self._ownable_changes(diff_fields(shown, merged, typ, exact=self.custom is not None))
         merged = self._to_storage_version(merged, self._api_version)
         others = {i: o for i, o in managed.items() if i != me.identity}
-        elsewhere = self._changes_by_other_version(others, live, merged)
+        elsewhere = self._changes_by_other_version(others, live, merged, diff)
         if not force:
             self._check_conflicts(others, diff, elsewhere, shown)
         touched = diff.changed or diff.removed
@@ -172,18 +188,27 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
     def _is_kubectl(self) -> bool:
         return self.manager == last_applied.KUBECTL and not self.subresource
 
-    def _current_managers(self, live: Object) -> Managed:
-        managed = managed_fields.decode(live["metadata"].get("managedFields") or []) or {}
-        if not managed:
-            before = (
-                self._changes_in_version({}, live, self._api_version).changed
-                if live["metadata"]
-                else {}
-            )
-            if before:
-                first = self._field_manager(UPDATE, BEFORE_FIRST_APPLY, bare=True)
-                managed[first.identity] = ManagedFieldsEntry(first, before, self.now)
+    def _decode(self, entries: list[managed_fields.Entry]) -> Managed:
+        """Parse `managedFields`, which may be older than the schema of a custom kind."""
+        managed = managed_fields.decode(entries) or {}
+        if self.custom is not None:
+            for identity, owned in managed.items():
+                typ = self.custom.type_in(owned.manager.api_version)
+                managed[identity] = replace(owned, fields=collapse_atomic_fields(owned.fields, typ))
         return managed
+
+    def _current_managers(self, live: Object) -> Managed:
+        managed = self._decode(live["metadata"].get("managedFields") or [])
+        if managed or not live["metadata"]:
+            return managed
+        before = self._changes_in_version({}, live, self._api_version).changed
+        of_custom_status = self.custom is not None and self.subresource == "status"
+        if of_custom_status:
+            before = without_subtrees(before, {"f:metadata": {}, "f:spec": {}})
+        elif self.has_status and not self.subresource:
+            before = without_subtrees(before, {"f:status": {}})
+        first = self._field_manager(UPDATE, BEFORE_FIRST_APPLY, bare=not of_custom_status)
+        return {first.identity: ManagedFieldsEntry(first, before, self.now)} if before else {}
 
     def _check_conflicts(
         self, others: Managed, diff: FieldChanges, elsewhere: dict[str, FieldChanges], live: Object
@@ -215,20 +240,25 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         """Return the fields that differ between two stored objects, as seen in `version`."""
         if self.conversion is not None:
             old, new = self._to_served_version(old, version), self._to_served_version(new, version)
+        elif self.custom is not None:
+            old, new = self.custom.convert(old, version), self.custom.convert(new, version)
         diff = diff_fields(old, new, self._type_in_version(version), exact=self.custom is not None)
         return self._ownable_changes(diff)
 
     def _changes_by_other_version(
-        self, managed: Managed, old: Object, new: Object
+        self, managed: Managed, old: Object, new: Object, diff: FieldChanges
     ) -> dict[str, FieldChanges]:
         """Return the changed fields in each other API version that a manager has used.
 
-        The result is keyed by apiVersion, and is empty for a kind with only one version.
+        The result is keyed by apiVersion, and is empty if `diff`, the change in the request's
+        version, holds for all.
         """
-        if self.conversion is None:
+        if self.conversion is None and (self.custom is None or _is_same_in_all_versions(diff)):
             return {}
         versions = {owned.manager.api_version for owned in managed.values()} - {self._api_version}
-        return {version: self._changes_in_version(old, new, version) for version in versions}
+        return {
+            version: self._changes_in_version(old, new, version) for version in sorted(versions)
+        }
 
     def _convert_field_set(self, owned: ManagedFieldsEntry, live: Object) -> FieldSet:
         """Convert a manager's field set to the request's API version.
@@ -247,6 +277,8 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         return union(diff.changed, diff.removed)
 
     def _type_in_version(self, version: str) -> MergeType:
+        if self.custom is not None:
+            return self.custom.type_in(version)
         if self.conversion is None:
             return self._type
         shown = self.conversion.kind
@@ -263,6 +295,11 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         if self.conversion is None or version != self.conversion.kind.api_version:
             return obj
         return self.conversion.to_stored_object(normalize(self.conversion.kind, obj, "Ignore")[0])
+
+
+def _is_same_in_all_versions(diff: FieldChanges) -> bool:
+    """Tell whether a write changes only metadata that no conversion webhook may change."""
+    return not without_subtrees(union(diff.changed, diff.removed), _NEVER_CONVERTED)
 
 
 def _without_changed_fields(

@@ -96,21 +96,40 @@ def prune(
     """
     if not difference(last, owned):
         return merged
+    pruning = Pruning(merged, typ)
+    return pruning.without_missing(pruning.put_back(pruning.without(last), owned), last)
 
-    def fields_with_parents(obj: dict[str, Any]) -> FieldSet:
-        return _with_parent_structs(field_set_of(obj, typ), typ)
 
-    def merged_without_fields(fields: FieldSet) -> dict[str, Any]:
+class Pruning:
+    """The three steps of `prune`, on the merged object in one API version."""
+
+    def __init__(self, merged: dict[str, Any], typ: MergeType) -> None:
+        self._merged = merged
+        self._type = typ
+        self._everything = self._fields_of(merged)
+
+    def without(self, last: FieldSet) -> dict[str, Any]:
+        """Return the merged object without all that the applier owned."""
+        return self._remove(_with_parent_structs(last, self._type))
+
+    def put_back(self, rest: dict[str, Any], owned: FieldSet) -> dict[str, Any]:
+        """Return the part of the merged object that is in `rest` or is `owned`."""
+        kept = union(self._fields_of(rest), _with_parent_structs(owned, self._type))
+        return self._remove(difference(self._everything, kept))
+
+    def without_missing(self, rest: dict[str, Any], last: FieldSet) -> dict[str, Any]:
+        """Return the merged object without those fields of `last` that `rest` lacks."""
+        missing = difference(self._everything, self._fields_of(rest))
+        return self._remove(intersection(missing, _with_parent_structs(last, self._type)))
+
+    def _fields_of(self, obj: dict[str, Any]) -> FieldSet:
+        return _with_parent_structs(field_set_of(obj, self._type), self._type)
+
+    def _remove(self, fields: FieldSet) -> dict[str, Any]:
         # The metadata has the name in it, which nobody owns.
-        left: dict[str, Any] = remove_fields(merged, difference(fields, {"f:metadata": LEAF}), typ)
+        removed = difference(fields, {"f:metadata": LEAF})
+        left: dict[str, Any] = remove_fields(self._merged, removed, self._type)
         return left
-
-    everything, last = fields_with_parents(merged), _with_parent_structs(last, typ)
-    kept = union(fields_with_parents(merged_without_fields(last)), _with_parent_structs(owned, typ))
-    gone = difference(
-        everything, fields_with_parents(merged_without_fields(difference(everything, kept)))
-    )
-    return merged_without_fields(intersection(gone, last))
 
 
 def _with_parent_structs(fields: Node, typ: MergeType) -> Node:

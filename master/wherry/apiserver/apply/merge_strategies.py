@@ -18,8 +18,8 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from wherry.kinds.catalogue import get_schema
-from wherry.kinds.custom.structural import PRESERVE
-from wherry.kinds.custom.version import CustomVersion
+from wherry.kinds.custom.structural import PRESERVE, StructuralSchema
+from wherry.kinds.custom.version import CustomVersion, expand_for_openapi
 from wherry.kinds.schema import GVK, Definitions
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
 from wherry.kinds.schema.zero_values import get_zero_table
@@ -189,18 +189,30 @@ def _shared_compiler() -> _TypeCompiler:
     return _TypeCompiler(get_schema().definitions)
 
 
-_CUSTOM: WeakKeyDictionary[CustomVersion, MergeType] = WeakKeyDictionary()
+_CUSTOM: WeakKeyDictionary[StructuralSchema, MergeType] = WeakKeyDictionary()
 
 
 def merge_type_of(gvk: GVK, custom: CustomVersion | None = None) -> MergeType:
     """Return the server-side apply type of a kind; `DEDUCED` if the kind has no schema."""
     if custom is None:
         return _builtin_merge_type(gvk)
-    if custom not in _CUSTOM:  # an object is never atomic as a whole: it has metadata
-        _CUSTOM[custom] = _shared_compiler().compile_schema(
-            custom.published_schema | {"x-kubernetes-map-type": None}
+    return custom_merge_type(custom, custom.api_version)
+
+
+def custom_merge_type(custom: CustomVersion, api_version: str) -> MergeType:
+    """Return the server-side apply type of any version of `custom`'s definition."""
+    structural = custom.schemas[api_version]
+    if structural not in _CUSTOM:
+        schema = (
+            custom.published_schema
+            if api_version == custom.api_version
+            else expand_for_openapi(structural.schema, root=True)
         )
-    return _CUSTOM[custom]
+        # An object is never atomic as a whole: it has metadata.
+        _CUSTOM[structural] = _shared_compiler().compile_schema(
+            schema | {"x-kubernetes-map-type": None}
+        )
+    return _CUSTOM[structural]
 
 
 @cache

@@ -80,7 +80,7 @@ async def create_schema_checked(
 
     def prepare_mutated(mutated: Object) -> Object:
         return prepare.prepare_for_create(
-            request, normalize_mutated(resource, mutated), now=now, uid=uid
+            request, normalize_mutated(resource, mutated, applied=request.applies), now=now, uid=uid
         )
 
     # A refusal names `web-`, which the client sent, and not the generated `web-x7k2p`.
@@ -93,7 +93,8 @@ async def create_schema_checked(
     finish = partial(prepare.validate_for_create, named, attempt.object)
     await validate_in_steps(finish, resource.strategy, attempt.object)
 
-    if revision not in (None, "", "0"):  # upstream's storage refuses it, so policies come first
+    # Upstream's storage refuses it, so policies come first, and a dry run passes.
+    if revision not in (None, "", "0") and not (request.dry_run or request.applies):
         await parts.admission.validate(replace(attempt, guards=[]), parts)
         raise BadRequestError("resourceVersion should not be set on objects to be created")
 

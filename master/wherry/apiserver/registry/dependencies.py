@@ -149,9 +149,11 @@ class RegistryDependencies:
         return obj if target.conversion is None else target.conversion.to_served_object(obj)
 
 
-def normalize_mutated(resource: Resource, obj: Object) -> Object:
+def normalize_mutated(resource: Resource, obj: Object, *, applied: bool = False) -> Object:
     """Return an object that admission has mutated, normalised by its schema, without warnings."""
-    return check_types(ApiRequest("update", resource, field_validation="Ignore"), obj)
+    return check_types(
+        ApiRequest("update", resource, field_validation="Ignore", applies=applied), obj
+    )
 
 
 def to_write_result(outcome: WriteOutcome, *, created: bool = False) -> WriteResult:

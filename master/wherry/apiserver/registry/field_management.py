@@ -24,16 +24,20 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
 from wherry.apiserver.apply import FieldSet, ManagedFieldsTracker, find_schema_errors
+from wherry.apiserver.apply.custom_versions import CustomVersions
 from wherry.apiserver.registry import prepare, sent_fields
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.custom.structural import whole_floats_to_integers
+from wherry.kinds.custom.validation import json_equal
 from wherry.kinds.resource import Conversion, Resource
 from wherry.kinds.scale import SCALE_VIEW
 from wherry.kinds.schema import Refuse
 from wherry.kinds.schema.scalar import json_type
 
 _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
+_MANAGER_KEY = ("manager", "operation", "apiVersion", "subresource")
 _SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
     "": {"f:spec": {}},
     "status": {"f:status": {"f:conditions": {}}},
@@ -55,14 +59,27 @@ class EditedObject(msgspec.Struct, frozen=True):
     refuse: Refuse | None = None
 
 
-def _tracker_for_request(request: ApiRequest, time: str) -> ManagedFieldsTracker:
+def _tracker_for_request(
+    request: ApiRequest, time: str, versions: CustomVersions | None = None
+) -> ManagedFieldsTracker:
     resource, part = request.resource, request.subresource
-    kind, custom = (request.requested or resource).kind, resource.custom
+    kind = (request.requested or resource).kind
+    if versions is None and resource.custom is not None:
+        versions = CustomVersions(resource.custom)
     gvk = (kind.group, kind.version, kind.kind)
     signing = kind is kinds.CERTIFICATE_SIGNING_REQUEST
     unowned = _SIGNING_REQUEST[part] if signing else None
     conversion = _conversions().get(resource)
-    return ManagedFieldsTracker(gvk, request.field_manager, time, part, custom, conversion, unowned)
+    return ManagedFieldsTracker(
+        gvk,
+        request.field_manager,
+        time,
+        part,
+        versions,
+        conversion,
+        unowned,
+        has_status=resource.subresource("status") is not None,
+    )
 
 
 @cache
@@ -96,7 +113,8 @@ def with_updated_managed_fields(
     new: Object,
     old: Object,
     edited: EditedObject,
-    asked: Object | None = None,
+    asked: Object | None,
+    versions: CustomVersions | None,
     *,
     now: float,
 ) -> Object:
@@ -108,7 +126,7 @@ def with_updated_managed_fields(
     if managers is None:
         managers = old["metadata"].get("managedFields")
         if request.field_manager:
-            tracker = _tracker_for_request(request, format_time(now))
+            tracker = _tracker_for_request(request, format_time(now), versions)
             if request.subresource == "status":
                 shown = sent_fields.with_dropped_status_fields(asked, new)
             else:
@@ -131,7 +149,7 @@ def with_review_managed_fields(kind: Kind, review: Object, manager: str, *, now:
 
 
 def server_side_apply(
-    request: ApiRequest, old: Object, config: Object, *, now: float
+    request: ApiRequest, old: Object, config: Object, versions: CustomVersions | None, *, now: float
 ) -> EditedObject:
     """Server-side apply `config` to `old`; return the merged object and its managers.
 
@@ -139,7 +157,7 @@ def server_side_apply(
         ConflictError: other managers own a field that changes, and the apply is not forced.
         BadRequestError: the configuration's lists cannot be merged.
     """
-    tracker = _tracker_for_request(request, format_time(now))
+    tracker = _tracker_for_request(request, format_time(now), versions)
     applied = tracker.apply(old, config, force=request.force)
     return EditedObject(applied.object, applied.managed)
 
@@ -173,7 +191,7 @@ def parse_apply_configuration(request: ApiRequest, patch: Any) -> Object:
     """
     if not request.field_manager:
         raise _missing_manager_error()
-    patch = {} if patch is None else patch
+    patch = {} if patch is None else whole_floats_to_integers(patch)
     if not isinstance(patch, dict):
         raise BadRequestError(
             f"error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
@@ -194,18 +212,19 @@ def parse_apply_configuration(request: ApiRequest, patch: Any) -> Object:
 
 
 def only_times_differ(new: Object, old: Object) -> bool:
-    """Tell whether a server-side apply has changed only the timestamps in `managedFields`.
+    """Tell whether a write has changed only the timestamps in `managedFields`.
 
     `hostNetwork: false` is never stored, so each apply of it looks like a change to the tracker.
+    So does an atomic list whose items get defaults, and a change that a webhook takes back.
     """
     if any(value != old.get(name) for name, value in new.items() if name != "metadata"):
         return False
-    return _without_manager_times(new) == _without_manager_times(old)
+    return json_equal(_without_manager_times(new), _without_manager_times(old))
 
 
 def _without_manager_times(obj: Object) -> Object:
     managers = [{**each, "time": ""} for each in obj["metadata"].get("managedFields", ())]
-    managers.sort(key=lambda each: (each.get("manager", ""), each.get("subresource", "")))
+    managers.sort(key=lambda each: [each.get(name, "") for name in _MANAGER_KEY])
     return {**obj, "metadata": {**obj["metadata"], "managedFields": managers}}
 
 

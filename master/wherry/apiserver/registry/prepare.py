@@ -21,6 +21,7 @@ from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
 from wherry.kinds.rules.ratchet import drop_ratcheted_errors
 from wherry.kinds.schema import Refuse
+from wherry.kinds.schema.type_check import Check
 from wherry.kinds.strategy import keep_field
 
 _SERVER_OWNED = (
@@ -65,7 +66,10 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
             f'kind "{sent[1]}" of apiVersion "{sent[0]}", expected "{kind.kind}" of "{api_version}"'
         )
     found = [warning for warning in request.warnings if warning not in request.advice]
-    check = resource.custom.structural_schema.prune if resource.custom else None
+    check: Check | None = None
+    if resource.custom is not None:
+        schema = resource.custom.structural_schema
+        check = schema.prune_applied if request.applies else schema.prune
     out, warnings = normalize(
         kind, obj, request.field_validation, found=found, refuse=refuse, check=check
     )

@@ -17,6 +17,7 @@ from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.cpu_offload import is_large, offload_if_long, validate_in_steps
 from wherry.apiserver.registry import field_management, graceful_deletion, prepare, sent_fields
 from wherry.apiserver.registry.create import create, create_schema_checked
+from wherry.apiserver.registry.custom.tracking import track_fields
 from wherry.apiserver.registry.dependencies import (
     RegistryDependencies,
     normalize_mutated,
@@ -60,12 +61,12 @@ async def update(parts: RegistryDependencies, request: ApiRequest, obj: Object) 
     except NotFoundError:
         sent = _check_schema(request, EditedObject(obj))
         prepare.check_uid(request, sent, "")
-        stated = sent["metadata"].get("resourceVersion")
-        if request.subresource or stated or not request.resource.strategy.create_on_update:
+        if request.subresource or not request.resource.strategy.create_on_update:
             raise
         if request.may_create is not None:
             request.may_create()
-        return await create(parts, request, obj)
+        sent["metadata"].pop("resourceVersion", None)  # only a uid says that the object must exist
+        return await create(parts, request, sent)
 
 
 async def patch(
@@ -95,7 +96,7 @@ async def _server_side_apply(
 
     async def apply_configuration(old: Object) -> EditedObject:
         merge = partial(field_management.server_side_apply, request, old, config, now=now)
-        return await offload_if_long(merge, long=large or _is_large(old))
+        return await track_fields(parts.converter, request, merge, long=large or _is_large(old))
 
     for _ in range(_APPLY_ATTEMPTS):
         try:
@@ -151,7 +152,11 @@ async def _plan_subresource_update(
         partial(_check_schema, request, edited), long=is_large(current.value)
     )
     sent = await _run_mutating_admission(
-        parts, attempt, sent, old, partial(normalize_mutated, request.resource)
+        parts,
+        attempt,
+        sent,
+        old,
+        partial(normalize_mutated, request.resource, applied=request.applies),
     )
     prepare.check_subresource_identity(request, sent, old)
     stored, asked = old, None
@@ -173,9 +178,10 @@ async def _plan_subresource_update(
         case _:
             new = _with_sent_finalizers(sent, old)
             prepare.check_status(request, new, old, _validate_added_finalizers)
-    attempt.object = field_management.with_updated_managed_fields(
-        request, new, old, edited, asked, now=now
+    track = partial(
+        field_management.with_updated_managed_fields, request, new, old, edited, asked, now=now
     )
+    attempt.object = await track_fields(parts.converter, request, track, long=False)
     if request.subresource == "status":  # after the tracking: the writer does not own these times
         request.resource.strategy.set_timestamps(attempt.object, old, format_time(now))
     await parts.admission.validate(attempt, parts)
@@ -196,7 +202,8 @@ async def _plan_main_update(
     resource, old = request.resource, current.decode()
 
     def prepare_mutated(mutated: Object) -> Object:
-        return prepare.prepare_for_update(request, normalize_mutated(resource, mutated), old)
+        checked = normalize_mutated(resource, mutated, applied=request.applies)
+        return prepare.prepare_for_update(request, checked, old)
 
     if request.subresource == "scale":
         edited = await edit(old if request.applies else scale.build_scale(resource, old))
@@ -220,7 +227,7 @@ async def _plan_main_update(
     track = partial(
         field_management.with_updated_managed_fields, request, new, old, sent, asked, now=now
     )
-    new = await offload_if_long(track, long=is_large(current.value))
+    new = await track_fields(parts.converter, request, track, long=is_large(current.value))
     if request.subresource == "scale":
         wanted, was = scale.build_scale(resource, new), scale.build_scale(resource, old)
         wanted = await _run_mutating_admission(
@@ -307,11 +314,7 @@ def _build_write_plan(
     one by one, a controller of the earlier release would take a new form for a new template, and
     roll it out.
     """
-    if (
-        request.applies
-        and not request.resource.custom
-        and field_management.only_times_differ(new, old)
-    ):
+    if field_management.only_times_differ(new, old):
         return WritePlan(current.value)
     if old is not stored and new != old and "spec" in new and "spec" in stored:
         if new["spec"] == old["spec"]:

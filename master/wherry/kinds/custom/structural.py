@@ -71,21 +71,36 @@ class StructuralSchema:
             items | {PRESERVE: True} if self._preserves else items, in_head=self.in_head
         )
 
-    def prune(self, value: Any, path: Path, report: TypeCheckReport) -> Any:
+    def prune(
+        self, value: Any, path: Path, report: TypeCheckReport, *, keep_nulls: bool = False
+    ) -> Any:
         """Return a copy of `value` without the fields that the schema does not define.
 
         `report` collects the paths of those fields, and type errors in `metadata`.
         """
         if type(value) is dict:
-            return self._prune_fields(value, path, report)
+            return self._prune_fields(value, path, report, keep_nulls=keep_nulls)
         if type(value) is list:
-            return [self.items.prune(item, (path, at), report) for at, item in enumerate(value)]
+            return [
+                self.items.prune(item, (path, at), report, keep_nulls=keep_nulls)
+                for at, item in enumerate(value)
+            ]
         if type(value) is float and value.is_integer() and abs(value) < 2**63:
             return int(value)  # as Go writes it: its typed clients cannot read 1.0 as an integer
         return value
 
+    def prune_applied(self, value: Any, path: Path, report: TypeCheckReport) -> Any:
+        """Prune the result of a server-side apply, which Kubernetes does not decode as a body.
+
+        A null stays, so that validation refuses it. Unknown fields go without a report: the type
+        check of apply lets them pass only in an object whose schema has no properties.
+        """
+        pruned = self.prune(value, path, report, keep_nulls=True)
+        report.unknown.clear()
+        return pruned
+
     def _prune_fields(
-        self, value: dict[str, Any], path: Path, report: TypeCheckReport
+        self, value: dict[str, Any], path: Path, report: TypeCheckReport, *, keep_nulls: bool
     ) -> dict[str, Any]:
         out = {}
         for name, item in value.items():
@@ -99,8 +114,8 @@ class StructuralSchema:
                 if item is not None:
                     out[name] = check(item, (path, name), report)
             elif below is not None:
-                if item is not None or below.nullable or "default" in below.schema:
-                    out[name] = below.prune(item, (path, name), report)
+                if item is not None or keep_nulls or below.nullable or "default" in below.schema:
+                    out[name] = below.prune(item, (path, name), report, keep_nulls=keep_nulls)
             elif self._preserves:
                 out[name] = _ANYTHING.prune(item, None, report)
             else:
@@ -133,3 +148,12 @@ class StructuralSchema:
 
 
 _ANYTHING: Final = StructuralSchema({PRESERVE: True})
+
+
+def whole_floats_to_integers(value: Any) -> Any:
+    """Return a copy of a JSON value with 2 in place of 2.0, as it is after Go has encoded it."""
+    if type(value) is dict:
+        return {name: whole_floats_to_integers(item) for name, item in value.items()}
+    if type(value) is list:
+        return [whole_floats_to_integers(item) for item in value]
+    return _ANYTHING.prune(value, None, TypeCheckReport()) if type(value) is float else value

@@ -46,18 +46,19 @@ class CustomVersion:
     @cached_property
     def published_schema(self) -> Schema:
         """The schema for OpenAPI and server-side apply, with apiVersion, kind and metadata."""
-        return _expand_for_openapi(self.structural_schema.schema, root=True)
+        return expand_for_openapi(self.structural_schema.schema, root=True)
 
 
-def _expand_for_openapi(schema: Schema, *, root: bool = False) -> Schema:
+def expand_for_openapi(schema: Schema, *, root: bool = False) -> Schema:
+    """Return a schema with the fields that its `x-kubernetes-` extensions imply."""
     out = dict(schema)
     if "properties" in schema:
         out["properties"] = {
-            name: _expand_for_openapi(each) for name, each in schema["properties"].items()
+            name: expand_for_openapi(each) for name, each in schema["properties"].items()
         }
     for word in ("items", "additionalProperties"):
         if isinstance(schema.get(word), dict):
-            out[word] = _expand_for_openapi(schema[word])
+            out[word] = expand_for_openapi(schema[word])
     if schema.get(INT_OR_STRING):
         out.setdefault("anyOf", [{"type": "integer"}, {"type": "string"}])
     if root or schema.get(EMBEDDED):

@@ -81,7 +81,7 @@ class CustomResourceConverter:
         """Convert custom resources from any versions of their CRD to `api_version`."""
         others = [obj for obj in objects if obj["apiVersion"] != api_version]
         if others and version.webhook is not None:
-            others = await self._call_conversion_webhook(version.webhook, others, api_version)
+            others = await self.call_webhook(version.webhook, others, api_version)
         prune = version.schemas[api_version].prune
         made = (prune(obj, None, TypeCheckReport()) | {"apiVersion": api_version} for obj in others)
         return [obj if obj["apiVersion"] == api_version else next(made) for obj in objects]
@@ -91,9 +91,10 @@ class CustomResourceConverter:
         self._shown.clear()
         self._bytes = 0
 
-    async def _call_conversion_webhook(
+    async def call_webhook(
         self, webhook: Object, objects: list[Object], api_version: str
     ) -> list[Object]:
+        """Return the webhook's conversion of `objects` to `api_version`, without pruning."""
         asked = review.build_conversion_review(webhook, objects, api_version, new_uid(self._rng))
         who = f"conversion webhook for {objects[0]['apiVersion']}, Kind={objects[0]['kind']}"
         try:
