@@ -306,7 +306,7 @@ _COLUMNS = build_columns(
     ("Reference", _scale_target_cell),
     ("Targets", _targets_cell),
     ("MinPods", _min_replicas_cell),
-    ("MaxPods", lambda obj, _: str(obj.get("spec", {}).get("maxReplicas", 0))),
+    ("MaxPods:integer", "spec.maxReplicas", 0),
     ("Replicas:integer", "status.currentReplicas", 0),
     "Age",
 )

@@ -2,6 +2,7 @@
 
 import base64
 import binascii
+from collections.abc import Sequence
 
 import orjson
 
@@ -147,6 +148,18 @@ class ServiceAccountStrategy(Strategy):
 
     def prepare_update(self, new: Object, old: Object) -> None:  # noqa: ARG002
         self.prepare_create(new)
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of the deprecated annotation that limits which Secrets a pod may mount."""
+        key = "kubernetes.io/enforce-mountable-secrets"
+        if key not in obj["metadata"].get("annotations", ()):
+            return ()
+        advice = "prefer separate namespaces to isolate access to mounted secrets"
+        return (f"metadata.annotations[{key}]: deprecated in v1.32+; {advice}",)
+
+    def update_warnings(self, new: Object, old: Object) -> Sequence[str]:
+        """Warn only of what the update adds."""
+        return self.added_warnings(new, old)
 
 
 def _data_count_cell(obj: Obj, _: float) -> int:

@@ -31,6 +31,10 @@ from wherry.kinds.rules.validation_table import (
     at_least,
     one_of,
 )
+from wherry.kinds.rules.warnings import (
+    node_label_warnings,
+    node_selector_term_warnings,
+)
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume import check_parameters, check_source
 from wherry.kinds.volume_claim_spec import check_access_modes
@@ -284,6 +288,14 @@ class CSIStorageCapacityStrategy(Strategy):
         ("capacity", _check_amount),
     )
     fixed = ("nodeTopology", "storageClassName")
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of deprecated node labels."""
+        selector = obj.get("nodeTopology", {})
+        of_labels = node_label_warnings(
+            "nodeTopology.matchLabels.{key}", selector.get("matchLabels", ())
+        )
+        return node_selector_term_warnings("nodeTopology", selector) + of_labels
 
 
 def _check_lowercased_name(path: str, name: str) -> list[Cause]:

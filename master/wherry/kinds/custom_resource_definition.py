@@ -422,6 +422,10 @@ class CustomResourceDefinitionStrategy(Strategy):
             )
         )
 
+    def update_warnings(self, new: Object, old: Object) -> Sequence[str]:
+        """Warn only of what the update adds."""
+        return self.added_warnings(new, old)
+
 
 ROWS = (
     Resource(

@@ -1,6 +1,6 @@
 """Defaults, validation and `kubectl get` columns of Endpoints and EndpointSlice."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from wherry.api import Object, kinds
@@ -32,6 +32,9 @@ from wherry.kinds.rules.validation_table import (
     RuleTable,
     name_rule_test,
     one_of,
+)
+from wherry.kinds.rules.warnings import (
+    address_warnings,
 )
 from wherry.kinds.strategy import Strategy
 
@@ -80,6 +83,17 @@ class EndpointsStrategy(Strategy):
         ("subsets[].notReadyAddresses[]", _ADDRESS),
         ("subsets[].ports", _check_ports),
     )
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of IPv6 addresses that are not in canonical form."""
+        return [
+            warning
+            for index, subset in enumerate(obj.get("subsets", ()))
+            for field in ("addresses", "notReadyAddresses")
+            for at, address in enumerate(subset.get(field, ()))
+            if ":" in address.get("ip", "")
+            for warning in address_warnings(f"subsets[{index}].{field}[{at}].ip", address["ip"])
+        ]
 
 
 def _check_fqdn(path: str, name: str) -> list[Cause]:
@@ -198,12 +212,11 @@ class EndpointSliceStrategy(Strategy):
 def _subset_host_ports(subsets: Any) -> Iterator[str]:
     for subset in subsets or ():
         ports = [port.get("port") for port in subset.get("ports") or ()]
-        for address in subset.get("addresses") or ():
-            ip = address.get("ip", "")
-            shown = f"[{ip}]" if ":" in ip else ip
-            yield from (f"{shown}:{port}" for port in ports)
-            if not ports:
-                yield ip
+        ips = [address.get("ip", "") for address in subset.get("addresses") or ()]
+        if not ports:
+            yield from ips
+        for port in ports:
+            yield from (f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}" for ip in ips)
 
 
 def _subsets_cell(obj: Obj, _: float) -> str:

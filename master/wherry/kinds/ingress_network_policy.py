@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
-from wherry.kinds.columns import NONE, Obj, build_columns, join_truncated, selector_text
+from wherry.kinds.columns import NONE, Obj, build_columns, selector_text
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.address import strict_cidr_errors, strict_ip_errors
@@ -26,6 +26,10 @@ from wherry.kinds.rules.validation_table import (
     max_length,
     name_rule_test,
     one_of,
+)
+from wherry.kinds.rules.warnings import (
+    address_list_warnings,
+    address_warnings,
 )
 from wherry.kinds.service import load_balancer_addresses
 from wherry.kinds.strategy import Strategy
@@ -130,6 +134,10 @@ class IngressStrategy(Strategy):
         annotated = _CLASS_ANNOTATION in obj["metadata"].get("annotations", {})
         old = annotated and "ingressClassName" not in obj.get("spec", {})
         return (_OLD_CLASS,) if old else ()
+
+    def update_warnings(self, new: Object, old: Object) -> Sequence[str]:  # noqa: ARG002
+        """Return none: the annotation is only discouraged for new Ingresses."""
+        return ()
 
 
 def _check_parameters_scope(path: str, parameters: Object) -> list[Cause]:
@@ -257,10 +265,28 @@ class NetworkPolicyStrategy(Strategy):
         ("spec.policyTypes", _check_policy_types),
     )
 
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of an `ipBlock` that is not in canonical form."""
+        found: list[str] = []
+        for direction, peers in (("ingress", "from"), ("egress", "to")):
+            for index, rule in enumerate(obj.get("spec", {}).get(direction, ())):
+                for at, peer in enumerate(rule.get(peers, ())):
+                    path, block = (
+                        f"spec.{direction}[{index}].{peers}[{at}].ipBlock",
+                        peer.get("ipBlock", {}),
+                    )
+                    found += address_warnings(f"{path}.cidr", block.get("cidr", ""))
+                    found += address_list_warnings(f"{path}.except", block.get("except", ()))
+        return found
+
 
 def _hosts_cell(obj: Obj, _: float) -> str:
     rules = obj.get("spec", {}).get("rules") or ()
-    return join_truncated([rule["host"] for rule in rules if rule.get("host")]) or "*"
+    shown = [index for index, rule in enumerate(rules) if rule.get("host")][:3]
+    text = ",".join(rules[index]["host"] for index in shown)
+    if len(shown) == 3 and shown[-1] < len(rules) - 1:
+        return f"{text} + {len(rules) - 3} more..."  # as in Kubernetes, rules without a host count
+    return text or "*"
 
 
 def _class_parameters_cell(obj: Obj, _: float) -> str:

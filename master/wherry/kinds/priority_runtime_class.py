@@ -1,5 +1,6 @@
 """Defaults, validation and `kubectl get` columns of PriorityClass and RuntimeClass."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from wherry.api import Object, kinds
@@ -11,6 +12,9 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.validation_table import LABEL, REQUIRED, RuleTable
+from wherry.kinds.rules.warnings import (
+    node_label_warnings,
+)
 from wherry.kinds.strategy import Strategy
 
 _HIGHEST_OF_USERS = 1_000_000_000
@@ -89,6 +93,12 @@ class RuntimeClassStrategy(Strategy):
         ("scheduling.tolerations", _check_unique_tolerations),
     )
     fixed = ("handler",)
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of deprecated node labels."""
+        return node_label_warnings(
+            "scheduling.nodeSelector", obj.get("scheduling", {}).get("nodeSelector", ())
+        )
 
 
 ROWS = (

@@ -21,6 +21,10 @@ from wherry.kinds.rules.formats import (
     check_port_or_name,
     check_required_enum,
 )
+from wherry.kinds.rules.warnings import (
+    address_list_warnings,
+    address_warnings,
+)
 from wherry.kinds.service_address import (
     default_addresses,
     is_headless,
@@ -409,6 +413,9 @@ def service_warnings(obj: Object) -> list[str]:
         found.append('spec.externalName is ignored when spec.type is not "ExternalName"')
     if spec.get("trafficDistribution") == "PreferClose":
         found.append('spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone"')
+    found += address_warnings("spec.loadBalancerIP", spec.get("loadBalancerIP", ""))
+    for field in ("clusterIPs", "externalIPs", "loadBalancerSourceRanges"):
+        found += address_list_warnings(f"spec.{field}", spec.get(field, ()))
     return found
 
 

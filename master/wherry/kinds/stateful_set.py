@@ -17,6 +17,9 @@ from wherry.kinds.rules.formats import (
     check_not_negative,
 )
 from wherry.kinds.rules.validation_table import LABEL, NOT_NEGATIVE, Required, RuleTable, one_of
+from wherry.kinds.rules.warnings import (
+    claim_spec_warnings,
+)
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 from wherry.kinds.workload import (
@@ -172,9 +175,13 @@ class StatefulSetStrategy(WorkloadStrategy):
         return self._once("spec", obj["spec"])
 
     def warnings(self, obj: Object) -> Sequence[str]:
-        """Warn of the pod template, and of a negative `revisionHistoryLimit`."""
+        """Warn of the templates of pods and PVCs, and of a negative `revisionHistoryLimit`."""
         spec = obj.get("spec", {})
         of_template = pod_template_warnings("spec.template", spec.get("template", {}))
+        for index, claim in enumerate(spec.get("volumeClaimTemplates", ())):
+            of_template += claim_spec_warnings(
+                f"spec.volumeClaimTemplates[{index}].spec", claim.get("spec", {})
+            )
         kept = spec.get("revisionHistoryLimit", 0)
         return [*of_template, _ALL_REVISIONS] if kept < 0 else of_template
 

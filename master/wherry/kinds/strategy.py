@@ -102,8 +102,22 @@ class Strategy:
     def warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002
         """Return warnings about settings that are allowed but deprecated or probably a mistake.
 
-        The object has passed the schema; no defaults are in it.
+        The object is valid, and has its defaults and the changes of mutating admission.
         """
+        return ()
+
+    def update_warnings(self, new: Object, old: Object) -> Sequence[str]:  # noqa: ARG002
+        """Return the warnings for an update; by default those of a new object."""
+        return self.warnings(new)
+
+    def added_warnings(self, new: Object, old: Object) -> Sequence[str]:
+        """Return the warnings of `new` that `old` does not have."""
+        found = self.warnings(new)
+        had = set(self.warnings(old)) if found else set()
+        return [text for text in found if text not in had]
+
+    def sent_warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002
+        """Return warnings about fields, as the client sent them, that the server drops or rewrites."""
         return ()
 
 

@@ -33,6 +33,11 @@ from wherry.kinds.rules.validation_table import (
     one_of,
     prefix_rows,
 )
+from wherry.kinds.rules.warnings import (
+    claim_spec_warnings,
+    node_label_warnings,
+    node_selector_term_warnings,
+)
 from wherry.kinds.strategy import Strategy
 from wherry.kinds.volume_claim_spec import (
     VOLUME_MODE,
@@ -48,6 +53,8 @@ _CLAIM_IS_FIXED = (
     "bound claims"
 )
 _OLD_CLASS = 'deprecated since v1.8; use "storageClassName" attribute instead'
+_BETA_MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
+_OLD_MOUNT_OPTIONS = 'deprecated since v1.31; use "mountOptions" attribute instead'
 _OLD_POLICY = (
     "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic "
     "provisioning."
@@ -163,10 +170,16 @@ class PersistentVolumeClaimStrategy(Strategy):
         wrong += check_immutable("", is_, was, "volumeMode")
         return wrong + _check_attributes_class_update(is_, old)
 
-    def warnings(self, obj: Object) -> list[str]:
-        """Warn of an ignored data source, and of the deprecated storage class annotation."""
+    def sent_warnings(self, obj: Object) -> list[str]:
+        """Warn of a new PVC's ignored data source."""
+        if "uid" in obj.get("metadata", {}):
+            return []
         ignored = ignored_data_source(obj.get("spec", {}), {})
-        found = [f"spec.{name} is ignored: {why}" for name, why in ignored.items()]
+        return [f"spec.{name} is ignored: {why}" for name, why in ignored.items()]
+
+    def warnings(self, obj: Object) -> list[str]:
+        """Warn of fractions of a byte, and of the deprecated storage class annotation."""
+        found = claim_spec_warnings("spec", obj.get("spec", {}))
         if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
             found.append(f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}")
         return found
@@ -297,13 +310,20 @@ class PersistentVolumeStrategy(Strategy):
     """Defaults and validates a PersistentVolume."""
 
     def warnings(self, obj: Object) -> list[str]:
-        """Warn of deprecated sources, the old storage class annotation, and the policy Recycle."""
+        """Warn of deprecated sources, annotations and node labels, and of the policy Recycle."""
         spec = obj.get("spec", {})
         found = [f"spec.{kind}: {why}" for kind, why in OLD_VOLUMES.items() if kind in spec]
         if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
             found.append(f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}")
         if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
             found.append(f"spec.persistentVolumeReclaimPolicy: {_OLD_POLICY}")
+        if _BETA_MOUNT_OPTIONS in obj.get("metadata", {}).get("annotations", {}):
+            found.append(f"metadata.annotations[{_BETA_MOUNT_OPTIONS}]: {_OLD_MOUNT_OPTIONS}")
+        required = spec.get("nodeAffinity", {}).get("required", {})
+        for index, term in enumerate(required.get("nodeSelectorTerms", ())):
+            found += node_selector_term_warnings(
+                f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]", term
+            )
         return found
 
     first_status: ClassVar[Object] = {"phase": "Pending"}
@@ -460,6 +480,15 @@ class StorageClassStrategy(Strategy):
                 detail = f"updates to {name} are forbidden."
                 wrong.append(fields.forbidden(name, detail))
         return wrong + super().validate_update(new, old)
+
+    def warnings(self, obj: Object) -> list[str]:
+        """Warn of deprecated node labels."""
+        found: list[str] = []
+        for index, term in enumerate(obj.get("allowedTopologies", ())):
+            for at, requirement in enumerate(term.get("matchLabelExpressions", ())):
+                path = f"allowedTopologies[{index}].matchLabelExpressions[{at}].key"
+                found += node_label_warnings(path, [requirement.get("key", "")])
+        return found
 
 
 _SHORT_MODES = {

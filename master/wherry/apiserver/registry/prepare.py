@@ -9,7 +9,7 @@
 Admission comes before validation because it may change the object; the registry calls it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from wherry.api import Object
 from wherry.api.errors import BadRequestError, Cause, ConflictError
@@ -43,8 +43,7 @@ _NEVER_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences")
 def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) -> Object:
     """Return a copy of `obj` normalised by its kind's schema; add warnings to `request`.
 
-    With strict field validation, unknown and repeated fields are refused. A new object also gets
-    the warnings of its kind's strategy.
+    With strict field validation, unknown and repeated fields are refused.
 
     Args:
         request: Names the kind and the field validation.
@@ -79,11 +78,14 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
         out["metadata"] = {}
     if len(out["metadata"].get("ownerReferences") or ()) > 1:
         _drop_duplicate_owners(request, out["metadata"], patched=refuse is not None)
-    if not out["metadata"].get("uid"):
-        request.if_valid += resource.strategy.warnings(out)
-        for text in request.if_valid:
-            request.add_advisory_warning(text)
+    _warn_if_valid(request, resource.strategy.sent_warnings(out))
     return out
+
+
+def _warn_if_valid(request: ApiRequest, warnings: Sequence[str]) -> None:
+    request.if_valid += warnings
+    for text in warnings:
+        request.add_advisory_warning(text)
 
 
 def _drop_duplicate_owners(request: ApiRequest, meta: Object, *, patched: bool) -> None:
@@ -161,7 +163,7 @@ def check_name_and_namespace(request: ApiRequest, obj: Object) -> None:
 
 
 def validate_for_create(request: ApiRequest, obj: Object) -> None:
-    """Validate a new object.
+    """Validate a new object, and add the warnings of its kind to `request`.
 
     Raises:
         InvalidError: the object is invalid; the error lists all causes.
@@ -174,6 +176,7 @@ def validate_for_create(request: ApiRequest, obj: Object) -> None:
     )
     if causes:
         raise status_errors.invalid(request.resource, obj["metadata"].get("name", ""), causes)
+    _warn_if_valid(request, request.resource.strategy.warnings(obj))
 
 
 def _validate_generation(generation: int) -> list[Cause]:
@@ -302,6 +305,7 @@ def validate_and_bump_generation(request: ApiRequest, new: Object, old: Object) 
     if causes := drop_ratcheted_errors(causes, lambda: strategy.validate(old)):
         raise status_errors.invalid(request.resource, request.name, _unique(causes))
     _bump_generation(request, new, old)
+    _warn_if_valid(request, strategy.update_warnings(new, old))
 
 
 def update_containers(

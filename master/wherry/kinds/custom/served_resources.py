@@ -125,6 +125,10 @@ class CustomStrategy(Strategy):
                     path, value, f"should be less than or equal to {_MAX_REPLICAS}"
                 )
 
+    def update_warnings(self, new: Object, old: Object) -> Sequence[str]:
+        """Warn only of what the update adds."""
+        return self.added_warnings(new, old)
+
 
 def _status_only(obj: Object) -> Object:
     return {"status": obj["status"]} if "status" in obj else {}

@@ -36,6 +36,7 @@ _TYPES: Final = {
     float: "number",
     type(None): "null",
 }
+_CHECKS_OF_ANY_VALUE: Final = 5
 _GO_FORMATS: Final = {"integer": "int64", "number": "float64", "boolean": "", "object": ""}
 
 
@@ -225,9 +226,22 @@ def check_kind(path: str, kind: str) -> list[Cause]:
     return [fields.invalid(path, kind, detail)] if reasons else []
 
 
-def _count_nested_errors(causes: list[Cause]) -> int:
-    """Count the errors below the root field, to rank the alternatives of `anyOf` or `oneOf`."""
-    return sum(cause.field != ROOT for cause in causes)
+def _count_checks(schema: Schema, value: Any) -> int:
+    """Estimate how many checks kube-openapi makes of a value, whether they pass or fail.
+
+    Of the failed alternatives of `anyOf` or `oneOf` it reports the first with the most checks: the
+    one that describes the most of the value.
+    """
+    count = _CHECKS_OF_ANY_VALUE + ("format" in schema)
+    count += schema.get("type") == _TYPES[type(value)]
+    if isinstance(value, dict):
+        described = schema.get("properties", {}).items()
+        count += sum(_count_checks(each, value[name]) for name, each in described if name in value)
+    elif isinstance(value, list) and "items" in schema:
+        count += sum(_count_checks(schema["items"], item) for item in value)
+    for word in ("anyOf", "oneOf"):
+        count += max((_count_checks(each, value) for each in schema.get(word, ())), default=0)
+    return int(count + sum(_count_checks(each, value) for each in schema.get("allOf", ())))
 
 
 def _check_junctors(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
@@ -235,18 +249,22 @@ def _check_junctors(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
         """Validate against one alternative; its errors do not count towards `MAX_CAUSES`."""
         return fields.collect_errors(lambda: list(validate(branch, path, value)))
 
+    def closest_errors(word: str, tried: list[list[Cause]]) -> list[Cause]:
+        counts = [_count_checks(branch, value) for branch in schema[word]]
+        return tried[counts.index(max(counts))] if all(tried) else []
+
     def junctor_error(what: str) -> Cause:
         return fields.invalid(ROOT, "", f'"{path}" must {what}')
 
     if (tried := [validate_branch(each) for each in schema.get("anyOf", ())]) and all(tried):
         yield junctor_error("validate at least one schema (anyOf)")
-        yield from min(tried, key=_count_nested_errors)
+        yield from closest_errors("anyOf", tried)
     if (tried := [validate_branch(each) for each in schema.get("oneOf", ())]) and tried.count(
         []
     ) != 1:
         found = "none valid" if all(tried) else f"{tried.count([])} valid alternatives"
         yield junctor_error(f"validate one and only one schema (oneOf). Found {found}")
-        yield from min(tried, key=_count_nested_errors)
+        yield from closest_errors("oneOf", tried)
     if any(tried := [validate_branch(each) for each in schema.get("allOf", ())]):
         yield from (cause for causes in tried for cause in causes)
         yield junctor_error(

@@ -28,7 +28,7 @@ from wherry.kinds.pod.columns import COLUMNS
 from wherry.kinds.pod.feature_gates import drop_gated_fields, drop_gated_status
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.pod.scheduling import merge_match_label_keys
-from wherry.kinds.pod.warnings import pod_warnings
+from wherry.kinds.pod.warnings import pod_warnings, sent_pod_warnings
 from wherry.kinds.resource import ALL, PROXY, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields
 from wherry.kinds.strategy import Strategy, keep_field
@@ -123,6 +123,13 @@ class PodStrategy(Strategy):
 
     def warnings(self, obj: Object) -> list[str]:
         return pod_warnings(obj)
+
+    def update_warnings(self, new: Object, old: Object) -> list[str]:  # noqa: ARG002
+        """Return none: what they are about cannot be changed in a pod."""
+        return []
+
+    def sent_warnings(self, obj: Object) -> list[str]:
+        return sent_pod_warnings(obj)
 
 
 def _initial_transition_time(meta: Object) -> Object:

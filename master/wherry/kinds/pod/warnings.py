@@ -1,18 +1,26 @@
 """Warnings about pods and pod templates that are allowed and probably a mistake.
 
-They are found after the schema was checked and before defaults are set. Source: `GetWarningsForPod`
-and `GetWarningsForPodTemplate` of upstream's `pkg/api/pod`.
+Source: `GetWarningsForPod` and `GetWarningsForPodTemplate` of upstream's `pkg/api/pod`.
 """
 
 from collections.abc import Iterator
-from fractions import Fraction
 from typing import Final
 
 from wherry.api import Object
 from wherry.kinds.pod.annotations import APP_ARMOR, SECCOMP, SECCOMP_OF
+from wherry.kinds.pod.overlapping_paths import overlapping_path_warnings
 from wherry.kinds.pod.volume_source import OLD_VOLUMES
 from wherry.kinds.rules import names
-from wherry.kinds.rules.formats import quantity_value
+from wherry.kinds.rules.warnings import (
+    DEPRECATED_NODE_LABELS,
+    address_list_warnings,
+    address_warnings,
+    claim_spec_warnings,
+    fractional_byte_warnings,
+    label_value_warnings,
+    node_label_warnings,
+    node_selector_term_warnings,
+)
 
 _LISTS = ("initContainers", "containers", "ephemeralContainers")
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -32,19 +40,6 @@ _ANNOTATIONS: Final = {
 }
 _NO_SECCOMP = 'non-functional in v1.27+; use the "seccompProfile" field instead'
 _OLD_APP_ARMOR = 'deprecated since v1.30; use the "appArmorProfile" field instead'
-_NODE_LABELS: Final = {
-    "beta.kubernetes.io/arch": 'deprecated since v1.14; use "kubernetes.io/arch" instead',
-    "beta.kubernetes.io/os": 'deprecated since v1.14; use "kubernetes.io/os" instead',
-    "failure-domain.beta.kubernetes.io/region": (
-        'deprecated since v1.17; use "topology.kubernetes.io/region" instead'
-    ),
-    "failure-domain.beta.kubernetes.io/zone": (
-        'deprecated since v1.17; use "topology.kubernetes.io/zone" instead'
-    ),
-    "beta.kubernetes.io/instance-type": (
-        'deprecated since v1.17; use "node.kubernetes.io/instance-type" instead'
-    ),
-}
 
 
 def pod_warnings(obj: Object) -> list[str]:
@@ -63,11 +58,7 @@ def pod_template_warnings(path: str, template: Object) -> list[str]:
 
 def _spec_warnings(path: str, meta: Object, spec: Object) -> list[str]:
     at = f"{path}spec"
-    found = [
-        f"{at}.nodeSelector[{key}]: {_NODE_LABELS[key]}"
-        for key in spec.get("nodeSelector", ())
-        if key in _NODE_LABELS
-    ]
+    found = node_label_warnings(at + ".nodeSelector[{key}]", spec.get("nodeSelector", ()))
     if "affinity" in spec:
         found += _node_affinity_warnings(f"{at}.affinity.nodeAffinity", spec["affinity"])
     if "topologySpreadConstraints" in spec:
@@ -81,9 +72,8 @@ def _spec_warnings(path: str, meta: Object, spec: Object) -> list[str]:
     for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
         if field in spec:
             found += _duplicate_entry_warnings(f"{at}.{field}", spec[field], key)
-    found += _dropped_field_warnings(at, spec, "schedulingGroup", "GenericWorkload")
     if "overhead" in spec:
-        found += _fractional_byte_warnings(f"{at}.overhead", spec["overhead"])
+        found += fractional_byte_warnings(f"{at}.overhead", spec["overhead"])
     found += _all_container_warnings(at, spec)
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         found.append(
@@ -92,6 +82,37 @@ def _spec_warnings(path: str, meta: Object, spec: Object) -> list[str]:
         )
     if "affinity" in spec:
         found += _pod_affinity_warnings(f"{at}.affinity", spec["affinity"])
+    return found + _name_resolution_warnings(at, spec)
+
+
+def _name_resolution_warnings(path: str, spec: Object) -> list[str]:
+    servers = spec.get("dnsConfig", {}).get("nameservers", ())
+    found = address_list_warnings(f"{path}.dnsConfig.nameservers", servers)
+    for index, alias in enumerate(spec.get("hostAliases", ())):
+        found += address_warnings(f"{path}.hostAliases[{index}].ip", alias.get("ip", ""))
+    return found
+
+
+def gated_field_warnings(path: str, obj: Object) -> list[str]:
+    """Warn of the fields that are dropped from the pod spec at the dotted `path` of `obj`."""
+    spec = obj
+    for name in path.split("."):
+        spec = spec.get(name, {})
+    found = _dropped_field_warnings(path, spec, "schedulingGroup", "GenericWorkload")
+    for at, container in _containers_with_paths(path, spec):
+        if lifecycle := container.get("lifecycle"):
+            found += _dropped_field_warnings(
+                f"{at}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals"
+            )
+    return found
+
+
+def sent_pod_warnings(pod: Object) -> list[str]:
+    """Warn of a pod's dropped fields, and of annotations that a new pod gets fields for."""
+    found, meta = gated_field_warnings("spec", pod), pod.get("metadata", {})
+    if "annotations" in meta and "uid" not in meta:
+        of_annotations = _annotation_warnings("", meta["annotations"], pod.get("spec", {}))
+        found += [text for text in of_annotations if text.endswith(_OLD_APP_ARMOR)]
     return found
 
 
@@ -107,7 +128,7 @@ def _all_container_warnings(path: str, spec: Object) -> list[str]:
         found += _container_warnings(where, container)
         for index, port in enumerate(container.get("ports", ())):
             ports.append((f"{where}.ports[{index}]", port))
-    return found + _port_warnings(ports) if len(ports) > 1 else found
+    return found + _port_warnings(ports)
 
 
 def _containers_with_paths(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
@@ -118,26 +139,21 @@ def _containers_with_paths(path: str, spec: Object) -> Iterator[tuple[str, Objec
 
 def _node_affinity_warnings(path: str, affinity: Object) -> list[str]:
     wishes = affinity.get("nodeAffinity", {})
-    terms = {
-        f"{path}.{_REQUIRED}.nodeSelectorTerms[{index}]": term
-        for index, term in enumerate(wishes.get(_REQUIRED, {}).get("nodeSelectorTerms", ()))
-    }
+    found: list[str] = []
+    for index, term in enumerate(wishes.get(_REQUIRED, {}).get("nodeSelectorTerms", ())):
+        found += node_selector_term_warnings(f"{path}.{_REQUIRED}.nodeSelectorTerms[{index}]", term)
     for index, wish in enumerate(wishes.get(_PREFERRED, ())):
-        terms[f"{path}.{_PREFERRED}[{index}].preference"] = wish.get("preference", {})
-    return [
-        f"{at}.matchExpressions[{index}].key: {key} is {_NODE_LABELS[key]}"
-        for at, term in terms.items()
-        for index, requirement in enumerate(term.get("matchExpressions", ()))
-        if (key := requirement.get("key", "")) in _NODE_LABELS
-    ]
+        at, term = f"{path}.{_PREFERRED}[{index}].preference", wish.get("preference", {})
+        found += node_selector_term_warnings(at, term) + label_value_warnings(at, term)
+    return found
 
 
 def _topology_spread_warnings(path: str, spreads: list[Object]) -> list[str]:
     found: list[str] = []
     for index, spread in enumerate(spreads):
         key = spread.get("topologyKey", "")
-        if key in _NODE_LABELS:
-            found.append(f"{path}[{index}].topologyKey: {key} is {_NODE_LABELS[key]}")
+        if key in DEPRECATED_NODE_LABELS:
+            found.append(f"{path}[{index}].topologyKey: {key} is {DEPRECATED_NODE_LABELS[key]}")
         if "labelSelector" not in spread:
             found.append(f"{path}[{index}].labelSelector: {_NO_SELECTOR}")
     return found
@@ -159,12 +175,18 @@ def _annotation_warnings(path: str, annotations: Object, spec: Object) -> list[s
 
 
 def _volume_warnings(path: str, volumes: list[Object]) -> list[str]:
-    return [
+    found = [
         f"{path}[{index}].{'storageOS' if kind == 'storageos' else kind}: {why}"
         for index, volume in enumerate(volumes)
         for kind, why in OLD_VOLUMES.items()
         if kind in volume
     ]
+    for index, volume in enumerate(volumes):
+        if claim := volume.get("ephemeral", {}).get("volumeClaimTemplate"):
+            at = f"{path}[{index}].ephemeral.volumeClaimTemplate.spec"
+            found += claim_spec_warnings(at, claim.get("spec", {}))
+        found += overlapping_path_warnings(volume)
+    return found
 
 
 def _duplicate_entry_warnings(path: str, entries: list[Object], key: str) -> list[str]:
@@ -184,30 +206,12 @@ def _duplicate_entry_warnings(path: str, entries: list[Object], key: str) -> lis
     return found
 
 
-def _fractional_byte_warnings(path: str, resources: Object) -> list[str]:
-    return [
-        f'{path}[{name}]: fractional byte value "{resources[name]}" is invalid, must be an integer'
-        for name in ("memory", "ephemeral-storage")
-        if name in resources
-        and str(resources[name])[-1:] in "mun"
-        and _to_millis(quantity_value(resources[name])) % 1000
-    ]
-
-
-def _to_millis(amount: Fraction) -> int:
-    return -(-amount.numerator * 1000 // amount.denominator)
-
-
 def _container_warnings(path: str, container: Object) -> list[str]:
     found: list[str] = []
     resources = container.get("resources")
     if resources:
         for part in ("limits", "requests"):
-            found += _fractional_byte_warnings(f"{path}.resources.{part}", resources.get(part, {}))
-    if lifecycle := container.get("lifecycle"):
-        found += _dropped_field_warnings(
-            f"{path}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals"
-        )
+            found += fractional_byte_warnings(f"{path}.resources.{part}", resources.get(part, {}))
     env = container.get("env", ())
     if len(env) > 1:
         seen: set[str] = set()
@@ -231,8 +235,20 @@ def _overrides_earlier_value(variable: Object, reference: str) -> bool:
 def _port_warnings(ports: list[tuple[str, Object]]) -> list[str]:
     found: list[str] = []
     known: dict[tuple[int, str], list[tuple[str, Object]]] = {}
+    named: dict[str, str] = {}
     for at, port in ports:
         key = (port.get("containerPort", 0), port.get("protocol") or "TCP")
+        name = port.get("name", "")
+        if port.get("hostIP") and not port.get("hostPort"):
+            found.append(
+                f"{at}: hostIP set without hostPort: {{Name:{name} HostPort:0 "
+                f"ContainerPort:{key[0]} Protocol:{key[1]} HostIP:{port['hostIP']}}}"
+            )
+        if name and (first := named.setdefault(name, at)) != at:
+            found.append(
+                f'{at}: duplicate port name "{name}" with {first}, services and probes that '
+                f"select ports by name will use {first}"
+            )
         others = known.setdefault(key, [])
         # Only the first few are reported: a pod with more of the same port is a mistake anyway.
         for other_at, other in others[:8]:
