@@ -58,6 +58,7 @@ class AdmissionAttempt(msgspec.Struct):
         memory: Values that plugins keep for all attempts, such as the answers of webhooks.
         guards: Conditions that plugins add to the transaction.
         mutated: A webhook or policy has changed the object.
+        patched_by_policy: A policy's mutation has run without an error, perhaps without a change.
         round: 1 during reinvocation, else 0.
     """
 
@@ -71,6 +72,7 @@ class AdmissionAttempt(msgspec.Struct):
     memory: dict[Hashable, Any] = msgspec.field(default_factory=dict)
     guards: list[TxnGuard] = msgspec.field(default_factory=list)
     mutated: bool = False
+    patched_by_policy: bool = False
     round: int = 0
     _outputs: dict[Hashable, Object] = msgspec.field(default_factory=dict)
 
@@ -89,6 +91,10 @@ class AdmissionAttempt(msgspec.Struct):
         `mutator` identifies the webhook or policy that has just run.
         """
         self._outputs[mutator] = copy_json(self.object)
+
+    def is_reinvocable(self, mutator: Hashable) -> bool:
+        """Tell whether `mutator` has called `record_for_reinvocation`."""
+        return mutator in self._outputs
 
     def runs_in_this_round(self, mutator: Hashable) -> bool:
         """Tell whether the webhook or policy `mutator` runs in the current round.
@@ -141,7 +147,8 @@ class AdmissionChain:
         plugins = self._active_plugins("mutate", attempt, view)
         for plugin in plugins:
             await plugin.mutate(attempt, view)
-        if attempt.mutated:  # an injected container needs its token and its limits, too
+        # An injected container needs its token and its limits, too.
+        if attempt.mutated or attempt.patched_by_policy:
             attempt.round, attempt.guards = 1, []
             for plugin in plugins:
                 await plugin.mutate(attempt, view)

@@ -2,12 +2,14 @@
 
 import base64
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import orjson
 
 from wherry.api import Object, kinds
-from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
+from wherry.api.errors import BadRequestError, Cause, ForbiddenError, InvalidError, StatusError
+from wherry.apiserver import status_errors
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.admission.object_reader import AdmissionView
 from wherry.apiserver.admission.policy.dispatch import Denial, PolicyInvocation, PolicyPlugin
@@ -16,11 +18,16 @@ from wherry.apiserver.apply.merge import merge
 from wherry.apiserver.apply.merge_strategies import DEDUCED, MergeShape, MergeType, merge_type_of
 from wherry.apiserver.apply.type_check import find_schema_errors
 from wherry.apiserver.bodies.patch import FailedTestError, copy_json, json_patch
-from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.catalogue import BUILT_IN, get_schema, normalize
 from wherry.kinds.cel.admission import MUTATIONS
 from wherry.kinds.cel.cost import CostBudget
 from wherry.kinds.cel.errors import ExpressionError
+from wherry.kinds.custom.structural import whole_floats_to_integers
 from wherry.kinds.resource import Resource
+
+
+class _UndecodableError(Exception):
+    """A JSON patch's result is no object of its kind; the request fails with any `failurePolicy`."""
 
 
 class MutatingAdmissionPolicy(PolicyPlugin):
@@ -51,7 +58,9 @@ async def _apply_policy(
     """Apply a policy's mutations, and return the errors of those that failed."""
     policy, params = invocation.policy, invocation.params
     key = ("policy", invocation.binding.name, params["metadata"]["name"] if params else "")
-    if not attempt.runs_in_this_round(key):
+    # Unlike a webhook, a policy with `IfNeeded` also runs again after its own change.
+    again = attempt.patched_by_policy and attempt.is_reinvocable(key)
+    if not (again or attempt.runs_in_this_round(key)):
         return []
     try:
         asked = await admission_request(attempt, invocation.version, view)
@@ -65,8 +74,12 @@ async def _apply_policy(
     for mutation in policy.spec.get("mutations", ()):
         try:
             await _apply_mutation(mutation, invocation, attempt, view, budget)
+        except _UndecodableError as error:
+            raise status_errors.internal_error(str(error)) from error
         except (ExpressionError, StatusError) as error:
             errors.append(str(error))
+        else:
+            attempt.patched_by_policy = True
     if policy.spec.get("reinvocationPolicy") == "IfNeeded":
         attempt.record_for_reinvocation(key)
     return errors
@@ -88,6 +101,7 @@ async def _apply_mutation(
     value = _as_json(invocation.policy.expressions.evaluate(text, purpose, activation, budget))
     if field == "jsonPatch":
         changed = _apply_json_patch(asked["object"], value)
+        _check_patched_object(asked, changed, invocation.version)
     else:
         changed = _merge_apply_configuration(asked, value, invocation.version)
     if changed != asked["object"]:
@@ -96,10 +110,39 @@ async def _apply_mutation(
 
 def _as_json(value: Any) -> Any:
     try:
-        raw = orjson.dumps(value, lambda data: base64.b64encode(data).decode(), orjson.OPT_UTC_Z)
+        raw = orjson.dumps(value, _encode_as_text, orjson.OPT_UTC_Z)
     except orjson.JSONEncodeError as error:
         raise ExpressionError(f"the value of the expression is not JSON: {error}") from error
-    return orjson.loads(raw)
+    return whole_floats_to_integers(orjson.loads(raw))
+
+
+def _encode_as_text(value: Any) -> str:
+    """Write a duration or bytes as protobuf's JSON does."""
+    if isinstance(value, timedelta):
+        return f"{value.total_seconds():f}".rstrip("0").rstrip(".") + "s"
+    return base64.b64encode(value).decode()
+
+
+def _check_patched_object(asked: Object, patched: Object, version: Resource) -> None:
+    """Fail a JSON patch that gives a built-in kind an unknown field, or a value of a wrong type.
+
+    The field would be dropped, and the object admitted without the policy's change.
+    """
+    gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
+    if (
+        patched == asked["object"]
+        or version.custom is not None
+        or not get_schema().has_definition(gvk)
+    ):
+        return
+    try:
+        unknown = normalize(gvk, patched, refuse=lambda _, why: BadRequestError(why.message))[1]
+    except BadRequestError as error:
+        raise _UndecodableError(error.message) from error
+    if unknown:
+        stored = normalize(gvk, asked["object"])[1]  # a later release may have written these
+        if added := [each for each in unknown if each not in stored]:
+            raise _UndecodableError(f"strict decoding error: {', '.join(added)}")
 
 
 def _apply_json_patch(obj: Object, operations: Any) -> Object:
