@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 
 from wherry.api.kinds import CLUSTER_ROLE
-from wherry.control.framework import NOTHING, Caches, Environment, Index, Patch, Result, Source
+from wherry.control.framework import NOTHING, Apply, Caches, Environment, Index, Result, Source
 from wherry.controllers.views import ClusterRole
 
 _AGGREGATED = "aggregated"
@@ -51,5 +51,13 @@ class ClusterRoleAggregationController:
         # Compared as sets: two roles that select each other would reorder their rules for ever.
         if desired.keys() == {_canonical_rule_json(rule) for rule in role.rules or ()}:
             return NOTHING
-        body = {"rules": list(desired.values()) or None}
-        return Result([Patch(CLUSTER_ROLE, "", key, body, revision=role.metadata.resource_version)])
+        # Applied, because Argo CD and others know the rules by their field manager's name. The uid
+        # keeps the apply from creating a role that was deleted meanwhile.
+        meta = role.metadata
+        body = {
+            "apiVersion": CLUSTER_ROLE.api_version,
+            "kind": CLUSTER_ROLE.kind,
+            "metadata": {"name": key, "uid": meta.uid, "resourceVersion": meta.resource_version},
+            "rules": list(desired.values()) or None,
+        }
+        return Result([Apply(CLUSTER_ROLE, "", key, body)])
