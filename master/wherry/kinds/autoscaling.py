@@ -306,8 +306,8 @@ _COLUMNS = build_columns(
     ("Reference", _scale_target_cell),
     ("Targets", _targets_cell),
     ("MinPods", _min_replicas_cell),
-    ("MaxPods:integer", "spec.maxReplicas", 0),
-    ("Replicas:integer", "status.currentReplicas", 0),
+    ("MaxPods", "spec.maxReplicas", 0),
+    ("Replicas", "status.currentReplicas", 0),
     "Age",
 )
 ROWS = (

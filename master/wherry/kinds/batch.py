@@ -413,7 +413,7 @@ ROWS = (
             "Name",
             ("Schedule", "spec.schedule", ""),
             ("Timezone", "spec.timeZone", NONE),
-            ("Suspend", _suspend_cell),
+            ("Suspend:boolean", _suspend_cell),
             ("Active:integer", count_cell("status.active")),
             ("Last Schedule", _last_schedule_cell),
             "Age",

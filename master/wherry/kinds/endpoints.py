@@ -220,7 +220,7 @@ def _subset_host_ports(subsets: Any) -> Iterator[str]:
 
 
 def _subsets_cell(obj: Obj, _: float) -> str:
-    return join_truncated(list(_subset_host_ports(obj.get("subsets")))) or NONE
+    return join_truncated(list(_subset_host_ports(obj["subsets"]))) if obj.get("subsets") else NONE
 
 
 def _ports_cell(obj: Obj, _: float) -> str:

@@ -238,7 +238,7 @@ ROWS = (
         build_columns(
             "Name",
             ("PriorityLevel", "spec.priorityLevelConfiguration.name", ""),
-            ("MatchingPrecedence:integer", "spec.matchingPrecedence", 0),
+            ("MatchingPrecedence", "spec.matchingPrecedence", 0),
             ("DistinguisherMethod", "spec.distinguisherMethod.type", NONE),
             "Age",
             ("MissingPL", _dangling_cell),
@@ -252,10 +252,10 @@ ROWS = (
         build_columns(
             "Name",
             ("Type", "spec.type", ""),
-            ("NominalConcurrencyShares:integer", _shares_cell),
-            ("Queues:integer", _queuing_cell("queues")),
-            ("HandSize:integer", _queuing_cell("handSize")),
-            ("QueueLengthLimit:integer", _queuing_cell("queueLengthLimit")),
+            ("NominalConcurrencyShares", _shares_cell),
+            ("Queues", _queuing_cell("queues")),
+            ("HandSize", _queuing_cell("handSize")),
+            ("QueueLengthLimit", _queuing_cell("queueLengthLimit")),
             "Age",
         ),
         subresources=(STATUS,),

@@ -18,6 +18,7 @@ from wherry.kinds.rules.formats import (
     check_dual_stack,
     quantity_value,
 )
+from wherry.kinds.rules.warnings import address_list_warnings
 from wherry.kinds.strategy import Strategy
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -56,6 +57,10 @@ class NodeStrategy(Strategy):
         wrong = _check_taints("metadata.taints", obj.get("spec", {}).get("taints", ()))
         wrong += _check_resource_amounts(obj.get("status", {}))
         return wrong + _check_pod_cidrs("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", []))
+
+    def warnings(self, obj: Object) -> list[str]:
+        """Warn of an IPv6 range that is not in canonical form."""
+        return address_list_warnings("spec.podCIDRs", obj.get("spec", {}).get("podCIDRs", ()))
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Require a positive swap capacity in a new Node's status."""

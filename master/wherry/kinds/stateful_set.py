@@ -223,9 +223,7 @@ ROWS = (
     Resource(
         kinds.CONTROLLER_REVISION,
         ControllerRevisionStrategy(),
-        build_columns(
-            "Name", ("Controller", _controller_cell), ("Revision:integer", "revision", 0), "Age"
-        ),
+        build_columns("Name", ("Controller", _controller_cell), ("Revision", "revision", 0), "Age"),
         effect="pod templates that DaemonSets and StatefulSets have had",
     ),
     Resource(

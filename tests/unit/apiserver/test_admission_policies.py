@@ -9,7 +9,7 @@ import pytest
 from support.apiserver import widgets
 from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
-from wherry.api.errors import ForbiddenError, InvalidError, StatusError
+from wherry.api.errors import ForbiddenError, InternalError, InvalidError, StatusError
 from wherry.apiserver.cache import entry_codec
 from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.component import ControllerManager
@@ -326,7 +326,9 @@ def test_reinvocation_policy_decides_whether_a_mutation_runs_again(reinvocation,
         ("Object{spec: object.?spec}", "resulted in error"),
         ("Object{spec: quantity('1')}", "not JSON"),
         ("[JSONPatch{op: 'remove', path: '/nothing'}]", "JSON Patch"),
-        ("[JSONPatch{op: 'add', path: '/spec/replicas', value: 'many'}]", "cannot unmarshal"),
+        ("Object{spec: Object.spec{replicas: null}}", "a value is null"),
+        ("Object{spec: Object.spec{replicas: 5u}}", "cannot have a uint"),
+        ("Object{spec: Object.spec{replicas: duration('1s')}}", "cannot have a duration"),
     ],
 )
 def test_failing_mutation_denies_unless_failure_policy_is_ignore(text, message):
@@ -336,6 +338,44 @@ def test_failing_mutation_denies_unless_failure_policy_is_ignore(text, message):
         await mutating(w, text)
         with pytest.raises(ForbiddenError, match=f"^policy {BOUND} denied request: .*{message}"):
             await deploy(w)
+
+    in_world(story)
+
+
+@pytest.mark.parametrize("policy", ["Fail", "Ignore"])
+@pytest.mark.parametrize(
+    ("field", "message"),
+    [("replica", 'unknown field "spec.replica"'), ("paused", "cannot unmarshal")],
+)
+def test_json_patch_whose_result_does_not_fit_the_kind_fails_the_request(policy, field, message):
+    async def story(w):
+        await mutating(
+            w, f"[JSONPatch{{op: 'add', path: '/spec/{field}', value: 1}}]", failurePolicy=policy
+        )
+        with pytest.raises(InternalError, match=message):
+            await deploy(w)
+
+    in_world(story)
+
+
+def test_json_patch_takes_a_whole_double_and_a_duration():
+    async def story(w):
+        await mutating(
+            w,
+            "[JSONPatch{op: 'add', path: '/spec/replicas', value: 60.0},"
+            " JSONPatch{op: 'add', path: '/metadata/labels', value: {'a': duration('1m')}}]",
+        )
+        made = await deploy(w)
+        assert (made["spec"]["replicas"], made["metadata"]["labels"]) == (60, {"a": "60s"})
+
+    in_world(story)
+
+
+def test_policy_with_if_needed_runs_again_after_its_own_change():
+    async def story(w):
+        text = "Object{spec: Object.spec{replicas: object.spec.replicas + 1}}"
+        await mutating(w, text, reinvocationPolicy="IfNeeded")
+        assert (await deploy(w))["spec"]["replicas"] == 3
 
     in_world(story)
 

@@ -303,3 +303,15 @@ def test_printer_column_cells_are_computed_from_json_paths(path: str, typ: str, 
     ]
     obj = {"metadata": {"name": "a"}, "list": listed, "a.test/b": ["c"]}
     assert columns_of([{"name": "C", "type": typ, "jsonPath": path}]).cells(obj, 60) == ["a", cell]
+
+
+def test_failed_one_of_reports_the_alternative_that_describes_the_most() -> None:
+    address = {
+        "type": {"enum": ["IP"]},
+        "value": {"anyOf": [{"format": "ipv4"}, {"format": "ipv6"}]},
+    }
+    schema = {
+        "oneOf": [{"properties": {"type": {"not": {"enum": ["IP"]}}}}, {"properties": address}]
+    }
+    *_, last = validate(schema, "spec", {"type": "IP", "value": "1.2.3"})
+    assert "spec.value in body must be of type ipv4" in last.message

@@ -95,3 +95,19 @@ def test_update_does_not_warn_about_the_object_name() -> None:
         assert request.warnings == []
 
     in_world(run)
+
+
+def test_update_of_the_template_warns_and_one_of_a_label_does_not() -> None:
+    async def run(w: World) -> None:
+        body = orjson.loads(orjson.dumps({"metadata": {"name": "a"}, "spec": OWNED}))
+        await w.registry.create(ApiRequest("create", row(D), "default", user=ADMIN), body)
+        container = {"name": "c", "image": "i:1", "resources": {"limits": {"memory": "512m"}}}
+        for patch, count in (
+            ({"spec": {"template": {"spec": {"containers": [container]}}}}, 1),
+            ({"metadata": {"labels": LABELS}}, 0),
+        ):
+            request = ApiRequest("patch", row(D), "default", "a", user=ADMIN)
+            await w.registry.patch(request, patch, PatchType.MERGE)
+            assert str(request.warnings).count("fractional byte value") == count
+
+    in_world(run)

@@ -69,6 +69,8 @@ def _tracker_for_request(
     gvk = (kind.group, kind.version, kind.kind)
     signing = kind is kinds.CERTIFICATE_SIGNING_REQUEST
     unowned = _SIGNING_REQUEST[part] if signing else None
+    if kind is kinds.CUSTOM_RESOURCE_DEFINITION and not part:
+        unowned = {"f:status": {}}  # the server adds to `storedVersions`
     conversion = _conversions().get(resource)
     return ManagedFieldsTracker(
         gvk,

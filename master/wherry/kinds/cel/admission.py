@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from wherry.kinds.cel import strict_checks
+from wherry.kinds.cel import strict_checks, tree
 from wherry.kinds.cel.checker import CheckedExpression, type_check
 from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.cel.program import Program
@@ -127,7 +127,25 @@ class Compiler:
     def compile(self, text: str, purpose: ExpressionPurpose) -> Program:
         """Type-check a CEL expression for its `purpose`; return a `Program` to evaluate."""
         checked = self.check(text, purpose)
+        if purpose.gives == ("Object",) and not self._strict:
+            _refuse_unmergeable_values(checked)
         program = Program(checked, self._definitions)
         if self._strict:
             strict_checks.check_like_kubernetes(checked)
         return program
+
+
+def _refuse_unmergeable_values(checked: CheckedExpression) -> None:
+    """Refuse a uint or a duration as a field of an ApplyConfiguration.
+
+    Kubernetes stores such a policy, and fails when it merges the value. The engine hands a uint to
+    Python as an int, so only the checked types show it.
+    """
+    for node in tree.walk(checked.root):
+        for entry in node.create_struct.entries:
+            name = checked.type_of(entry.value).name
+            if entry.field_key and name in ("uint", "duration"):
+                why = (
+                    f"an ApplyConfiguration cannot have a {name}; convert it with int() or string()"
+                )
+                raise checked.compile_error(entry.value, why)

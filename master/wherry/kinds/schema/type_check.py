@@ -397,6 +397,8 @@ class Schema:
             raise refuse(kind, report.problems[0])
         messages: list[str] = []
         if report.unknown and field_validation != "Ignore":
+            if check is not None:  # Kubernetes sorts only those of a custom resource
+                report.unknown.sort()
             messages = [f'unknown field "{path}"' for path in report.unknown[:_MAX_UNKNOWN]]
         if field_validation == "Strict" and (found or messages):
             why = f"strict decoding error: {', '.join([*found, *messages])}"

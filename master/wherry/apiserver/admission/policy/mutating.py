@@ -161,15 +161,27 @@ def _merge_apply_configuration(asked: Object, configuration: Any, version: Resou
     custom = version.custom if gvk[2] == version.kind.kind else None  # not for its Scale
     if not isinstance(configuration, dict):
         raise ExpressionError("invalid ApplyConfiguration: the value is not an Object")
+    if _has_null(configuration):
+        raise ExpressionError(
+            "invalid ApplyConfiguration: a value is null; remove a field with a JSONPatch"
+        )
     if wrong := find_schema_errors(configuration, gvk, custom):
-        raise ExpressionError(f"failed to convert patch object to typed object: {', '.join(wrong)}")
+        raise ExpressionError(
+            f"error applying patch: failed to convert patch object to typed object: {', '.join(wrong)}"
+        )
     typ = merge_type_of(gvk, custom)
     if atomic := ", ".join(_atomic_field_paths(configuration, typ, "")):
         raise ExpressionError(
-            f"invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
+            f"error applying patch: invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
         )
     merged: Object = merge(copy_json(asked["object"]), configuration, typ)
     return merged
+
+
+def _has_null(value: Any) -> bool:
+    if isinstance(value, dict):
+        return any(map(_has_null, value.values()))
+    return any(map(_has_null, value)) if isinstance(value, list) else value is None
 
 
 def _atomic_field_paths(value: Any, typ: MergeType, path: str) -> Iterator[str]:

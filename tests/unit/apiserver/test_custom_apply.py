@@ -1,0 +1,166 @@
+"""Server-side apply of custom resources: repeated, with nulls, across versions and schemas."""
+
+import asyncio
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import ADMIN, in_world
+from support.apiserver.widgets import V1, V2, define, version
+from wherry.api.errors import ConflictError, InternalError, InvalidError, UnavailableError
+from wherry.apiserver.verbs import ApiRequest
+from wherry.client.api import PatchType
+
+TEXTS = "type: object, additionalProperties: {type: string}"
+
+
+def spec_with(fields, name="v1", **more):
+    return version(
+        f"{{type: object, properties: {{id: {{type: number}}, {fields}}}}}", name, **more
+    )
+
+
+async def write(w, manager, kind=V1, how=PatchType.APPLY, part="", **fields):
+    resource = w.registry.catalogue.find_by_plural(kind.group, kind.version, kind.plural)
+    request = ApiRequest(
+        "patch",
+        resource,
+        "default",
+        "a",
+        subresource=part,
+        user=ADMIN,
+        field_manager=manager,
+        field_validation="Strict",
+    )
+    body = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": {"name": "a"}} | fields
+    return orjson.loads((await w.registry.patch(request, body, how)).object)
+
+
+def test_repeated_apply_of_a_list_with_defaults_writes_nothing():
+    async def run(w):
+        item = "{type: object, properties: {weight: {type: integer, default: 1}}}"
+        await define(w, spec_with(f"backends: {{type: array, items: {item}}}"))
+        first = await write(w, "git", spec={"backends": [{}]})
+        await asyncio.sleep(2)
+        assert await write(w, "git", spec={"backends": [{}]}) == first
+
+    in_world(run)
+
+
+@pytest.mark.parametrize("field", ["id", "limits"])
+def test_applied_null_is_refused(field):
+    async def run(w):
+        await define(w, spec_with(f"limits: {{{TEXTS}}}"))
+        spec = {"id": 1, "limits": {"memory": "1Gi"}}
+        for _ in ("create", "update"):
+            with pytest.raises(InvalidError, match=f'spec.{field}: Invalid value: "null"'):
+                await write(w, "git", spec=spec | {field: None})
+            await write(w, "git", spec=spec)
+
+    in_world(run)
+
+
+def test_fields_of_an_object_without_properties_are_pruned():
+    async def run(w):
+        await define(w, spec_with("metadata: {type: object}"))
+        made = await write(
+            w, "git", spec={"metadata": {"labels": {"a": "b"}, "creationTimestamp": None}}
+        )
+        assert made["spec"] == {"metadata": {}}
+
+    in_world(run)
+
+
+def test_owner_of_a_key_owns_the_map_that_has_become_atomic():
+    async def run(w):
+        await define(w, spec_with(f"limits: {{{TEXTS}}}"))
+        await write(w, "git", spec={"limits": {"a": "1"}})
+        await define(w, spec_with(f"limits: {{{TEXTS}, x-kubernetes-map-type: atomic}}"))
+        with pytest.raises(ConflictError, match=r'"git": \.spec\.limits$'):
+            await write(w, "operator", spec={"limits": {"b": "2"}})
+
+    in_world(run)
+
+
+def test_whole_float_and_default_status_cause_no_conflict():
+    async def run(w):
+        entry = spec_with("", subresources={"status": {}})
+        entry["schema"]["openAPIV3Schema"]["properties"]["status"]["default"] = {"phase": "New"}
+        await define(w, entry)
+        await write(w, "git")
+        await write(w, "git", spec={"id": 2.0})
+        await write(w, "operator", spec={"id": 2.0})
+        done = await write(w, "operator", part="status", status={"phase": "Ready"})
+        assert (done["spec"], done["status"]) == ({"id": 2}, {"phase": "Ready"})
+
+    in_world(run)
+
+
+class RenamingWebhook:
+    """Stands for the network and a webhook: `spec.suspend` of v1 is `spec.paused` in v2."""
+
+    is_down = False
+
+    async def install(self, w):
+        w.registry.outbound.post_to_webhook = self.answer
+        hook = {"conversionReviewVersions": ["v1"], "clientConfig": {"url": "https://127.0.0.1:1/"}}
+        versions = spec_with("suspend: {type: boolean}"), spec_with("paused: {type: boolean}", "v2")
+        await define(w, *versions, conversion={"strategy": "Webhook", "webhook": hook})
+        return self
+
+    async def answer(self, _config, body, **_):
+        if self.is_down:
+            raise UnavailableError("connection refused")
+        review = orjson.loads(body)
+        request, other = review["request"], {"suspend": "paused", "paused": "suspend"}
+        for obj in request["objects"]:
+            obj["apiVersion"] = request["desiredAPIVersion"]
+            if "spec" in obj:
+                obj["spec"] = {other.get(name, name): value for name, value in obj["spec"].items()}
+        response = {
+            "uid": request["uid"],
+            "result": {"status": "Success"},
+            "convertedObjects": request["objects"],
+        }
+        return orjson.dumps(review | {"response": response})
+
+
+def test_renamed_field_has_its_owners_in_both_versions():
+    async def run(w):
+        await RenamingWebhook().install(w)
+        await write(w, "git", V2, spec={"id": 1, "paused": True})
+        with pytest.raises(ConflictError, match=r"\.spec\.paused"):
+            await write(w, "operator", spec={"suspend": False})
+        await write(w, "operator", spec={"suspend": True})
+        assert (await write(w, "operator", spec={"id": 1}))["spec"] == {"id": 1, "suspend": True}
+        assert (await write(w, "git", spec={"id": 1}))["spec"] == {"id": 1}
+
+    in_world(run)
+
+
+def test_without_the_webhook_apply_fails_and_a_patch_succeeds():
+    async def run(w):
+        webhook = await RenamingWebhook().install(w)
+        await write(w, "git", V2, spec={"paused": True})
+        webhook.is_down = True
+        with pytest.raises(InternalError, match="conversion webhook"):
+            await write(w, "operator", spec={"suspend": False})
+        patched = await write(w, "admin", how=PatchType.MERGE, spec={"id": 1})
+        assert [each["manager"] for each in patched["metadata"]["managedFields"]] == [
+            "git",
+            "admin",
+        ]
+
+    in_world(run)
+
+
+def test_manager_of_a_removed_version_keeps_its_fields():
+    async def run(w):
+        await define(w, version(), version(name="v2"))
+        await write(w, "git", V2, spec={"a": 1, "b": 1})
+        await define(w, version())
+        with pytest.raises(ConflictError):
+            await write(w, "operator", spec={"a": 2})
+        assert (await write(w, "git", spec={"a": 1}))["spec"] == {"a": 1}
+
+    in_world(run)
