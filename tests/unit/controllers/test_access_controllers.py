@@ -65,6 +65,9 @@ def test_aggregated_cluster_role_tracks_the_selected_roles() -> None:
         await role(w, "a", "pods", into="view")
         await role(w, "b", "nodes", "pods", into="view")
         assert await resources_of(w, "edit") == ["pods", "nodes"]
+        managers = (await w.get(CLUSTER_ROLE, "edit"))["metadata"]["managedFields"]
+        [owner] = [each["manager"] for each in managers if "f:rules" in each["fieldsV1"]]
+        assert owner == "clusterrole-aggregation-controller"
         await w.api.patch(CLUSTER_ROLE, "b", b'{"metadata":{"labels":null}}')
         assert await resources_of(w, "edit") == ["pods"]
         await w.api.delete(CLUSTER_ROLE, "a")

@@ -46,7 +46,7 @@ from wherry.apiserver.apply.managed_fields import (
     Managed,
     ManagedFieldsEntry,
 )
-from wherry.apiserver.apply.merge import merge, prune, remove_fields
+from wherry.apiserver.apply.merge import merge, prune, remove_fields, restore_nulls
 from wherry.apiserver.apply.merge_strategies import MergeType, merge_type_of
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.resource import Conversion
@@ -162,8 +162,8 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         merged = merge(shown, config, typ)
         if last is not None and self.custom is not None:
             pruned = self.custom.prune(merged, last, managed.values())
-            if pruned is not merged:  # a null takes the place of a map that is empty now
-                merged = merge(pruned, config, typ)
+            if pruned is not merged:
+                merged = restore_nulls(pruned, config, typ)
         elif last is not None:
             owned: FieldSet = {}
             for each in managed.values():

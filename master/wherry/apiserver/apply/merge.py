@@ -100,6 +100,26 @@ def prune(
     return pruning.without_missing(pruning.put_back(pruning.without(last), owned), last)
 
 
+def restore_nulls(pruned: Any, config: Any, typ: MergeType | None) -> Any:
+    """Put each null of `config` in the place of a map or list that pruning has emptied."""
+    if typ is None or not is_granular(pruned, typ):
+        return pruned
+    if config is None:
+        return pruned or None
+    if type(config) is not type(pruned):
+        return pruned
+    if isinstance(pruned, dict):
+        return pruned | {
+            name: restore_nulls(pruned[name], config[name], typ.child_type(name))
+            for name in config.keys() & pruned.keys()
+        }
+    applied = index_list(config, typ)
+    return [
+        restore_nulls(item, applied.get(element_path_key(item, typ) or "", {}), typ.element)
+        for item in pruned
+    ]
+
+
 class Pruning:
     """The three steps of `prune`, on the merged object in one API version."""
 
