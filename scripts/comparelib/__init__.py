@@ -2,6 +2,7 @@
 
 inputs/      seed -> cases; a case is a few requests (`case.py`)
 servers      starts both servers on loopback, without controllers
+conversion_webhook   converts the generated custom kinds for both
 session      sends a case to both
 judge        two answers -> differences, one line each
 known        the lines that docs/differences.md explains

@@ -9,14 +9,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import msgspec
 
-from comparelib import inputs, servers
+from comparelib import conversion_webhook, inputs, servers
 from comparelib.case import Case
 from comparelib.judge import Difference
 from comparelib.known import PATTERNS, Known
@@ -29,7 +28,7 @@ _GATES = """
     DRADeviceBindingConditions DRADeviceTaints DRAExtendedResource DRAPartitionableDevices
     DeploymentReplicaSetTerminatingReplicas EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume
     MaxUnavailableStatefulSet MutableCSINodeAllocatableCount PodCertificateRequest
-    RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation
+    MutatingAdmissionPolicy RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation
 """.split()  # noqa: SIM905
 """Features that Wherry has, and that are off by default in Kubernetes 1.34."""
 
@@ -39,7 +38,11 @@ def _like_wherry() -> list[str]:
     argv = [servers.program("kube-apiserver"), "--help"]
     told = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     gates = ",".join(f"{gate}=true" for gate in _GATES if f":{gate}=" in told)
-    return ["--allow-privileged=true", f"--feature-gates={gates}"]
+    return [
+        "--allow-privileged=true",
+        f"--feature-gates={gates}",
+        "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
+    ]
 
 
 @contextmanager
@@ -50,8 +53,11 @@ def started(source: Path | None) -> Iterator[Session]:
         serving, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
         theirs = stack.enter_context(servers.kubernetes(directory, serving, _like_wherry()))
         ours = stack.enter_context(servers.wherry(directory, serving, source))
-        both = [stack.enter_context(closing(Connection(s.port, admin))) for s in (theirs, ours)]
-        yield Session(*both)
+        oracle = stack.enter_context(
+            closing(Connection(theirs.port, admin, policy_version="v1beta1"))
+        )
+        wherry = stack.enter_context(closing(Connection(ours.port, admin)))
+        yield Session(oracle, wherry, stack.enter_context(conversion_webhook.serving(serving)))
 
 
 class Findings:
@@ -59,18 +65,16 @@ class Findings:
 
     def __init__(self, known: Known) -> None:
         self.known = known
-        self.seen: Counter[str] = Counter()
         self.new: dict[str, tuple[Difference, Case]] = {}
 
     def add(self, case: Case, found: list[Difference]) -> None:
         for each in found:
-            if pattern := self.known.pattern_of(str(each)):
-                self.seen[pattern] += 1
-            else:
+            if not self.known.count(str(each)):
                 self.new.setdefault(each.signature, (each, case))
 
-    def report(self, session: Session, *, shrunk: int) -> None:
+    def report(self, session: Session, *, shrunk: int, unused: bool) -> None:
         sent = session.sent
+        print("", *self.known.report(unused=unused), sep="\n")
         for difference, case in self.new.values():
             print(f"\n{difference}"[:600])
             if shrunk and not case.prepares:
@@ -82,11 +86,14 @@ class Findings:
                     media = request.media if request.method == "PATCH" else ""
                     user = request.user and f"as {request.user}"
                     back = "the last answer with" if request.writes_back else ""
+                    when = "a second later:" if request.later else ""
                     print(
                         "   ",
-                        *filter(None, (request.method, request.path, user, media, back, body)),
+                        *filter(
+                            None, (when, request.method, request.path, user, media, back, body)
+                        ),
                     )
-        met = [entry for entry in self.known.entries if self.seen.keys() & entry.patterns]
+        met = [entry for entry in self.known.entries if self.known.matches.keys() & entry.patterns]
         print(
             f"\n{sent} requests: {len(self.new)} new differences; "
             f"{len(met)} of {len(self.known.entries)} known ones were met"
@@ -106,26 +113,34 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/compare", description=__doc__)
     parser.add_argument("--requests", type=int, default=2000, help="how many; default 2000")
     parser.add_argument("--seed", type=int, default=0, help="the same seed gives the same requests")
-    parser.add_argument("--only", choices=inputs.FAMILIES, action="append", help="only such inputs")
+    parser.add_argument(
+        "--only",
+        choices=[*inputs.FAMILIES, "custom-kinds"],
+        action="append",
+        help="only such inputs",
+    )
     parser.add_argument(
         "--shrink", type=int, default=10, metavar="N", help="the first N; default 10"
     )
     parser.add_argument("--source", type=Path, help="another checkout of Wherry to run")
-    parser.add_argument("--unused", action="store_true", help="list the patterns that were not met")
+    parser.add_argument(
+        "--unused", action="store_true", help="also list the patterns that were not met"
+    )
     options = parser.parse_args()
     if options.source and not (options.source / "master" / "wherry").is_dir():
         parser.error(f"{options.source} is no checkout of Wherry")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # stops the servers
+    families = [
+        family
+        for name in options.only or inputs.FAMILIES
+        for family in (inputs.CUSTOM_KINDS if name == "custom-kinds" else (name,))
+    ]
     findings = Findings(Known(PATTERNS.read_text()))
     with started(options.source and options.source.resolve()) as session:
         print(f"Kubernetes {session.oracle.get('/version')['gitVersion']} <> Wherry", flush=True)
-        for case in inputs.cases(session, options.seed, options.only or list(inputs.FAMILIES)):
+        for case in inputs.cases(session, options.seed, families):
             if session.sent >= options.requests:
                 break
             findings.add(case, session.run(case))
-        findings.report(session, shrunk=options.shrink)
-    for entry in findings.known.entries if options.unused else ():
-        for pattern in entry.patterns:
-            if pattern not in findings.seen:
-                print("not met:", pattern)
+        findings.report(session, shrunk=options.shrink, unused=options.unused)
     return int(bool(findings.new))

@@ -27,6 +27,13 @@ class Request(msgspec.Struct, frozen=True, omit_defaults=True):
     """The user that the administrator's client impersonates."""
     writes_back: bool = False
     """The body is a merge patch. Each server gets its own last object, changed by that patch."""
+    later: bool = False
+    """It is sent in the next second, so that a field manager's time would change."""
+    as_table: bool = False
+    whole: bool = False
+    """Shrinking leaves the body as it is."""
+    probe: "Request | None" = None
+    """Succeeds once a server has put this request into effect; the case waits for that."""
 
 
 class Case(msgspec.Struct, frozen=True, omit_defaults=True):

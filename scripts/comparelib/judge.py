@@ -5,6 +5,9 @@
     Pod create: status 422 <> 201: spec.hostname: Invalid value: "A": ...
     Pod create: cause spec.hostname: Required value <> nothing
     Deployment apply: owner a/Apply .spec.replicas: yes <> no
+    Thing apply: written: no <> yes               the resourceVersion has changed
+    Pod patch: warning spec.nodeSelector[a]: deprecated <> nothing
+    Ingress table: object .Hosts.cell: "a" <> "b"
     ConfigMap list: message: ... <> ...
     ConfigMap list: final newline: yes <> no
     Pod create: type in "cannot unmarshal": v1.Protocol <> string     all else in the two messages is the same
@@ -21,7 +24,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from comparelib.case import CUSTOM_GROUP, Request
+from comparelib.case import APPLY, CUSTOM_GROUP, Request
 from wherry.apiserver.apply.fieldset import format_path, iter_paths
 from wherry.kinds.custom.validation import json_equal
 
@@ -39,6 +42,7 @@ _CHOSEN = re.compile(
 )
 _QUOTED = re.compile(r'( value: )(?:null|\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')
 _GO_TYPE = re.compile(r"(.*json: cannot unmarshal .* of type )(\S+)")
+_AGE = re.compile(r"(\d+[smhdy])+")
 GIVEN_TIME = "2026-01-02T03:0"
 """How the times in requests begin; they are not masked."""
 
@@ -48,6 +52,9 @@ class Answer(NamedTuple):
     body: Any
     newline: bool = True
     """The body ends with a newline."""
+    warnings: frozenset[str] = frozenset()
+    written: bool | None = None
+    """An update has changed the resourceVersion; None for other requests."""
 
 
 class Difference(NamedTuple):
@@ -62,7 +69,7 @@ class Difference(NamedTuple):
     def ends(self, request: Request) -> bool:
         """Tell whether the rest of the case would only repeat it. A write-back is worth trying anyway."""
         return self.place.startswith("status") or (
-            self.lasts and request.method not in ("POST", "GET")
+            self.lasts and request.method not in ("POST", "GET") and not request.probe
         )
 
     def __str__(self) -> str:
@@ -78,7 +85,46 @@ def differences(request: Request, theirs: Answer, ours: Answer) -> list[Differen
     if theirs.status == ours.status and theirs.newline != ours.newline:
         values = "yes <> no" if theirs.newline else "no <> yes"
         found.append(Difference(request.topic, "final newline", values))
-    return found
+    if theirs.status == ours.status and theirs.written != ours.written:
+        values = "yes <> no" if theirs.written else "no <> yes"
+        found.append(Difference(request.topic, "written", values))
+    if theirs.status == ours.status:
+        found += _warnings(request.topic, theirs.warnings, ours.warnings)
+    return [_with_origin_of_null(request, each) for each in found]
+
+
+def _warnings(topic: str, theirs: frozenset[str], ours: frozenset[str]) -> Iterator[Difference]:
+    for warning in sorted(theirs ^ ours):
+        field, _, text = warning.partition(": ") if ": " in warning else ("", "", warning)
+        values = f"{text} <> nothing" if warning in theirs else f"nothing <> {text}"
+        yield Difference(topic, f"warning {field}".strip(), values)
+
+
+def _with_origin_of_null(request: Request, found: Difference) -> Difference:
+    """Mark a null that Kubernetes' apply has made itself, so that no pattern takes a client's for it."""
+    if request.media != APPLY or not found.values.startswith(('Invalid value: "null"', "null <> ")):
+        return found
+    field = re.sub(r"\[\d+]", "", found.place.rpartition(" ")[2]).removeprefix(".")
+    if _has_null_at(request.body, field.split(".")):
+        return found
+    return found._replace(values=f"{found.values} (no null was sent)")
+
+
+def _has_null_at(value: Any, names: list[str]) -> bool:
+    if not names:
+        return value is None
+    if isinstance(value, list):
+        return any(_has_null_at(item, names) for item in value)
+    return isinstance(value, dict) and _has_null_at(value.get(names[0], _NOTHING), names[1:])
+
+
+def _columns(table: Any) -> dict[str, Any]:
+    """Return the columns of a table with one row by their names, without descriptions and ages."""
+    columns: dict[str, Any] = {"(order)": [each["name"] for each in table["columnDefinitions"]]}
+    for column, cell in zip(table["columnDefinitions"], table["rows"][0]["cells"], strict=False):
+        shown = "(age)" if _AGE.fullmatch(str(cell)) else cell
+        columns[column["name"]] = column | {"description": "", "cell": shown}
+    return columns
 
 
 def _contents(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
@@ -97,6 +143,8 @@ def _contents(request: Request, theirs: Answer, ours: Answer) -> list[Difference
         return []
     if theirs.status >= 400:
         return list(_refusals(topic, one, other))
+    if request.as_table:
+        return list(_values(topic, "", _columns(one), _columns(other)))
     found = list(_values(topic, "", one, other))
     if CUSTOM_GROUP in request.path:
         return [*_managers(topic, one, other), *found]

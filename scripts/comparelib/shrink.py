@@ -32,8 +32,12 @@ def shrink(case: Case, shows: Callable[[Case], bool]) -> Case:
 def _smaller(case: Case) -> Iterator[Case]:
     requests = case.requests
     for index in reversed(range(len(requests) if len(requests) > 1 else 0)):
+        if index == 0 and requests[0].probe:  # or the case would run on what another has left
+            continue
         yield replace(case, requests=requests[:index] + requests[index + 1 :])
     for index, request in enumerate(requests):
+        if request.whole or request.probe:
+            continue
         for body in _without_a_part(request.body):
             changed = replace(request, body=body)
             yield replace(case, requests=[*requests[:index], changed, *requests[index + 1 :]])

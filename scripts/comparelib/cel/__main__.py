@@ -146,7 +146,6 @@ class Findings:
 
     def __init__(self) -> None:
         self._known = Known(PATTERNS.read_text("utf-8"))
-        self._explained: Counter[str] = Counter()
         self._outcomes: Counter[str] = Counter()
         self.evaluated: Counter[str] = Counter()
         self.new = 0
@@ -158,14 +157,13 @@ class Findings:
         self.evaluated[result.place] += result.is_evaluated
         self._outcomes[result.theirs[0].partition(":")[0]] += 1
         self.new += bool(self.unexplained(result))
-        met = {self._known.pattern_of(line) for line in result.differences()}
-        self._explained.update(e.reason for e in self._known.entries if met & set(e.patterns))
+        for line in result.differences():
+            self._known.count(line)
 
     def report(self) -> None:
         for title, counts in (("Evaluated", self.evaluated), ("In Kubernetes", self._outcomes)):
             print(f"{title}:", ", ".join(f"{n} {name}" for name, n in counts.most_common()))
-        for reason, number in self._explained.most_common():
-            print(f"{number:6} known: {reason} ...")
+        print(*self._known.report(), sep="\n")
         print(f"{self.evaluated.total()} expressions: {self.new} new differences")
 
 

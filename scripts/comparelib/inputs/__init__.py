@@ -1,15 +1,27 @@
 """Generates cases from a seed. Each family has a file, and draws from a random source of its own.
 
-Neither server may be made to call anybody. So a changed webhook, APIService or definition is only
-ever sent as a dry run, and the stored samples of these kinds name nobody to call. ComponentStatuses are
-never read: kube-apiserver would probe the ports of a scheduler and a controller manager on this machine.
+Neither server may be made to call anybody but the command's own conversion webhook. So a webhook, APIService
+or definition with a generated address is only ever sent as a dry run, and the stored samples of these
+kinds name nobody to call. ComponentStatuses are never read:
+kube-apiserver would probe the ports of a scheduler and a controller manager on this machine.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from random import Random
 
 from comparelib.case import Case
-from comparelib.inputs import access, custom, fields, managers, options, pairs
+from comparelib.inputs import (
+    access,
+    apply,
+    custom,
+    fields,
+    managers,
+    mutations,
+    options,
+    pairs,
+    tables,
+    warnings,
+)
 from comparelib.inputs.world import World
 from comparelib.session import Session
 
@@ -24,8 +36,14 @@ FAMILIES: dict[str, tuple[Family, int]] = {
     "options": (options.cases, 6),
     "discovery": (options.discovery, 1),
     "access": (access.cases, 6),
+    "apply": (apply.cases, 2),
+    "mutations": (mutations.cases, 2),
+    "warnings": (warnings.cases, 2),
+    "tables": (tables.cases, 1),
 }
 """With the share of cases that each one has."""
+CUSTOM_KINDS = ("apply", "mutations", "warnings", "tables")
+"""The families of `--only custom-kinds`."""
 
 
 def cases(session: Session, seed: int, names: Sequence[str]) -> Iterator[Case]:

@@ -55,17 +55,17 @@ _CHOSEN_BY_SERVER = ("managedFields", "resourceVersion", "uid", "creationTimesta
 _WRITTEN_BACK = ("Pod", "Deployment", "DaemonSet", "StatefulSet", "Job", "CronJob", "PodTemplate")
 
 
-def _paths(world: World, schema: Object, seen: tuple[str, ...] = ()) -> Iterator[Path]:
+def field_paths(world: World, schema: Object, seen: tuple[str, ...] = ()) -> Iterator[Path]:
     """Yield the path of each field; lists and maps have no step of their own."""
     name, schema = world.resolve(schema)
     if name and seen.count(name) > (name == "JSONSchemaProps"):
         return
     if isinstance(below := schema.get("items", schema.get("additionalProperties")), dict):
-        yield from _paths(world, below, seen)
+        yield from field_paths(world, below, seen)
     for field, each in schema.get("properties", {}).items():
         if name != "ObjectMeta" or field not in _CHOSEN_BY_SERVER:
             yield (field,)
-            yield from ((field, *path) for path in _paths(world, each, (*seen, name)))
+            yield from ((field, *path) for path in field_paths(world, each, (*seen, name)))
 
 
 def _choices(world: World, schema: Object, field: str) -> tuple[Any, ...]:
@@ -90,7 +90,7 @@ def _choices(world: World, schema: Object, field: str) -> tuple[Any, ...]:
     return usual or next(filter(None, values)), *values
 
 
-def _changed(
+def with_field(
     world: World, value: Any, schema: Object, path: Path, new: Any, field: str = ""
 ) -> Any:
     """Return `value` with `new` at the path; of a list or map, the first entry is changed."""
@@ -99,19 +99,19 @@ def _changed(
     resolved = world.resolve(schema)[1]
     value = value or _choices(world, schema, field)[0]
     if "items" in resolved:
-        return [_changed(world, value[0], resolved["items"], path, new, field), *value[1:]]
+        return [with_field(world, value[0], resolved["items"], path, new, field), *value[1:]]
     if "properties" not in resolved:
         key, below = next(iter(value)), resolved["additionalProperties"]
-        return {**value, key: _changed(world, value[key], below, path, new, field)}
+        return {**value, key: with_field(world, value[key], below, path, new, field)}
     name, below = path[0], resolved["properties"][path[0]]
-    return {**value, name: _changed(world, value.get(name), below, path[1:], new, name)}
+    return {**value, name: with_field(world, value.get(name), below, path[1:], new, name)}
 
 
 def _weighted(world: World, samples: list[Sample]) -> tuple[list[tuple[Sample, Path]], list[float]]:
     """Return all fields, and cumulative weights: the pod in a template counts less, it is in nine kinds."""
     fields, weights, total = [], [], 0.0
     for sample in samples:
-        for path in _paths(world, sample.schema):
+        for path in field_paths(world, sample.schema):
             if path[0] not in ("apiVersion", "kind"):
                 repeated = (
                     "template" in path[:-2] or "metadata" in path or "openAPIV3Schema" in path
@@ -132,7 +132,7 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
 
     while True:
         [(sample, path)] = rng.choices(fields, cum_weights=weights)
-        obj = _changed(world, inert(sample.object), sample.schema, path, any_value)
+        obj = with_field(world, inert(sample.object), sample.schema, path, any_value)
         if path[0] == "status" and "status" in sample.subresources:
             patch = {"status": obj["status"]}
             request = Request(
@@ -147,14 +147,14 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
                 MERGE,
             )
         else:
-            obj = _changed(world, _renamed(sample.object), sample.schema, path, any_value)
+            obj = with_field(world, with_free_name(sample.object), sample.schema, path, any_value)
             request = Request(
                 f"{sample.topic} create", "POST", f"{sample.collection}?dryRun=All", obj
             )
         yield Case([request])
 
 
-def _renamed(sample: Object) -> Object:
+def with_free_name(sample: Object) -> Object:
     """Return a sample under a name that is free."""
     obj = copy.deepcopy(sample)
     match obj["kind"]:
@@ -181,7 +181,7 @@ def write_backs(world: World, rng: Random) -> Iterator[Case]:
     )
     samples = [world.sample(topic) for topic in topics]
     paths = {
-        each.topic: [p for p in _paths(world, each.schema) if p[0] in ("spec", "template")]
+        each.topic: [p for p in field_paths(world, each.schema) if p[0] in ("spec", "template")]
         for each in samples
     }
 
@@ -191,9 +191,9 @@ def write_backs(world: World, rng: Random) -> Iterator[Case]:
 
     while True:
         sample = rng.choice(samples)
-        obj, every = _renamed(sample.object), paths[sample.topic]
+        obj, every = with_free_name(sample.object), paths[sample.topic]
         for field in rng.choices(every, [3.0 ** -len(each) for each in every], k=2):
-            obj = _changed(world, obj, sample.schema, field, zero)
+            obj = with_field(world, obj, sample.schema, field, zero)
         path, label = f"{sample.collection}/{FRESH}", {"metadata": {"labels": {"seen": "yes"}}}
         requests = [
             Request(f"{sample.topic} create", "POST", sample.collection, obj),

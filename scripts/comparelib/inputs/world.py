@@ -17,7 +17,7 @@ from support.objects.every_kind import row_of, samples
 NAMESPACE = "default"
 _APART = "apart"
 """The namespace of the samples that would limit pods."""
-_DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,7 @@ def definition(kind: str, spec: Object, *, dry: bool = False) -> Case:
             "versions": [version | {"schema": {"openAPIV3Schema": schema}}],
         },
     }
-    path = f"{_DEFINITIONS}?dryRun=All" if dry else _DEFINITIONS
+    path = f"{DEFINITIONS}?dryRun=All" if dry else DEFINITIONS
     return Case([Request("CustomResourceDefinition create", "POST", path, obj)], prepares=not dry)
 
 

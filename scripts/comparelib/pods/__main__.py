@@ -146,7 +146,7 @@ async def compare(layout: Layout, options: argparse.Namespace) -> int:
 
     async def run(number: int, spec: Json, attempt: int) -> list[str]:
         found = await nodes.run(f"pod-{number}-{attempt}", spec)
-        return [line for line in found if not known.pattern_of(line)]
+        return [line for line in found if not known.count(line)]
 
     async def work() -> None:
         for number in numbers:
@@ -173,6 +173,7 @@ async def compare(layout: Layout, options: argparse.Namespace) -> int:
         await nodes.close()
         for watch in watches:
             watch.cancel()
+    print("", *known.report(), sep="\n")
     print(
         f"\n{options.pods} pods: {counts['differ']} with new differences; "
         f"{counts['raced']} differed in their first run only"
