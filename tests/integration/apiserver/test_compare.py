@@ -52,6 +52,13 @@ def test_compare_script_detects_known_bugs_of_the_second_release(tmp_path):
     assert " scale: status 200 <> 400" in done.stdout, "a patch names the workload's kind"
 
 
+def test_every_difference_in_custom_kinds_is_documented():
+    done = compare(
+        "--only=custom-kinds", f"--requests={sized(220, release=5000)}", "--seed=1", "--shrink=0"
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_every_cel_difference_from_kube_apiserver_is_documented():
     done = compare(*SMALL_CEL_RUN, module="comparelib.cel")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -2,7 +2,7 @@
 
 import pytest
 
-from comparelib.case import Case, Request
+from comparelib.case import APPLY, Case, Request
 from comparelib.judge import Answer, differences
 from comparelib.known import PATTERNS, Known
 from comparelib.shrink import shrink
@@ -30,6 +30,8 @@ def owned(*names):
         (Answer(201, {"a": {}}), Answer(201, {"a": {"b": False}}), ["object .a.b: nothing <> false"]),
         (Answer(201, {"a": 1}), Answer(201, {"a": True}), ["object .a: 1 <> true"]),
         (Answer(201, {"a": None}), Answer(201, {}), ["null: .a"]),
+        (Answer(200, {}, written=False), Answer(200, {}, written=True), ["written: no <> yes"]),
+        (Answer(201, {}, warnings=frozenset({"a: old"})), Answer(201, {}), ["warning a: old <> nothing"]),
         (owned("a", "b"), owned("a"), ["owner m/Apply .b: yes <> no"]),
         (refusal(a="Required value"), Answer(201, {}), ["status 422 <> 201: a: Required value"]),
         (refusal(a="x", b="y"), refusal(b="y", a="x"), []),
@@ -61,6 +63,10 @@ def test_a_pattern_matches_whole_lines():
         "Deployment apply: status 200 <> 422: spec.template.spec.volumes[0].configMap: Forbidden: may not specify more than 1 volume type",
         "Shared apply: status 409 <> 200: .spec.note: conflict",
         "Shared apply: owner a/Apply .spec.note: yes <> no",
+        "Role create: null: .rules",
+        "Thing apply: written: no <> yes",
+        "Pod mutate: status 500 <> 201: strict decoding error",
+        "Deployment patch: warning spec.template: fractional byte value <> nothing",
         "Pod create: status 201 <> 500: anything",
         "Secret get: status 403 <> 200: forbidden",
         "SubjectAccessReview create: object .status.allowed: false <> true",
@@ -68,6 +74,26 @@ def test_a_pattern_matches_whole_lines():
 )
 def test_known_differences_do_not_match_serious_faults(line):
     assert Known(PATTERNS.read_text()).pattern_of(line) is None
+
+
+@pytest.mark.parametrize(("sent", "is_known"), [({}, True), (None, False)])
+def test_refused_null_is_known_only_if_the_client_did_not_send_it(sent, is_known):
+    request = Request("Shared apply", "PATCH", "/", {"spec": {"map": sent}}, APPLY)
+    why = 'Invalid value: "null": spec.map in body must be of type object: "null"'
+    [found] = differences(request, refusal(**{"spec.map": why}), Answer(200, {}))
+    assert Known(PATTERNS.read_text()).count(str(found)) is is_known
+
+
+@pytest.mark.parametrize("name", ["known.txt", "cel/known.txt", "pods/known.txt"])
+def test_each_pattern_is_the_first_to_match_its_example(name):
+    assert Known((PATTERNS.parent / name).read_text()).patterns_without_example() == []
+
+
+def test_report_counts_the_matches_of_each_pattern():
+    known = Known("A reason\n    a*\n        e.g. ab\n    b*\n        e.g. c\n")
+    assert [known.count(line) for line in ("a", "ab", "c")] == [True, True, False]
+    assert known.report() == ["known: A reason ...", "      2 a*"]
+    assert known.patterns_without_example() == ["b*"]
 
 
 def test_each_known_difference_has_one_reason_in_the_manual():
