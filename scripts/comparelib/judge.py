@@ -82,6 +82,8 @@ class Difference(NamedTuple):
 
 def differences(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
     found = _contents(request, theirs, ours)
+    if request.media == APPLY and _keeps_owned_fields(found, ours.body):
+        found = [each._replace(values=f"{each.values} (owned across versions)") for each in found]
     if theirs.status == ours.status and theirs.newline != ours.newline:
         values = "yes <> no" if theirs.newline else "no <> yes"
         found.append(Difference(request.topic, "final newline", values))
@@ -98,6 +100,17 @@ def _warnings(topic: str, theirs: frozenset[str], ours: frozenset[str]) -> Itera
         field, _, text = warning.partition(": ") if ": " in warning else ("", "", warning)
         values = f"{text} <> nothing" if warning in theirs else f"nothing <> {text}"
         yield Difference(topic, f"warning {field}".strip(), values)
+
+
+def _keeps_owned_fields(found: list[Difference], obj: Any) -> bool:
+    """Tell whether Kubernetes has only lost fields that had an owner, among several versions."""
+    owners = [
+        each for each in found if each.place.startswith("owner") and each.values == "no <> yes"
+    ]
+    lost = [each for each in found if each.values.startswith("nothing <> ")]
+    if not (owners and lost) or len(owners) + len(lost) < len(found):
+        return False
+    return len({each["apiVersion"] for each in obj["metadata"]["managedFields"]}) > 1
 
 
 def _with_origin_of_null(request: Request, found: Difference) -> Difference:

@@ -6,7 +6,7 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import ADMIN, in_world
-from support.apiserver.widgets import V1, V2, define, version
+from support.apiserver.widgets import ANYTHING, V1, V2, define, version
 from wherry.api.errors import ConflictError, InternalError, InvalidError, UnavailableError
 from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
@@ -104,7 +104,10 @@ class RenamingWebhook:
     async def install(self, w):
         w.registry.outbound.post_to_webhook = self.answer
         hook = {"conversionReviewVersions": ["v1"], "clientConfig": {"url": "https://127.0.0.1:1/"}}
-        versions = spec_with("suspend: {type: boolean}"), spec_with("paused: {type: boolean}", "v2")
+        versions = [
+            spec_with(f"{field}: {{type: boolean}}, ports: {ANYTHING}", name)
+            for name, field in (("v1", "suspend"), ("v2", "paused"))
+        ]
         await define(w, *versions, conversion={"strategy": "Webhook", "webhook": hook})
         return self
 
@@ -134,6 +137,18 @@ def test_renamed_field_has_its_owners_in_both_versions():
         await write(w, "operator", spec={"suspend": True})
         assert (await write(w, "operator", spec={"id": 1}))["spec"] == {"id": 1, "suspend": True}
         assert (await write(w, "git", spec={"id": 1}))["spec"] == {"id": 1}
+
+    in_world(run)
+
+
+def test_owned_field_stays_in_an_item_that_is_owned_in_another_version():
+    async def run(w):
+        await RenamingWebhook().install(w)
+        await write(w, "git", V2, spec={"ports": {"http": {"number": 80}}})
+        await write(w, "operator", spec={"ports": {"http": {}}})
+        await write(w, "admin", V2, PatchType.MERGE, spec={"ports": {"http": {"number": 81}}})
+        await write(w, "git", V2, spec={"ports": {"http": {"number": 81}}})
+        assert (await write(w, "git", V2))["spec"] == {"ports": {"http": {"number": 81}}}
 
     in_world(run)
 

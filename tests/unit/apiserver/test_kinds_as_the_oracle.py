@@ -142,7 +142,7 @@ def test_ignored_field_is_dropped_unless_already_stored(name, change):
         )
         assert said(strategy.validate_update(new, old)) == []
     if name == "PersistentVolumeClaim":
-        assert "is ignored" in strategy.sent_warnings(having)[0]
+        assert "is ignored" in strategy.sent_warnings(having | {"metadata": {}})[0]
 
 
 def test_meaningless_secret_reference_and_endpoint_fields_are_dropped():

@@ -10,7 +10,7 @@ from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.apiserver.bodies.patch import merge_patch
 from wherry.apiserver.cache.entry_codec import encode
 from wherry.kinds.pod.defaults import default_pull_policy
-from wherry.kinds.pod.warnings import pod_warnings
+from wherry.kinds.pod.warnings import sent_pod_warnings
 from wherry.store.kv import Put
 
 SAMPLES = {each["kind"]: each for each in reversed(samples())}
@@ -289,7 +289,7 @@ def test_container_restart_policy_allows_terminated_to_running_status(own, allow
 
 
 def test_dropped_gated_fields_produce_warnings():
-    assert [text.partition(": dropped")[0] for text in pod_warnings({"spec": GATED})] == [
+    assert [text.partition(": dropped")[0] for text in sent_pod_warnings({"spec": GATED})] == [
         "spec.schedulingGroup",
         "spec.containers[0].lifecycle.stopSignal",
     ]

@@ -59,7 +59,7 @@ def row(address: str) -> Any:
         (D, {"name": "web-v1.1"}, OWNED, [HOST_NAME]),
         ("apps/v1/ReplicaSet", {"name": "a.b"}, OWNED, [HOST_NAME]),
         ("apps/v1/DaemonSet", {"name": "a.b"}, OWNED, [HOST_NAME]),
-        (D, {"generateName": "a.b-"}, OWNED, []),
+        (D, {"generateName": "a.b-"}, OWNED, [HOST_NAME]),
         (STS, {"name": "web"}, OWNED | {"revisionHistoryLimit": -1}, [REVISIONS]),
         (STS, {"name": "web"}, OWNED | {"revisionHistoryLimit": 0}, []),
         (JOB, {"name": "a.b"}, TASK, [HOST_NAME]),

@@ -7,7 +7,7 @@ import pytest
 
 from support.apiserver.registry_world import ADMIN, World, in_world
 from support.objects.every_kind import identify, row_of, samples
-from wherry.api.errors import InvalidError, NotFoundError
+from wherry.api.errors import ConflictError, InvalidError, NotFoundError
 from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.client.api import PatchType
@@ -94,8 +94,10 @@ def test_put_creates_missing_objects_only_for_some_kinds(sample: Object) -> None
         made = await put(w, sample)
         assert made.created
         assert orjson.loads(made.object)["metadata"]["uid"]
-        with pytest.raises(NotFoundError):  # who names a version means an object that exists
-            await put(w, sample | {"metadata": {"name": "gone", "resourceVersion": "1"}})
+        with pytest.raises(ConflictError):  # who names a uid means an object that exists
+            await put(
+                w, sample | {"metadata": {"name": "gone", "resourceVersion": "1", "uid": "u"}}
+            )
 
     in_world(run)
 

@@ -208,7 +208,7 @@ SELECTOR = {
           "Port(s)": "80:30080/TCP,53/UDP", "Age": "5d", "Selector": "a=1,b=2"}),
         (kinds.ENDPOINTS,
          {"subsets": [{"addresses": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}], "ports": [{"port": 1}, {"port": 2}]}]},
-         {"Name": "x", "Endpoints": "10.0.0.1:1,10.0.0.1:2,10.0.0.2:1 + 1 more...", "Age": "5d"}),
+         {"Name": "x", "Endpoints": "10.0.0.1:1,10.0.0.2:1,10.0.0.1:2 + 1 more...", "Age": "5d"}),
         (kinds.ENDPOINT_SLICE,
          {"addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.0.0.1"]}]},
          {"Name": "x", "AddressType": "IPv4", "Ports": "80", "Endpoints": "10.0.0.1", "Age": "5d"}),

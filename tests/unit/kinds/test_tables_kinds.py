@@ -136,7 +136,7 @@ TARGET = {"kind": "Deployment", "name": "web"}
                 "Reference": "Deployment/web",
                 "Targets": "cpu: 7%/80%, <unknown>/10 + 1 more...",
                 "MinPods": "1",
-                "MaxPods": "4",
+                "MaxPods": 4,
                 "Replicas": 2,
             },
         ),

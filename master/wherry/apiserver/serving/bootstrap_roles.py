@@ -163,6 +163,8 @@ class BootstrapRoles:
         if entry is None:
             made = {"uid": new_uid(self._rng), "creationTimestamp": time}
             new = desired | {"metadata": meta | made}
+            if "aggregationRule" in new:
+                new.setdefault("rules", None)  # as `RoleStrategy` stores empty rules
             new = with_own_manager(kind, new, desired, OWN_MANAGER, time)
         else:
             actual = decode(entry.stored_value)

@@ -88,7 +88,8 @@ class CustomStrategy(Strategy):
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Validate the changed parts of the status against the schema and its CEL rules."""
         schema = {"properties": _status_only(self._structural.schema.get("properties", {}))}
-        return self._with_cel_errors(validate(schema, "", new, old), new, old)
+        found = map(_with_path_inside_status, validate(schema, "", new, old))
+        return self._with_cel_errors(found, new, old)
 
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of finalizer names that are not domain-qualified; built-in kinds refuse those."""
@@ -128,6 +129,13 @@ class CustomStrategy(Strategy):
     def update_warnings(self, new: Object, old: Object) -> Sequence[str]:
         """Warn only of what the update adds."""
         return self.added_warnings(new, old)
+
+
+def _with_path_inside_status(cause: Cause) -> Cause:
+    """Write `phase in body` for `status.phase in body`: Kubernetes validates the status alone."""
+    inner = cause.field.removeprefix("status").removeprefix(".")
+    message = cause.message.replace(f"{cause.field} in body", f"{inner} in body")
+    return Cause(cause.reason, message, cause.field)
 
 
 def _status_only(obj: Object) -> Object:
