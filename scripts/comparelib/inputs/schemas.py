@@ -58,6 +58,8 @@ def _field(rng: Random, depth: int) -> Object:
             schema = {"type": "array", "items": {"type": "string"}, LIST_TYPE: "set"}
         case "free":
             schema[PRESERVE] = True
+        case _:
+            pass  # bare: an object without properties
     if shape in ("struct", "map") and rng.random() < 0.25:
         schema[MAP_TYPE] = "atomic"
     if rng.random() < 0.1:
