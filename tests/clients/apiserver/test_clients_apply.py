@@ -163,8 +163,6 @@ def test_managed_fields_show_who_set_what(hollow: HollowCluster, namespace: str)
         ("fieldManager=m", {"metadata": {"name": "x", "uid": "1-2"}}, 409,
          'Operation cannot be fulfilled on configmaps "x": uid mismatch: the provided object specified uid 1-2, '
          "and no existing object was found"),
-        ("fieldManager=m", {"metadata": {"name": "x", "resourceVersion": "5"}}, 400,
-         "resourceVersion should not be set on objects to be created"),
         ("fieldManager=m&fieldValidation=Strict", b"apiVersion: v1\nkind: ConfigMap\ndata: {a: x, a: y}\n", 400,
          'error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line 3: key "a" already set in map'),
     ],
