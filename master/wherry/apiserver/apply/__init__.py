@@ -6,15 +6,14 @@ the form FieldsV1, which is kept here as the nested dict that it is on the wire:
 
     {"f:spec": {"f:containers": {"k:{\"name\":\"a\"}": {".": {}, "f:image": {}}}}}
 
-    fieldset                 the algebra of these sets: union, difference, intersection
-    merge_strategies         how apply treats a field: leaf, atomic, map, associative list, set
-    type_check               the values of a configuration that do not fit the schema
-    field_diff               values and types to sets: what a configuration sets, what a write changed
-    merge                    a configuration merged into an object; what its applier gave up, pruned
-    managed_fields           the managers of an object, read from and written to `managedFields`
-    managed_fields_tracker   what a write does to the managers; apply itself
-    custom_versions          managers that use different versions of a custom kind
-    last_applied             from client-side apply: kubectl's last-applied annotation
+    fieldset   the algebra of these sets: union, difference, intersection
+    types      how apply treats a field: leaf, atomic, map, associative list, set
+    typed      the values of a configuration that do not fit the schema
+    walk       values and types to sets: what a configuration sets, what a write changed
+    merge      a configuration merged into an object; what its applier gave up, pruned
+    entries    the managers of an object, read from and written to `managedFields`
+    tracking   what a write does to the managers; apply itself
+    upgrade    from client-side apply: kubectl's last-applied annotation
 
 Source: structured-merge-diff and apimachinery `managedfields`, whose results are followed.
 """
