@@ -460,3 +460,11 @@ def test_the_deadline_does_not_run_while_a_job_is_suspended() -> None:
 def test_job_finishing_while_suspended_gets_a_start_time() -> None:
     status = written(job({"startTime": None, "succeeded": 1}, suspend=True))
     assert status["startTime"] == status["completionTime"] == format_time(NOW)
+
+
+def test_pods_that_a_failing_job_stops_do_not_fail_their_indexes() -> None:
+    status = {"conditions": FAILING, "failedIndexes": "1"}
+    failing = job(status, completions=3, completionMode="Indexed", backoffLimitPerIndex=0)
+    patch = reconcile(failing, [pod("a", index=0, going=True)], now=NOW).actions[0]
+    assert isinstance(patch, Patch)
+    assert patch.body["status"]["failedIndexes"] == "1"

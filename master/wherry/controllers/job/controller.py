@@ -38,6 +38,12 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.job.backoff import (
+    Failures,
+    backoff_delay_s,
+    consecutive_failures,
+    remaining_backoff_s,
+)
 from wherry.controllers.job.failure_success_policy import (
     IGNORE,
     failure_policy_action,
@@ -71,9 +77,6 @@ from wherry.controllers.workload.scale_down_order import scale_down_sort_key
 
 MAX_PODS: Final = 500
 """Most pods created or deleted in one pass."""
-FIRST_BACKOFF_S: Final = 10.0
-MAX_BACKOFF_S: Final = 600.0
-"""A failed pod is replaced after 10 s, the next in a row after 20 s, and so on up to this."""
 _COALESCE_S: Final = 0.05
 """Pod changes within this time share one pass."""
 
@@ -81,13 +84,16 @@ Ending = tuple[str, str, str]
 """Type, reason and message of the condition that announces how a Job ends."""
 
 
-def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
+def reconcile(
+    job: Job, pods: Sequence[Pod], *, now: float, failures: Failures | None = None
+) -> Result:
     """Decide the next actions for one Job.
 
     Args:
         job: The Job.
         pods: The pods that it controls.
         now: The current time, in epoch seconds.
+        failures: The failures in a row, also of pods that are gone; by default those among `pods`.
     """
     if job.finished_condition or not job.is_managed_by_builtin:
         return Result()
@@ -103,7 +109,9 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
     told: list[Action] = []
     if ending is None:
         status = _with_suspend_state(job, status, now, told)
-        changes, wait_s = _scale_pods(job, active, pods, count, now)
+        if failures is None:
+            failures = consecutive_failures(job, pods, {})
+        changes, wait_s = _scale_pods(job, active, pods, count, failures, now)
         again_s = _earlier_delay(wait_s, _seconds_until_deadline(job, status, now))
     else:
         status = _with_terminal_conditions(
@@ -250,7 +258,12 @@ def _with_start_time(job: Job, status: JobStatus, now: float) -> JobStatus:
 
 
 def _scale_pods(
-    job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: JobPodCounts, now: float
+    job: Job,
+    active: Sequence[Pod],
+    pods: Sequence[Pod],
+    count: JobPodCounts,
+    failures: Failures,
+    now: float,
 ) -> tuple[list[Action], float | None]:
     """Return actions that delete surplus or create missing Job pods, and the back-off left."""
     if job.metadata.deleting:
@@ -262,15 +275,15 @@ def _scale_pods(
     going = [pod for pod in pods if pod.metadata.deleting and not pod.finished]
     holders = [*active, *(going if replaces_only_failed(job) else [])]
     missing = min(wanted - len(holders), MAX_PODS)
-    return (
-        _create_missing_pods(job, holders, pods, count, missing, now) if missing > 0 else ([], None)
-    )
+    if missing <= 0:
+        return [], None
+    return _create_missing_pods(job, holders, failures, count, missing, now)
 
 
 def _create_missing_pods(
     job: Job,
     holders: Sequence[Pod],
-    pods: Sequence[Pod],
+    failures: Failures,
     count: JobPodCounts,
     missing: int,
     now: float,
@@ -278,7 +291,7 @@ def _create_missing_pods(
     """Return creations of up to `missing` Job pods, and the seconds of back-off left or None."""
     if job.spec.backoff_limit_per_index is not None:
         return _create_pods_per_index(job, holders, count, missing, now)
-    wait_s = _remaining_backoff_s(job, pods, now)
+    wait_s = remaining_backoff_s(failures, now)
     if wait_s > 0:
         return [], wait_s
     if not job.is_indexed:
@@ -335,7 +348,7 @@ def _create_pods_per_index(
         failures = (0, 0)
         if last is not None:
             counted, ignored = earlier_index_failures(last)
-            left_s = finished_at(last) + _backoff_delay_s(counted + ignored + 1) - now
+            left_s = finished_at(last) + backoff_delay_s(counted + ignored + 1) - now
             if left_s > 0:
                 wait_s = _earlier_delay(wait_s, left_s)
                 continue
@@ -344,22 +357,6 @@ def _create_pods_per_index(
         if len(actions) < missing:
             actions.append(_create_pod_action(job, new_pod(job, index, failures)))
     return actions, wait_s
-
-
-def _remaining_backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
-    """Return the seconds of back-off left after the Job's consecutive pod failures; <= 0 if none.
-
-    Only pods that still exist are counted.
-    """
-    succeeded = [finished_at(pod) for pod in pods if pod.status.phase == "Succeeded"]
-    wanted = (pod for pod in pods if has_tracking_finalizer(pod) or not pod.metadata.deleting)
-    failed = [finished_at(pod) for pod in wanted if has_failed(job, pod)]
-    in_a_row = [date for date in failed if date > max(succeeded, default=0.0)]
-    return max(in_a_row) + _backoff_delay_s(len(in_a_row)) - now if in_a_row else 0.0
-
-
-def _backoff_delay_s(failures: int) -> float:
-    return min(FIRST_BACKOFF_S * 2.0 ** min(failures - 1, 10), MAX_BACKOFF_S)
 
 
 def _earlier_delay(one: float | None, other: float | None) -> float | None:
@@ -460,6 +457,7 @@ class JobController:
     name = "job-controller"
 
     def __init__(self) -> None:
+        self._failures: dict[str, tuple[str, Failures]] = {}  # key -> (Job's uid, failures)
         self.sources = (Source(JOB, own_key), Source(POD, owner_or_adopter_keys(JOB), _COALESCE_S))
         self.indices = (
             Index(POD, CONTROLLER_UID, controller_uid_index),
@@ -468,12 +466,10 @@ class JobController:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         job: Job | None = env.caches[JOB].get(key)
-        if (
-            job is None
-            or job.finished_condition
-            or not job.is_managed_by_builtin
-            or not env.current
-        ):
+        if job is None or job.finished_condition or not job.is_managed_by_builtin:
+            self._failures.pop(key, None)
+            return Result()
+        if not env.current:
             return Result()
         cache = env.caches[POD]
         candidates = [
@@ -485,8 +481,11 @@ class JobController:
         if claims:
             alive = await owner_still_exists(JOB, job.metadata, env)
             return Result(_with_tracking_finalizer(claims, candidates) if alive else ())
+        uid, earlier = self._failures.get(key, ("", {}))
+        failures = consecutive_failures(job, mine, earlier if uid == job.metadata.uid else {})
+        self._failures[key] = job.metadata.uid, failures
         return await confirm_before_delete(
-            reconcile(job, mine, now=env.now), env, JOB, job.metadata
+            reconcile(job, mine, now=env.now, failures=failures), env, JOB, job.metadata
         )
 
 

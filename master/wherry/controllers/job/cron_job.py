@@ -2,11 +2,12 @@
 
 The name of a Job ends in the minute that it was due at, so the API server refuses to make it
 twice, whatever was forgotten in between. Of several times that were missed only the last is
-made up for.
+made up for, and none that lies before an edit of the schedule.
 Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`, `utils.go`.
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from email.utils import format_datetime
 from typing import Final
@@ -47,13 +48,14 @@ MANY: Final = 100
 """The number of missed start times that causes a warning."""
 
 
-def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
+def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float, edited_at: float = 0.0) -> Result:
     """Decide the next actions for one CronJob.
 
     Args:
         cron: The CronJob.
         jobs: The Jobs that it controls.
         now: The current time, in epoch seconds.
+        edited_at: When `schedule` or `timeZone` last changed, if that is known.
     """
     actions: list[Action] = []
     status = _status_from_jobs(cron, jobs, actions)
@@ -72,7 +74,7 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
     except (ValueError, OSError) as error:  # ZoneInfo: no such name, or none that may be one
         text = f'invalid timeZone: "{cron.spec.time_zone}": {error}'
         return Result([*actions, _cron_job_event(cron, "Warning", "UnknownTimeZone", text)])
-    due = _due_schedule_time(cron, schedule, zone, now, actions)
+    due = _due_schedule_time(cron, schedule, zone, now, actions, edited_at=edited_at)
     if due is not None:
         actions += _start_due_job(cron, status, jobs, due, zone)
     upcoming = schedule.next_time(now, zone)
@@ -167,7 +169,13 @@ def _time_zone(cron: CronJob) -> tzinfo:
 
 
 def _due_schedule_time(
-    cron: CronJob, schedule: CronSchedule, zone: tzinfo, now: float, told: list[Action]
+    cron: CronJob,
+    schedule: CronSchedule,
+    zone: tzinfo,
+    now: float,
+    told: list[Action],
+    *,
+    edited_at: float,
 ) -> float | None:
     """Return the latest scheduled time that has no Job yet, in epoch seconds.
 
@@ -175,7 +183,7 @@ def _due_schedule_time(
     appended to `told`.
     """
     since = cron.status.last_schedule_time or cron.metadata.creation_timestamp
-    begin = parse_time(since) if since else now
+    begin = max(parse_time(since), edited_at) if since else now
     first = schedule.next_time(begin, zone)
     if first is None:
         text = f"invalid schedule: {cron.spec.schedule} : it is never due"
@@ -312,19 +320,40 @@ def _partial_status_patch(cron: CronJob, status: Json, *, revision: str = "") ->
     )
 
 
+@dataclass(frozen=True, slots=True)
+class _SeenSchedule:
+    """A CronJob's schedule at the last pass. No field of the object says when it was edited."""
+
+    uid: str
+    schedule: tuple[str, str | None]
+    edited_at: float
+
+
+def _track_schedule(seen: _SeenSchedule | None, cron: CronJob, now: float) -> _SeenSchedule:
+    uid, schedule = cron.metadata.uid, (cron.spec.schedule, cron.spec.time_zone)
+    if seen is None or seen.uid != uid:
+        return _SeenSchedule(uid, schedule, edited_at=0.0)
+    return seen if seen.schedule == schedule else _SeenSchedule(uid, schedule, edited_at=now)
+
+
 class CronJobController:
     """The CronJob control loop: starts Jobs on schedule, and deletes old ones."""
 
     name = "cronjob-controller"
 
     def __init__(self) -> None:
+        self._schedules: dict[str, _SeenSchedule] = {}
         self.sources = (Source(CRON_JOB, own_key), Source(JOB, controller_keys(CRON_JOB)))
         self.indices = (Index(JOB, CONTROLLER_UID, controller_uid_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Run the CronJob `key`; an active Job that the cache lacks is first looked up on the server."""
         cron: CronJob | None = env.caches[CRON_JOB].get(key)
-        if cron is None or not env.current:
+        if cron is None:
+            self._schedules.pop(key, None)
+            return Result()
+        schedule = self._schedules[key] = _track_schedule(self._schedules.get(key), cron, env.now)
+        if not env.current:
             return Result()
         jobs: Sequence[Job] = env.caches[JOB].by_index(CONTROLLER_UID, cron.metadata.uid)
         seen = {job.metadata.uid for job in jobs}
@@ -333,5 +362,8 @@ class CronJobController:
             if live is not None and live.metadata.uid == ref.uid:
                 return Result(again_s=1.0)
         return await confirm_before_delete(
-            reconcile(cron, jobs, now=env.now), env, CRON_JOB, cron.metadata
+            reconcile(cron, jobs, now=env.now, edited_at=schedule.edited_at),
+            env,
+            CRON_JOB,
+            cron.metadata,
         )

@@ -201,6 +201,8 @@ def _completed_and_failed_indexes(
 
 
 def _fails_its_index(job: Job, pod: Pod) -> bool:
+    if job.true_condition("FailureTarget") and pod.metadata.deleting:
+        return False  # the Job itself has stopped it
     action = failure_policy_action(job, pod)
     counted, _ignored = earlier_index_failures(pod)
     past = action != IGNORE and counted >= (job.spec.backoff_limit_per_index or 0)
