@@ -370,3 +370,34 @@ def test_reconcile_cost_does_not_grow_with_spec_replicas(spec: Json, count: int)
         [f"web-{10**9}"] if spec else []
     )
     assert _existing_pvcs(sts, pods, {PERSISTENT_VOLUME_CLAIM: {}}) == {}
+
+
+@pytest.mark.parametrize(
+    ("spec", "pods", "counted", "image"),
+    [
+        pytest.param({}, (old(1), new(2, **DOWN)), 1, "nginx:1", id="not reached"),
+        pytest.param(PARALLEL, (old(1), new(2, **DOWN)), 1, "nginx:1", id="not reached, Parallel"),
+        pytest.param(rolling(), (old(1), new(2, **DOWN)), 1, "nginx:2", id="partition 0"),
+        pytest.param({}, (old(0), old(1)), 3, "nginx:2", id="its turn, the status lags"),
+        pytest.param(PARALLEL, (old(1), old(2)), 2, "nginx:2", id="replaced ahead of its turn"),
+        pytest.param({}, (new(1), new(2, **DOWN)), 0, "nginx:2", id="all were updated"),
+    ],
+)
+def test_missing_pod_keeps_its_revision_until_the_update_reaches_it(
+    spec: Json, pods: tuple[Pod, ...], counted: int, image: str
+) -> None:
+    sts = stateful_set(status={"currentReplicas": counted}, **spec)
+    assert only_pod(decide(sts, *pods).actions)["spec"]["containers"][0]["image"] == image
+
+
+def test_parallel_update_names_the_pod_that_blocks_it_and_a_remedy_that_works() -> None:
+    pods = old(0, phase="Pending", **DOWN), old(1), old(2)
+    actions = decide(stateful_set(**PARALLEL, **rolling(partition=2)), *pods).actions
+    assert brief(actions) == ["UpdateBlocked"]
+    assert "web-2 is not updated while Pod web-0 is not ready" in str(actions)
+    raised = stateful_set(**PARALLEL, **rolling(partition=2, maxUnavailable=2))
+    assert brief(decide(raised, *pods).actions) == gone(2)
+
+
+def test_pod_has_generate_name_beside_its_name() -> None:
+    assert only_pod(decide(stateful_set()).actions)["metadata"]["generateName"] == "web-"

@@ -118,6 +118,16 @@ class _StatefulSetSync:
         """Tell whether the pod `ordinal` is available, and neither terminating nor finished."""
         return ordinal in self.available and self.pods[ordinal].active
 
+    def is_outdated(self, ordinal: int) -> bool:
+        """Tell whether the pod `ordinal` is active, and of another revision than the template."""
+        pod = self.pods.get(ordinal)
+        name = self.update.metadata.name
+        return pod is not None and pod.active and pod.metadata.labels.get(POD_REVISION) != name
+
+    def is_being_replaced(self, ordinal: int) -> bool:
+        """Tell whether the pod `ordinal` is missing, going, or updated and not available yet."""
+        return not (self.is_outdated(ordinal) or self.is_pod_available(ordinal))
+
     def plan_pod_deletion(self, ordinal: int) -> None:
         meta = self.pods[ordinal].metadata
         telling = self.event_template("delete", f"Pod {meta.name}")
@@ -281,10 +291,30 @@ def _create_pod(this: _StatefulSetSync, ordinal: int) -> None:
             this.told.append(Emit(telling.ref, "Warning", reason, message))
             return
     _create_claims(this, ordinal)
-    rolling = this.rolling_update
-    held_back = rolling is not None and ordinal - this.desired_ordinals.start < rolling.partition
-    body = build_stateful_pod(this.sts, ordinal, this.current if held_back else this.update)
+    revision = this.current if _keeps_current_revision(this, ordinal) else this.update
+    body = build_stateful_pod(this.sts, ordinal, revision)
     this.new_pods.append(Create(POD, namespace, body, telling=telling))
+
+
+def _keeps_current_revision(this: _StatefulSetSync, ordinal: int) -> bool:
+    """Tell whether a missing pod is created from `currentRevision`, and not from the template.
+
+    Without the field `rollingUpdate`, `status.currentReplicas` takes the place of the partition:
+    when a broken image has stopped the update at db-2, a deleted db-0 returns with the old image.
+
+    A pod that the update itself has deleted must not return old, or it would be deleted for ever.
+    The status may still count that pod, and with Parallel it may have any ordinal. So the status
+    decides only while the update is busy with a higher pod.
+    """
+    strategy, wanted = this.sts.spec.update_strategy, this.desired_ordinals
+    position = ordinal - wanted.start
+    if strategy.type != ROLLING_UPDATE or this.current is this.update:
+        return False
+    if strategy.rolling_update is not None:
+        return position < strategy.rolling_update.partition
+    if any(this.is_being_replaced(n) for n in wanted[position + 1 :]):
+        return position < this.sts.status.current_replicas
+    return this.is_ordered_ready and position < _compute_status(this, current=True).current_replicas
 
 
 def _create_claims(this: _StatefulSetSync, ordinal: int) -> None:
@@ -355,18 +385,31 @@ def _plan_rolling_update(this: _StatefulSetSync) -> None:
     away = len(wanted) - sum(n in wanted and this.is_pod_available(n) for n in this.pods)
     rolled = wanted[rolling.partition :]
     there = sorted((n for n in this.pods if n in rolled), reverse=True)
-    name = this.update.metadata.name
-    old = [
-        n
-        for n in there
-        if this.pods[n].active and this.pods[n].metadata.labels.get(POD_REVISION) != name
-    ]
-    waiting = set(old)
+    old = [n for n in there if this.is_outdated(n)]
     broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
     working = [n for n in old if this.is_pod_available(n)]
-    replacing = len(rolled) - sum(n in waiting or this.is_pod_available(n) for n in there)
+    replacing = len(rolled) - sum(not this.is_being_replaced(n) for n in there)
     for ordinal in (*broken[: max(0, most - replacing)], *working[: max(0, most - away)]):
         this.plan_pod_deletion(ordinal)
+    if old and not this.deletions:
+        _report_blocked_update(this, old[0], most)
+
+
+def _report_blocked_update(this: _StatefulSetSync, ordinal: int, max_unavailable: int) -> None:
+    """Plan an Event if only lower pods hold up the update of `ordinal`; Kubernetes would go on."""
+    wanted = this.desired_ordinals
+    if not all(map(this.is_pod_available, range(ordinal + 1, wanted.stop))):
+        return
+    lower = range(wanted.start, ordinal)
+    unready = [n for n, pod in this.pods.items() if n in lower and pod.active and not pod.ready]
+    if unready:
+        message = (
+            f"Pod {pod_name(this.sts, ordinal)} is not updated while Pod "
+            f"{pod_name(this.sts, min(unready))} is not ready. Repair that pod, or raise "
+            f"spec.updateStrategy.rollingUpdate.maxUnavailable from {max_unavailable}"
+        )
+        ref = reference(STATEFUL_SET, this.sts.metadata)
+        this.told.append(Emit(ref, "Warning", "UpdateBlocked", message))
 
 
 def _prune_old_revisions(

@@ -47,7 +47,8 @@ def new_pod(
         "apiVersion": POD.api_version,
         "kind": POD.kind,
         "metadata": {
-            **({"name": name} if name else {"generateName": generate_name(owner.name)}),
+            **({"name": name} if name else {}),
+            "generateName": generate_name(owner.name),
             "namespace": owner.namespace,
             **kept,
             "ownerReferences": [controller_reference(kind, owner)],
