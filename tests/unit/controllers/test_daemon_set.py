@@ -165,6 +165,25 @@ CASES = [
         [("delete", "b")],
         nodes=(node("n1", ("k", "NoSchedule")), NODES[1]),
     ),
+    *(
+        Case(
+            f"an old pod on a tainted node {what}, with {budget}",
+            pods,
+            want,
+            spec,
+            nodes=(node("n1", ("k", "NoSchedule")), NODES[1]),
+        )
+        for budget, spec in (("maxUnavailable", {}), ("maxSurge", SURGE))
+        for what, pods, want in (
+            ("is removed", (old("a", "n1"), new("b", "n2")), [("delete", "a")]),
+            ("outlasts a stuck update", (old("a", "n1"), new("b", "n2", ready=False)), []),
+            (
+                "goes at once if unready",
+                (old("a", "n1", ready=False), new("b", "n2", ready=False)),
+                [("delete", "a")],
+            ),
+        )
+    ),
     Case(
         "OnDelete waits for a person",
         (old("a", "n1"), old("b", "n2"), old("c", "n3")),

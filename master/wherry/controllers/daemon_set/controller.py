@@ -73,6 +73,7 @@ BURST: Final = 250
 """Most pods created, and most deleted, in one pass."""
 FIRST_WAIT_S: Final = 1.0
 LONGEST_WAIT_S: Final = 900.0
+_NOT_READY_TAINTS: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 _COALESCE_S: Final = 0.1
 """Changes within this time share one pass: with 1000 nodes a pass takes 20 ms."""
 
@@ -87,6 +88,7 @@ class _DaemonSetSnapshot:
     bounds: RollingUpdateBounds
     available: frozenset[str]
     hashes: frozenset[str]
+    not_ready_nodes: frozenset[str]
 
     def is_available(self, pod: Pod) -> bool:
         return pod.metadata.uid in self.available
@@ -199,6 +201,7 @@ def _take_snapshot(
     by_node.pop("", None)
     counted = {p.metadata.uid: count_available((p,), ds.spec.min_ready_seconds, now) for p in pods}
     fits = compile_node_fit(ds.spec.template)
+    nodes = list(nodes)
     places = [(node.metadata.name, fits(node)) for node in nodes]
     cluster = _DaemonSetSnapshot(
         ds,
@@ -207,6 +210,12 @@ def _take_snapshot(
         _rolling_update_bounds(ds, sum(fit.wanted for _, fit in places)),
         frozenset(uid for uid, (available, _) in counted.items() if available),
         frozenset(revision_hash_label(revision) for revision in history.same),
+        frozenset(
+            node.metadata.name
+            for node in nodes
+            for taint in node.spec.taints
+            if taint.key in _NOT_READY_TAINTS
+        ),
     )
     return cluster, min((s for _, s in counted.values() if s is not None), default=None)
 
@@ -290,6 +299,9 @@ def _plan_rolling_update(cluster: _DaemonSetSnapshot, plan: _DaemonSetPlan) -> N
     Only nodes that should run a pod are updated, and a node that is not ready is not among them.
     While it has its old pod, it does not use up the budget: one lost node cannot stop an update.
     Once the update has reached it, it does, because the update may be what broke it.
+
+    A ready node with a NoSchedule taint that the template does not tolerate loses its old pod and
+    gets no new one. Such pods go last, and within the budget, because they may still serve.
     """
     stalled = sum(
         fit.may_stay and not fit.wanted and _is_update_stalled(cluster, node)
@@ -305,15 +317,32 @@ def _plan_rolling_update(cluster: _DaemonSetSnapshot, plan: _DaemonSetPlan) -> N
     ]
     broken = [(node, pod) for node, pod in old if not cluster.is_available(pod)]
     working = [(node, pod) for node, pod in old if cluster.is_available(pod)]
+    stranded = _old_pods_without_successor(cluster)
+    stranded_working = [pod for pod in stranded if cluster.is_available(pod)]
+    plan.delete += [pod for pod in stranded if not cluster.is_available(pod)]
+    unserved = sum(not any(map(cluster.is_available, pods)) for _, pods in pairs)
     bounds = cluster.bounds
     if cluster.allows_surge:
         surging = stalled + sum(len(pods) > 1 for _, pods in pairs)
         plan.create += [node for node, _ in broken]
         plan.create += [node for node, _ in working[: max(0, bounds.max_surge - surging)]]
+        plan.delete += stranded_working[unserved:]  # as many stay as other nodes lack
         return
-    unavailable = stalled + sum(not any(map(cluster.is_available, pods)) for _, pods in pairs)
+    unavailable = stalled + unserved + len(stranded) - len(stranded_working)
+    candidates = [*(pod for _, pod in working), *stranded_working]
     plan.delete += [pod for _, pod in broken]
-    plan.delete += [pod for _, pod in working[: max(0, bounds.max_unavailable - unavailable)]]
+    plan.delete += candidates[: max(0, bounds.max_unavailable - unavailable)]
+
+
+def _old_pods_without_successor(cluster: _DaemonSetSnapshot) -> list[Pod]:
+    """Return the old pods on ready nodes that may keep a pod, but get no new one."""
+    return [
+        pods[0]
+        for node, fit in cluster.nodes
+        if not fit.wanted and node not in cluster.not_ready_nodes
+        if len(pods := cluster.non_terminating_pods(node)) == 1
+        and not cluster.has_current_template(pods[0])
+    ]
 
 
 def _is_update_stalled(cluster: _DaemonSetSnapshot, node: str) -> bool:
