@@ -4,16 +4,16 @@ Source: kubernetes core `ValidateResourceQuota` and `ValidateLimitRange`.
 """
 
 from fractions import Fraction
-from typing import Any, Final
+from typing import Any
 
 from wherry.api import Object, kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Cell, Obj, build_columns
 from wherry.kinds.pod.resources import (
-    STANDARD,
     check_container_resource,
     check_resource_name,
     check_whole_number,
+    is_standard_resource,
     may_overcommit,
 )
 from wherry.kinds.resource import STATUS, Resource
@@ -22,7 +22,6 @@ from wherry.kinds.rules.formats import parse_quantities, quantity_value
 from wherry.kinds.strategy import Strategy
 
 Parsed = dict[str, dict[str, Fraction]]
-_QUOTA: Final = STANDARD - {"storage"}
 _SCOPES = (
     "BestEffort",
     "CrossNamespacePodAffinity",
@@ -90,7 +89,7 @@ def _check_hard_limits(path: str, hard: Object) -> list[Cause]:
     for name in hard:
         at = f"{path}[{name}]"
         bad = check_resource_name(at, name)
-        if "/" not in name and name not in _QUOTA and ".hugepages-" not in name:
+        if "/" not in name and (name == "storage" or not is_standard_resource(name)):
             bad.append(fields.invalid(at, name, "must be a standard resource for quota"))
         wrong += bad
     for name, amount in parse_quantities(path, hard, wrong).items():
@@ -100,7 +99,7 @@ def _check_hard_limits(path: str, hard: Object) -> list[Cause]:
 
 def _scope_allows_resource(scope: str, name: str) -> bool:
     """Tell whether a ResourceQuota with this scope may limit this resource."""
-    if name not in STANDARD:
+    if not is_standard_resource(name):
         return True  # Names that are not standard are not checked.
     if scope == "BestEffort":
         return name == "pods"

@@ -271,6 +271,8 @@ CORE: list[tuple[str, Object, list[str]]] = [
     ("Secret", {"type": "kubernetes.io/service-account-token"}, ["metadata.annotations[kubernetes.io/service-account.name]: Required value"]),
     ("Secret", {"type": "example.com/mine"}, []),
     ("ResourceQuota", spec(hard={"requests.cpu": "1", "a.b/c": "1", "count/pods": "3", "services.nodeports": "1"}), []),
+    ("ResourceQuota", spec(hard={"hugepages-2Mi": "1Gi", "requests.hugepages-1Gi": "2Gi"}), []),
+    ("ResourceQuota", spec(scopes=["Terminating"], hard={"hugepages-2Mi": "1Gi"}), ['spec.scopes: Invalid value: ["Terminating"]: unsupported scope applied to resource']),
     ("ResourceQuota", spec(hard={"pods": "1.5"}), ['spec.hard[pods]: Invalid value: "1.5": must be an integer']),
     ("ResourceQuota", spec(hard={"gpu": "1"}), ['spec.hard[gpu]: Invalid value: "gpu": must be a standard resource type', 'spec.hard[gpu]: Invalid value: "gpu": must be a standard resource for quota']),
     ("ResourceQuota", spec(scopes=["BestEffort"], hard={"pods": "1", "cpu": "1"}), ['spec.scopes: Invalid value: ["BestEffort"]: unsupported scope applied to resource']),

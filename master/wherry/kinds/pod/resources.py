@@ -63,10 +63,15 @@ def check_container_resource(path: str, name: str) -> list[Cause]:
 def check_resource_name(path: str, name: str) -> list[Cause]:
     """Check the name of any resource: standard, or qualified by a domain."""
     wrong = names.check(path, name, names.qualified_name_errors)
-    if not wrong and "/" not in name and name not in STANDARD and not name.startswith(HUGE):
+    if not wrong and "/" not in name and not is_standard_resource(name):
         detail = "must be a standard resource type or fully qualified"
         wrong.append(fields.invalid(path, name, detail))
     return wrong
+
+
+def is_standard_resource(name: str) -> bool:
+    """Tell whether Kubernetes defines this name; those of huge pages end in any page size."""
+    return name in STANDARD or name.removeprefix("requests.").startswith(HUGE)
 
 
 def is_extended_resource(name: str) -> bool:
