@@ -140,11 +140,14 @@ class SchedulingLoop:
             and old.spec.node_name
             and not (resizing or update_affects_cache(old, new))
         ):
+            self.cache.update_pod_status(new)
             return
         if old is not None and old.metadata.labels != new.metadata.labels:
             self._wake_on_event(ClusterEvent.POD_GONE, PodInfo.from_pod(old))
         if known is None or resizing or update_affects_cache(known.pod, new):
             self.cache.set_pod(PodInfo.from_pod(new), node)
+        else:
+            self.cache.update_pod_status(new)
         if old is not None and old.spec.node_name:  # it may have shrunk, or begun to end
             self._changed_nodes.add(node)
         self._wake_on_event(ClusterEvent.POD_ADDED, self.cache.pod(uid))

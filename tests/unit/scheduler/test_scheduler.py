@@ -120,7 +120,8 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
             "message": why,
         }
         waiting = cluster.pod("second")
-        assert condition["observedGeneration"] == waiting["status"]["observedGeneration"] == 1
+        assert condition["observedGeneration"] == 1
+        assert "observedGeneration" not in waiting["status"], "that is the agent's to write"
         await asyncio.sleep(60)
         await cluster.api.delete(POD, "first", "default", grace_s=0)
         freed_s = cluster.clock.monotonic()
@@ -206,6 +207,22 @@ def test_high_priority_pod_preempts_and_takes_the_victims_place() -> None:
         await asyncio.sleep(20)
         assert cluster.placed() == {"urgent": "n"}
         assert len(cluster.events("Preempted")) == 1
+
+    play(story)
+
+
+@pytest.mark.parametrize("young", ["a", "b"])
+def test_preemption_sees_a_start_time_that_is_written_after_the_binding(young: str) -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n1", "n2", cpu="2")
+        await cluster.add_pods("a", "b", cpu="2")
+        await eventually(lambda: len(cluster.placed()) == 2)
+        for name in "ab":
+            status = {"startTime": f"2020-01-0{4 if name == young else 1}T00:00:00Z"}
+            body = orjson.dumps(cluster.pod(name) | {"status": status})
+            await cluster.api.update(POD, name, body, "default", subresource="status")
+        await cluster.add_pods("urgent", cpu="2", priority=100_000)
+        await eventually(lambda: "deletionTimestamp" in cluster.pod(young)["metadata"])
 
     play(story)
 

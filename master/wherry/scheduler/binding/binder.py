@@ -52,9 +52,7 @@ async def set_unschedulable(
     patch: dict[str, Any] = {"nominatedNodeName": nominated or None}
     if conditions is not None:
         seen = {"observedGeneration": meta.generation}
-        patch |= seen | {
-            "conditions": [c | seen if c["type"] == new.type else c for c in conditions]
-        }
+        patch["conditions"] = [c | seen if c["type"] == new.type else c for c in conditions]
     body = {"metadata": {"uid": meta.uid}, "status": patch}
     await api.patch(POD, meta.name, orjson.dumps(body), meta.namespace, subresource="status")
 
@@ -83,6 +81,7 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
         type="DisruptionTarget",
         status="True",
         reason="PreemptionByScheduler",
+        observed_generation=meta.generation,
         message=f"{scheduler_name}: preempting to accommodate a higher priority pod",
     )
     while True:  # the agent may write conditions of its own meanwhile

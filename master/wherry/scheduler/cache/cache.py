@@ -12,9 +12,10 @@ rule about a thousand replicas looks at one group and its nodes, not at a thousa
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TypeVar
 
-from wherry.api.objects import Service
+from wherry.api.objects import Pod, Service
 from wherry.scheduler.affinity import AffinityTerm, WeightedAffinityTerm
 from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.cache.node_info import NodeInfo, PodGroupKey, PodInfo
@@ -316,6 +317,13 @@ class SchedulerCache:
         self._infos[node].add(pod)
         self._mark_changed(node)
         self._update_pod_counts(pod, node, 1)
+
+    def update_pod_status(self, pod: Pod) -> None:
+        """Store a newer copy of a pod that changes no sum; preemption reads its status."""
+        uid = pod.metadata.uid
+        if uid in self._where:
+            pods = self._infos[self._where[uid]].pods
+            pods[uid] = replace(pods[uid], pod=pod)
 
     def remove_pod(self, uid: str) -> PodInfo | None:
         """Take a pod off its node, if it was on one, and return it."""
