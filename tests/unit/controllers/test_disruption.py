@@ -149,6 +149,7 @@ def test_stale_disruption_target_condition_is_reset_and_can_be_set_again() -> No
         "status"
     ]["conditions"]
     assert (again["status"], again["reason"]) == ("True", "Why")
+    assert again["observedGeneration"] == 1
 
 
 @pytest.mark.parametrize(
@@ -162,3 +163,20 @@ def test_stale_disruption_target_condition_is_reset_and_can_be_set_again() -> No
 )
 def test_disruption_target_condition_is_kept_when_not_stale(given: Pod) -> None:
     assert pod_disruption.reconcile(given, NOW + 999) == Result()
+
+
+@pytest.mark.parametrize(
+    ("spec", "given", "want"),
+    [
+        ({"minAvailable": 1}, [], ["NoPods"]),
+        ({"minAvailable": 1}, pods(1, owner_name=""), []),
+        ({"minAvailable": "50%"}, pods(1, owner_name=""), ["UnmanagedPods"]),
+        ({"maxUnavailable": 1}, pods(1, owner_name=""), ["UnmanagedPods"]),
+        ({"maxUnavailable": 1}, pods(1), []),
+    ],
+)
+def test_budget_reports_missing_and_unmanaged_pods(
+    spec: Json, given: list[Pod], want: list[str]
+) -> None:
+    actions = reconcile(budget(**spec), given, SCALES, NOW).actions
+    assert [each.reason for each in actions if isinstance(each, Emit)] == want

@@ -137,10 +137,8 @@ def test_named_ports_are_looked_up_in_each_pod() -> None:
     named = service(ports=[{"name": "http", "port": 80, "targetPort": "web"}])
     pods = [with_port("a", 1), with_port("b", 2), backend("without")]
     created = [a for a in endpoints.reconcile(named, pods, {}, []) if isinstance(a, Create)]
-    assert [(a.body["ports"][0]["port"], len(a.body["endpoints"])) for a in created] == [
-        (1, 1),
-        (2, 1),
-    ]
+    found = [([p["port"] for p in a.body["ports"]], len(a.body["endpoints"])) for a in created]
+    assert found == [([], 1), ([1], 1), ([2], 1)]
     [old] = legacy_endpoints.reconcile(named, pods, None)
     assert isinstance(old, Create)
     assert [s["ports"][0]["port"] for s in old.body["subsets"]] == [1, 2]

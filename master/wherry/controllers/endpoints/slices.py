@@ -233,8 +233,7 @@ def pod_reference(pod: Pod) -> Json:
 
 def _endpoints_for_pod(service: Service, pod: Pod) -> _Entries:
     ports = resolve_ports(service, pod)
-    # Below a headless Service a pod has its DNS records also without any of the named ports.
-    if not can_be_endpoint(pod) or (service.spec.ports and not ports and not is_headless(service)):
+    if not can_be_endpoint(pod):
         return []
     return [
         ((family, ports), _build_endpoint(service, pod, address))

@@ -165,7 +165,23 @@ def reconcile(
     if _status_differs(budget, status, condition) or gone:
         status |= {"disruptedPods": {**disrupted, **dict.fromkeys(gone)}}
         actions.append(_status_patch(budget, status, condition))
+        actions += _selection_events(budget, pods)
     return Result(actions, None if recheck_at is None else recheck_at - now)
+
+
+def _selection_events(budget: DisruptionBudget, pods: Sequence[Pod]) -> Iterable[Emit]:
+    """Emit an Event if the budget selects no pod, or one that it cannot count as expected."""
+    ref, spec = reference(POD_DISRUPTION_BUDGET, budget.metadata), budget.spec
+    if not pods:
+        yield Emit(ref, "Normal", "NoPods", "No matching pods found")
+    needs_scale = spec.max_unavailable is not None or isinstance(spec.min_available, str)
+    unmanaged = [pod.metadata.name for pod in pods if pod.metadata.controller is None]
+    if needs_scale and unmanaged:
+        message = (
+            f"Pod {min(unmanaged)} has no controller, so expectedPods does not count it. "
+            "Set spec.minAvailable to a whole number to protect such pods"
+        )
+        yield Emit(ref, "Warning", "UnmanagedPods", message)
 
 
 def _deny_all_disruptions(budget: DisruptionBudget, why: str, now: float) -> Result:

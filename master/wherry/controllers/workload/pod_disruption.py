@@ -8,6 +8,8 @@ kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`, `pkg/controll
 from collections.abc import Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from wherry.api.conditions import condition, find, with_condition
 from wherry.api.kinds import POD
 from wherry.api.objects import Condition, Pod
@@ -33,7 +35,9 @@ def disruption_target_patch(
     conditions = list(pod.status.conditions)
     old = find(conditions, TARGET)
     if why is not None and (old is None or old.status != "True"):
-        conditions = with_condition(conditions, condition(TARGET, "True", *why, now))
+        new = condition(TARGET, "True", *why, now)
+        new = replace(new, observed_generation=pod.metadata.generation)
+        conditions = with_condition(conditions, new)
     return _conditions_patch(pod, conditions, failed=failed)
 
 
