@@ -6,6 +6,7 @@ from importlib import import_module
 SUBCOMMANDS = {
     "api": "comparelib.api",
     "cel": "comparelib.cel.__main__",
+    "controllers": "comparelib.controllers.command",
     "pods": "comparelib.pods.__main__",
 }
 """The module of each; its `main()` reads the flags from `sys.argv` and returns the exit code."""
