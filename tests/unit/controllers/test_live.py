@@ -63,6 +63,16 @@ def test_recreated_namespace_keeps_its_content(moment: tuple[str, Kind]) -> None
     with_late_caches(story, "namespace")
 
 
+def test_endpoints_that_a_user_wrote_outlive_their_service() -> None:
+    async def story(w: World, _late: LateApi) -> None:
+        await make(w, "db", kinds.SERVICE, spec={"ports": [{"port": 80}]})
+        await make(w, "db", kinds.ENDPOINTS)
+        await w.api.delete(kinds.SERVICE, "db", "default")
+        assert "db" in await left(w, kinds.ENDPOINTS)
+
+    with_late_caches(story, "endpoint")
+
+
 def test_dependents_stay_when_the_crd_finalizer_is_removed() -> None:
     async def story(w: World, _late: LateApi) -> None:
         await define(w)

@@ -168,6 +168,8 @@ async def test_policy_local_lists_the_nodes_with_endpoints(c: Cluster) -> None:
     endpoints = [{"addresses": ["10.244.2.2"], "nodeName": "n2"}]
     labels = {"kubernetes.io/service-name": "a"}
     await c.create(ENDPOINT_SLICE, "a", labels, addressType="IPv4", endpoints=endpoints)
+    assert "has a ready endpoint" in await c.shown("a"), "the pod lacks the named port"
+    await c.patch(ENDPOINT_SLICE, "a", ports=[{"port": 80}])
     assert await c.shown("a") == "192.0.2.2"
 
 

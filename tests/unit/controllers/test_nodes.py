@@ -393,6 +393,11 @@ def test_eviction_time_is_computed_from_tolerations(
     assert (None if date is None else date - NOW) == want
 
 
+def test_no_execute_taint_leaves_finished_pods() -> None:
+    pods = [pod("a", phase="Succeeded"), pod("b", phase="Failed")]
+    assert not taint_eviction.reconcile(pods, [NO_EXECUTE], {}, now=NOW).actions
+
+
 def test_pods_are_evicted_when_toleration_seconds_expire() -> None:
     patient = tolerating({"operator": "Exists", "tolerationSeconds": 130})
     result = taint_eviction.reconcile([patient, pod("q")], [NO_EXECUTE], {}, now=NOW)

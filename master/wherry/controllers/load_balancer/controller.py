@@ -254,9 +254,9 @@ def _invalid_config_actions(
 
 
 def _service_endpoints(caches: Caches, service: str) -> list[SliceEndpoint]:
-    return [
-        e for each in caches[ENDPOINT_SLICE].by_index(_SERVICE, service) for e in each.endpoints
-    ]
+    """Return a Service's endpoints, without the pods that have none of its named ports."""
+    slices = caches[ENDPOINT_SLICE].by_index(_SERVICE, service)
+    return [endpoint for each in slices if each.ports for endpoint in each.endpoints]
 
 
 def _allocate_from_nodes(

@@ -85,6 +85,7 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
             _target_ref_name(endpoint.target_ref),
         )
         for each in slices
+        if each.ports or spec.cluster_ip == "None" or not spec.selector  # else it lacks the port
         for endpoint in each.endpoints
         for address in endpoint.addresses
     ]

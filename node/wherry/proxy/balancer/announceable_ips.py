@@ -78,6 +78,7 @@ class CandidateIpTracker:
         return service.spec.external_traffic_policy != "Local" or any(
             endpoint.node_name == self._node and endpoint.conditions.ready is not False
             for each in self._proxy.slices.by_index("service", service.metadata.key)
+            if each.ports  # a pod without the named port is listed, and gets no traffic
             for endpoint in each.endpoints
         )
 
