@@ -58,6 +58,13 @@ class Stage:
     def all_of(self, kind: str) -> list[Json]:
         return [obj for (its_kind, _), obj in self.objects.items() if its_kind == kind]
 
+    def is_repetition(self, obj: Json) -> bool:
+        """Tell whether a change is one that never ends: an Event's count, or a scheduler's message."""
+        if obj["kind"] == "Pod" and "nodeName" not in obj["spec"]:
+            old = self.objects["Pod", obj["metadata"]["name"]]
+            return self.aliases.normalize(old) == self.aliases.normalize(obj)
+        return bool(obj["kind"] == "Event")
+
     async def send(
         self, method: str, path: str, body: Json | None = None, *, patch: str = "merge"
     ) -> int:
@@ -108,7 +115,7 @@ class Cluster:
             raise RuntimeError(f"the watch of {kind} has failed: {obj['message']}")
         if story and (stage := self.stages.get(story[0].decode())):
             key = kind, obj["metadata"]["name"]
-            if kind != "Event" or event["type"] == "ADDED":  # some Events repeat for ever
+            if event["type"] != "MODIFIED" or not stage.is_repetition(obj):
                 stage.changes += 1
             if event["type"] == "DELETED":
                 stage.objects.pop(key, None)

@@ -44,6 +44,8 @@ class Report:
         elif first.unlisted:
             self.unrepeated += 1
             print(f"\n{story.name} did not repeat, step {first.steps}: {first.unlisted[0]}"[:300])
+        if self.stories % 20 == 0:
+            print(f"\n{self.steps} steps so far", flush=True)
 
     def print_summary(self) -> None:
         print("\nMatches of each known difference:")

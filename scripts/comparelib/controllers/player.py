@@ -28,6 +28,7 @@ from comparelib.controllers.stories.parts import node
 
 _TICK_S = 0.2
 _RESTLESS_S = 90.0
+_MAX_REQUESTS = 12
 
 
 @dataclass
@@ -141,7 +142,7 @@ async def connected(planes: ControlPlanes) -> AsyncIterator[Player]:
         for port in (planes.theirs, planes.ours):
             http = aiohttp.ClientSession(
                 f"https://127.0.0.1:{port}",
-                connector=aiohttp.TCPConnector(ssl=planes.tls, limit=0),
+                connector=aiohttp.TCPConnector(ssl=planes.tls, limit=len(WATCHED) + _MAX_REQUESTS),
                 timeout=aiohttp.ClientTimeout(),
             )
             await stack.enter_async_context(http)

@@ -17,7 +17,7 @@ STORY = "STORY"
 ANY_NODE = "STORY-any"
 """Nodes whose names begin so are interchangeable: it does not count which of them has a pod."""
 WOKEN = "woken"
-"""A label that is not compared; changing it makes a controller look at its object."""
+"""A label that the player sets, on objects without others, to make their controller look again."""
 Snapshot = dict[str, list[Json]]
 """Objects by kind and name; those with generated names share a key."""
 
@@ -35,7 +35,7 @@ _BY_CHANCE = [
     )
 ]
 _WORD = re.compile(r"[\w-]+")
-_IGNORED = frozenset({"managedFields", "resourceVersion", "generation", WOKEN})
+_IGNORED = frozenset({"managedFields", "resourceVersion", "generation"})
 _UNORDERED = frozenset(
     {
         "addresses",
@@ -92,7 +92,7 @@ def _canonical(name: str, value: Any, generation: int | None) -> Any:
         return {
             key: _canonical(key, item, generation)
             for key, item in value.items()
-            if key not in _IGNORED and item is not None
+            if key not in _IGNORED and item is not None and not (key == "labels" and WOKEN in item)
         }
     if not isinstance(value, list):
         return value

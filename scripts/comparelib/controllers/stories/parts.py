@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from comparelib.controllers import kubelet
-from comparelib.controllers.snapshot import STORY, WOKEN
+from comparelib.controllers.snapshot import STORY
 from comparelib.controllers.steps import Step, create, delete, exit_pod, set_ready
 from wherry.api import Json
 
@@ -59,7 +59,6 @@ def workload(kind: str, **fields: Any) -> Step:
     return create(
         kind,
         "app",
-        {"labels": {WOKEN: "0"}},
         spec={"selector": selector, "template": template(), **fields},
     )
 
