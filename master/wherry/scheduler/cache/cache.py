@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TypeVar
 
-from wherry.api.objects import Pod, Service
+from wherry.api.objects import Service
 from wherry.scheduler.affinity import AffinityTerm, WeightedAffinityTerm
 from wherry.scheduler.cache.assumed import ClaimCaches
 from wherry.scheduler.cache.node_info import NodeInfo, PodGroupKey, PodInfo
@@ -28,7 +28,7 @@ from wherry.scheduler.cache.node_set import (
     position_range,
 )
 from wherry.scheduler.framework import ClusterEvent
-from wherry.scheduler.views import ContainerImage, Node
+from wherry.scheduler.views import ContainerImage, Node, Pod
 
 K = TypeVar("K")
 Counts = dict[K, dict[str, int]]
