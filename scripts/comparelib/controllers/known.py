@@ -42,8 +42,13 @@ def departure(theirs: Stage, ours: Stage) -> str | None:
         return "departure: a NotReady node keeps its old daemon pod"
     if _has_only_endpoints_of_a_user(ours):
         return "departure: Endpoints that a user wrote outlive their Service"
-    if _has_finished_pod_on_tainted_node(ours):
+    doomed = _pods_on_evicting_nodes(ours)
+    if any(is_finished(pod) and "deletionTimestamp" not in pod["metadata"] for pod in doomed):
         return "departure: a NoExecute taint leaves finished pods"
+    if ours.stops_slowly and any(map(_is_terminating_undisrupted, doomed)):
+        return "departure: a NoExecute taint meets a terminating pod"
+    if _has_finished_endpoint(theirs) and not _has_finished_endpoint(ours):
+        return "departure: Kubernetes keeps a finished pod as an endpoint"
     return None
 
 
@@ -90,15 +95,25 @@ def _has_only_endpoints_of_a_user(ours: Stage) -> bool:
     )
 
 
-def _has_finished_pod_on_tainted_node(ours: Stage) -> bool:
+def _pods_on_evicting_nodes(stage: Stage) -> list[Json]:
     tainted = {
         node["metadata"]["name"]
-        for node in ours.all_of("Node")
+        for node in stage.all_of("Node")
         for taint in node["spec"].get("taints", ())
         if taint["effect"] == "NoExecute"
     }
+    return [pod for pod in stage.all_of("Pod") if pod["spec"].get("nodeName") in tainted]
+
+
+def _is_terminating_undisrupted(pod: Json) -> bool:
+    types = {each["type"] for each in pod["status"].get("conditions", ())}
+    return "deletionTimestamp" in pod["metadata"] and "DisruptionTarget" not in types
+
+
+def _has_finished_endpoint(stage: Stage) -> bool:
+    finished = {pod["metadata"]["name"] for pod in stage.all_of("Pod") if is_finished(pod)}
     return any(
-        pod["spec"].get("nodeName") in tainted and is_finished(pod)
-        for pod in ours.all_of("Pod")
-        if "deletionTimestamp" not in pod["metadata"]
+        endpoint.get("targetRef", {}).get("name") in finished
+        for each in stage.all_of("EndpointSlice")
+        for endpoint in each.get("endpoints") or ()
     )
