@@ -78,6 +78,9 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
             about, FINE, "ExternalName", f"is an alias: DNS answers with {spec.external_name}"
         )
     slices = slices_of(service, reader)
+    needs_named_port = spec.cluster_ip != "None" and any(
+        isinstance(port.target_port, str) for port in spec.ports
+    )
     rows = [
         (
             address,
@@ -85,7 +88,7 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
             _target_ref_name(endpoint.target_ref),
         )
         for each in slices
-        if each.ports or spec.cluster_ip == "None" or not spec.selector  # else it lacks the port
+        if each.ports or not needs_named_port
         for endpoint in each.endpoints
         for address in endpoint.addresses
     ]
