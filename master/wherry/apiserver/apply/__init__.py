@@ -13,6 +13,7 @@ the form FieldsV1, which is kept here as the nested dict that it is on the wire:
     merge                   a configuration merged into an object; what its applier gave up, pruned
     managed_fields          the managers of an object, read from and written to `managedFields`
     managed_fields_tracker  what a write does to the managers; apply itself
+    custom_versions         the fields of managers that wrote other versions of a custom object
     last_applied            from client-side apply: kubectl's last-applied annotation
 
 Source: structured-merge-diff and apimachinery `managedfields`, whose results are followed.
