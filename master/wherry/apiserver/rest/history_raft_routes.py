@@ -37,6 +37,7 @@ from wherry.apiserver.registry.versions import VersionConvertingVerbs
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.render import warning_headers
 from wherry.apiserver.rest.request_info import READS, parse_route, request_info
+from wherry.apiserver.store_loss import StoreLoss
 from wherry.apiserver.verbs import ApiRequest, RequestAttributes, User, Verbs
 from wherry.http.message import NO_CACHE, QueryParameters, Reply, Request, Response
 from wherry.kinds.catalogue import Catalogue
@@ -141,7 +142,7 @@ class HistoryAndRaftHandler:
             )
         moment = await past.snapshot_at(_parse_microseconds(parts[2]), former=former)
         verbs = VersionConvertingVerbs(cast("Verbs", moment), clock=moment)
-        objects = ResourceHandler(verbs, moment, self._metrics, lambda: None)
+        objects = ResourceHandler(verbs, moment, self._metrics, lambda: None, StoreLoss())
         reply = await objects.perform(request, http, query)
         if isinstance(reply, Response) and request.warnings:
             reply.headers = [*reply.headers, *warning_headers(request.warnings)]
