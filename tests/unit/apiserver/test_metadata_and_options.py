@@ -12,6 +12,7 @@ from wherry.apiserver.registry import graceful_deletion
 from wherry.apiserver.registry.read import decode_continue_token
 from wherry.apiserver.rest.objects import ResourceHandler
 from wherry.apiserver.rest.query import parse_watch_options
+from wherry.apiserver.store_loss import StoreLoss
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.http.message import QueryParameters, RemoteClient, Request
 from wherry.kinds.catalogue import BUILT_IN
@@ -78,7 +79,7 @@ def test_pending_cascading_deletion_returns_accepted():
         await w.create(kinds.NAMESPACE, "", name="n")
         request = ApiRequest("delete", BUILT_IN[kinds.NAMESPACE], name="n", user=ADMIN)
         http = Request("DELETE", "/", {}, [], b"", RemoteClient())
-        objects = ResourceHandler(w.registry, w.clock, None, lambda: None)
+        objects = ResourceHandler(w.registry, w.clock, None, lambda: None, StoreLoss())
         reply = await objects.perform(request, http, QueryParameters("orphanDependents=false"))
         assert reply.status == 202
         assert orjson.loads(reply.body)["metadata"]["finalizers"] == ["foregroundDeletion"]

@@ -137,6 +137,26 @@ def test_pdb_uses_the_scale_subresource_of_a_custom_resource() -> None:
     controlled("disruption", story)
 
 
+@pytest.mark.parametrize(
+    ("subresources", "why"),
+    [({}, "does not implement the scale subresource"), ({"scale": SCALE}, '"gone" not found')],
+)
+def test_pdb_says_why_a_custom_resource_has_no_scale(subresources, why) -> None:
+    async def story(w: World) -> None:
+        await define(w, version(subresources=subresources))
+        metadata = owned_by(await make(w))
+        if subresources:
+            metadata["ownerReferences"][0]["name"] = "gone"
+        spec = {"containers": [{"name": "c", "image": "i"}]}
+        await make(w, "p", kinds.POD, metadata=metadata, spec=spec)
+        await make(w, "b", kinds.POD_DISRUPTION_BUDGET, spec={"maxUnavailable": 1, "selector": {}})
+        await asyncio.sleep(1)
+        budget = await w.get(kinds.POD_DISRUPTION_BUDGET, "b", "default")
+        assert budget["status"]["conditions"][0]["message"] == f"{V1.qualified} {why}"
+
+    controlled("disruption", story)
+
+
 def test_hpa_scales_a_custom_resource_and_reports_an_invalid_selector() -> None:
     async def story(w: World) -> None:
         await define(w, version(subresources={"scale": SCALE}))

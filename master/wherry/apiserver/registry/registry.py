@@ -162,7 +162,7 @@ class Registry:
 
     async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         raw = await self._reader.get(request.resource, request.namespace, request.name, revision)
-        if request.subresource == "scale":
+        if request.subresource == "scale" and request.served_subresource:
             return orjson.dumps(scale.build_scale(request.resource, orjson.loads(raw)))
         if request.subresource not in VIEWS:
             raise not_served_error(request, "get")

@@ -9,7 +9,6 @@ Source: kubernetes `pkg/controller/disruption/disruption.go`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -81,7 +80,7 @@ class UnknownControllerError(Exception):
 
 
 def expected_pod_counts(
-    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, WorkloadScale]
+    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, WorkloadScale | str]
 ) -> ExpectedPodCounts:
     """Return how many pods the budget expects, and how many of them must be healthy.
 
@@ -105,16 +104,16 @@ def expected_pod_counts(
     return ExpectedPodCounts(len(pods), least) if least is not None else ExpectedPodCounts(0, 0)
 
 
-def _total_desired_replicas(pods: Iterable[Pod], scales: Mapping[str, WorkloadScale]) -> int:
+def _total_desired_replicas(pods: Iterable[Pod], scales: Mapping[str, WorkloadScale | str]) -> int:
     """Sum the desired replicas of the pods' controllers; pods without a controller do not count."""
     wanted: dict[str, int] = {}
     for pod in pods:
         owner = pod.metadata.controller
         if owner is None:
             continue
-        if owner.uid not in scales:
-            raise UnknownControllerError(_why_scale_unknown(owner, pod))
-        scale = scales[owner.uid]
+        scale = scales.get(owner.uid) or _why_scale_unknown(owner, pod)
+        if isinstance(scale, str):
+            raise UnknownControllerError(scale)
         wanted[scale.uid] = scale.replicas
     return sum(wanted.values())
 
@@ -131,14 +130,17 @@ def _why_scale_unknown(owner: OwnerReference, pod: Pod) -> str:
 
 
 def reconcile(
-    budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, WorkloadScale], now: float
+    budget: DisruptionBudget,
+    pods: Sequence[Pod],
+    scales: Mapping[str, WorkloadScale | str],
+    now: float,
 ) -> Result:
     """Return the status patch and Events for one PodDisruptionBudget.
 
     Args:
         budget: The budget.
         pods: The pods that the budget selects.
-        scales: The workloads' desired replicas, by the uid of the pods' controller.
+        scales: The workloads' desired replicas, or why they are unknown, by the uid of the pods' controller.
         now: The current time, in epoch seconds.
     """
     try:
@@ -359,13 +361,21 @@ def _cached_controller_scale(
 
 async def _fetch_custom_scales(
     env: Environment, pods: Iterable[Pod], namespace: str
-) -> dict[str, WorkloadScale]:
-    """Read the scale subresources of the custom resources that control these pods."""
-    found = {}
+) -> dict[str, WorkloadScale | str]:
+    """Read the scale subresources of the custom resources that control these pods.
+
+    Where there is none, the value is the reason.
+    """
+    found: dict[str, WorkloadScale | str] = {}
     for owner in {o.uid: o for pod in pods if (o := pod.metadata.controller)}.values():
         if kind := referenced_kind(env.caches, owner.api_version, owner.kind):
-            with suppress(NotFoundError):
+            found[owner.uid] = f'{kind.qualified} "{owner.name}" not found'
+            try:
                 scale = await env.fetch_object(kind, owner.name, namespace, subresource="scale")
+            except NotFoundError as error:
+                if not error.name:
+                    found[owner.uid] = f"{kind.qualified} does not implement the scale subresource"
+            else:
                 uid = scale["metadata"]["uid"]
                 found[uid] = WorkloadScale(uid, scale["spec"].get("replicas", 0))
     return found
