@@ -49,7 +49,21 @@ def departure(theirs: Stage, ours: Stage) -> str | None:
         return "departure: a NoExecute taint meets a terminating pod"
     if _has_finished_endpoint(theirs) and not _has_finished_endpoint(ours):
         return "departure: Kubernetes keeps a finished pod as an endpoint"
+    if _job_failed_by_sigterm(theirs) and _job_has_no_failure(ours):
+        return "departure: a pod that its Job has stopped meets the failure policy"
     return None
+
+
+def _job_failed_by_sigterm(stage: Stage) -> bool:
+    return any(
+        "exit code 143 matching FailJob" in condition.get("message", "")
+        for job in stage.all_of("Job")
+        for condition in job["status"].get("conditions", ())
+    )
+
+
+def _job_has_no_failure(stage: Stage) -> bool:
+    return not any(job["status"].get("failed") for job in stage.all_of("Job"))
 
 
 def _is_ready(obj: Json) -> bool:

@@ -457,6 +457,14 @@ def test_the_deadline_does_not_run_while_a_job_is_suspended() -> None:
     assert resumed["startTime"] == format_time(NOW + 1000)
 
 
+@pytest.mark.parametrize("deleted_by_others", [False, True])
+def test_pod_that_a_suspension_stops_does_not_fail_the_job(deleted_by_others) -> None:
+    suspended = job(suspend=True, **policy("FailJob", **EXIT_42))
+    stopped = pod("a", "Failed", code=42, going=True, tracked=deleted_by_others)
+    actions = brief(reconcile(suspended, [stopped], now=NOW).actions)
+    assert ("FailureTarget" in str(actions)) == deleted_by_others
+
+
 def test_job_finishing_while_suspended_gets_a_start_time() -> None:
     status = written(job({"startTime": None, "succeeded": 1}, suspend=True))
     assert status["startTime"] == status["completionTime"] == format_time(NOW)

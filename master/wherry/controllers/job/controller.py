@@ -136,7 +136,9 @@ def _terminal_condition(
     held = job.true_condition("SuccessCriteriaMet") or job.true_condition("FailureTarget")
     if held is not None:
         return held.type, held.reason, held.message
-    why = reason_to_fail(job, (pod for pod in pods if has_failed(job, pod)))
+    # A pod that the Job itself stops, as on suspension, loses its finalizer first.
+    judged = (pod for pod in pods if has_tracking_finalizer(pod) or not pod.metadata.deleting)
+    why = reason_to_fail(job, (pod for pod in judged if has_failed(job, pod)))
     if why:
         return "FailureTarget", "PodFailurePolicy", why
     failure = _failure_reason(job, pods, count, now)
