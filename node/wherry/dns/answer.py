@@ -24,6 +24,7 @@ Names are tuples of lower-case labels, most specific first, without the root.
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from functools import lru_cache
 from ipaddress import IPv4Address, ip_address
 
 from wherry.api.families import IpAddress
@@ -33,6 +34,8 @@ from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
 Name = tuple[str, ...]
 SPEC_VERSION = "1.1.0"
 CLUSTERSET: Name = ("clusterset", "local")
+_parse_ip = lru_cache(maxsize=4096)(ip_address)
+"""A change of one pod makes the records of its whole Service anew."""
 
 
 class RecordType(IntEnum):
@@ -144,7 +147,7 @@ def answer(name: Name, wanted: int, zone: Zone, domain: ClusterDomain) -> DnsAns
     """
     if name[-len(domain.name) :] == domain.name:
         relative = name[: len(name) - len(domain.name)]
-        return _answer_of_type(wanted, _lookup(relative, zone, domain), zone, domain)
+        return _answer_of_type(wanted, _lookup(relative, wanted, zone, domain), zone, domain)
     if zone.clusterset and name[-2:] == CLUSTERSET:
         return answer(name, wanted, zone.clusterset, replace(domain, name=CLUSTERSET))
     if (address := parse_reverse_name(name)) and (
@@ -177,16 +180,30 @@ def _srv_target_addresses(
     records: Iterable[ResourceRecord], zone: Zone, domain: ClusterDomain
 ) -> tuple[ResourceRecord, ...]:
     """Return the addresses of SRV targets, which save clients another query."""
-    targets = dict.fromkeys(r.data.target for r in records if isinstance(r.data, Srv))
-    found: list[ResourceRecord] = []
-    for target in targets:
-        relative = target[: len(target) - len(domain.name)]
-        found += [r for r in _lookup(relative, zone, domain) or () if r.type is not RecordType.SRV]
-    return tuple(found)
+    targets = {r.data.target for r in records if isinstance(r.data, Srv)}
+    if not targets:
+        return ()
+    *_, name, namespace, _ = min(targets)[: -len(domain.name)]  # all are of one Service
+    service = zone.get(namespace, name)
+    if service is None:
+        return ()
+    base = (name, namespace, "svc", *domain.name)
+    named = [(base, address) for address in service.cluster_ips]
+    named += [((each.label, *base), each.address) for each in service.endpoints]
+    return tuple(
+        _address_record(target, _parse_ip(address), domain)
+        for target, address in named
+        if target in targets
+    )
 
 
-def _lookup(name: Name, zone: Zone, domain: ClusterDomain) -> list[ResourceRecord] | None:
-    """Return all records of a name relative to the zone; None where there is no such name."""
+def _lookup(
+    name: Name, wanted: int, zone: Zone, domain: ClusterDomain
+) -> list[ResourceRecord] | None:
+    """Return the records of a name relative to the zone; None where there is no such name.
+
+    Records of other types than `wanted` may be missing.
+    """
     full = (*name, *domain.name)
     found: list[ResourceRecord] | None = None
     match name:
@@ -207,7 +224,7 @@ def _lookup(name: Name, zone: Zone, domain: ClusterDomain) -> list[ResourceRecor
         case (namespace, "svc") if zone.has_namespace(namespace):
             found = []
         case (*rest, service, namespace, "svc") if record := zone.get(namespace, service):
-            found = _service_records(tuple(rest), full, record, domain)
+            found = _service_records(tuple(rest), full, wanted, record, domain)
     return found
 
 
@@ -218,7 +235,7 @@ def _address_record(name: Name, address: IpAddress, domain: ClusterDomain) -> Re
 
 
 def _service_records(
-    rest: Name, full: Name, service: ServiceRecord, domain: ClusterDomain
+    rest: Name, full: Name, wanted: int, service: ServiceRecord, domain: ClusterDomain
 ) -> list[ResourceRecord] | None:
     """Return the records for a Service's name or a name below it; None if it does not exist.
 
@@ -226,13 +243,16 @@ def _service_records(
     """
     match rest:
         case ():  # a headless Service without ready endpoints is NXDOMAIN (section 2.4.1)
-            return _service_name_records(full, service, domain) or None
+            return _service_name_records(full, wanted, service, domain) or None
         case (protocol,) if protocol.startswith("_"):
             there = any(f"_{port.protocol}" == protocol for port, _ in _srv_ports(service))
             return [] if there else None
         case (label,):
-            those = [endpoint.address for endpoint in service.endpoints if endpoint.label == label]
-            return _address_records(full, those, domain) or None
+            those = [endpoint for endpoint in service.endpoints if endpoint.label == label]
+            return [
+                *_address_records(full, (each.address for each in those), domain),
+                *_srv_records(full, [(p, e) for e in those for p in e.ports], service, domain),
+            ] or None
         case (port_name, protocol) if port_name.startswith("_") and protocol.startswith("_"):
             found = [
                 (port, endpoint)
@@ -245,7 +265,7 @@ def _service_records(
 
 
 def _service_name_records(
-    full: Name, service: ServiceRecord, domain: ClusterDomain
+    full: Name, wanted: int, service: ServiceRecord, domain: ClusterDomain
 ) -> list[ResourceRecord]:
     if service.external_name:
         return [
@@ -254,16 +274,16 @@ def _service_name_records(
             )
         ]
     addresses = service.cluster_ips or [endpoint.address for endpoint in service.endpoints]
-    return [
-        *_address_records(full, addresses, domain),
-        *_srv_records(full, _srv_ports(service), service, domain),
-    ]
+    records = _address_records(full, addresses, domain)
+    if wanted in (RecordType.SRV, RecordType.ANY):
+        records += _srv_records(full, _srv_ports(service), service, domain)
+    return records
 
 
 def _address_records(
     full: Name, addresses: Iterable[str], domain: ClusterDomain
 ) -> list[ResourceRecord]:
-    return [_address_record(full, ip_address(each), domain) for each in dict.fromkeys(addresses)]
+    return [_address_record(full, _parse_ip(each), domain) for each in dict.fromkeys(addresses)]
 
 
 def _srv_ports(service: ServiceRecord) -> list[tuple[PortRecord, EndpointRecord | None]]:
@@ -282,10 +302,10 @@ def _srv_records(
     base = (service.name, service.namespace, "svc", *domain.name)
     # A dual-stack pod is two endpoints of one hostname.
     targets = dict.fromkeys((port.port, (e.label, *base) if e else base) for port, e in ports)
-    return [
-        ResourceRecord(full, RecordType.SRV, domain.ttl_s, Srv(100 // len(targets), *to))
-        for to in targets
-    ]
+    if not targets:
+        return []
+    weight = max(1, 100 // len(targets))  # HAProxy sends nothing to a target of weight 0
+    return [ResourceRecord(full, RecordType.SRV, domain.ttl_s, Srv(weight, *to)) for to in targets]
 
 
 def _ptr_records(

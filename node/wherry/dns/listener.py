@@ -36,7 +36,7 @@ from wherry.host.ruleset import diff
 log = logging.getLogger(__name__)
 _IN_FLIGHT: Final = 1000
 _TCP_IDLE_S: Final = 10.0
-_TCP_CONNECTIONS: Final = 200
+_TCP_CONNECTIONS: Final = 1000
 _REFRESH_S: Final = 30.0
 _Pair = tuple[socket.socket, socket.socket]
 """The UDP and the TCP socket of one address."""

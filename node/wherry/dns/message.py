@@ -1,17 +1,15 @@
 """DNS messages on the wire; the only module that uses dnslib.
 
-Sizes: over UDP a reply has at most 512 bytes, or what the query's EDNS record allows, up to
-1232, which no sane path fragments. What does not fit is left out and marked as truncated
-(TC): the client asks again over TCP.
+Over UDP a reply has at most 512 bytes, or what the query's EDNS record offers: it does not leave the
+node, so its fragments are not lost. Upstream servers are offered 1232, which no usual path fragments.
 """
 
 import struct
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Final
 
 from dnslib import (
-    AAAA,
     CNAME,
     EDNS0,
     NS,
@@ -19,9 +17,7 @@ from dnslib import (
     QTYPE,
     RR,
     SOA,
-    SRV,
     TXT,
-    A,
     DNSHeader,
     DNSLabel,
     DNSQuestion,
@@ -33,16 +29,25 @@ from dnslib.dns import DNSError
 from dnslib.label import DNSBuffer, DNSLabelError
 
 from wherry.dns.answer import DnsAnswer, Name, Rcode, ResourceRecord, Soa, Srv
+from wherry.dns.truncation import HEADER_BYTES, EncodedReply
 
-HEADER_BYTES: Final = 12
 UDP_BYTES: Final = 512
 EDNS_BYTES: Final = 1232
 TCP_BYTES: Final = 65535
+_DATAGRAM_BYTES: Final = 65507
+_LABEL_BYTES: Final = 63
+_NAME_BYTES: Final = 255
+_MAX_POINTER: Final = 0x3FFF
+_POINTER_TO_QUESTION: Final = b"\xc0\x0c"
+_EDNS_RECORD: Final = struct.pack("!xHHIH", QTYPE.OPT, EDNS_BYTES, 0, 0)
 _QUERY_OPCODE: Final = 0
 _QUERY_RECORDS: Final = 4
 """The most records in a query: enough for EDNS and a signature. Thousands would fit a datagram,
 and take seconds to decode."""
 _RESPONSE: Final = 0x8000
+_AUTHORITATIVE: Final = 0x0400
+_RECURSION_DESIRED: Final = 0x0100
+_RECURSION_AVAILABLE: Final = 0x0080
 _KEPT_FLAGS: Final = 0x7900
 """Opcode and RD: what a reply repeats of its query."""
 _CLASS_IN: Final = 1
@@ -163,7 +168,7 @@ def _check_header(message: bytes) -> RejectedQuery | None:
 
 
 def _max_udp_bytes(option: Any) -> int:
-    return UDP_BYTES if option is None else min(max(option.edns_len, UDP_BYTES), EDNS_BYTES)
+    return UDP_BYTES if option is None else min(max(option.edns_len, UDP_BYTES), _DATAGRAM_BYTES)
 
 
 def _header_only_reply(identifier: int, flags: int, rcode: Rcode) -> bytes:
@@ -185,90 +190,90 @@ def build_reply(
     authoritative: bool = True,
     extra: UpstreamReply = _NO_REPLY,
 ) -> bytes:
-    """Write the reply to `query`; the records of `extra` follow those of `answer`.
+    """Write the reply to `query`; the records of `extra` follow those of `answer`."""
+    if encoded := encode_reply(query, answer, authoritative=authoritative, extra=extra):
+        return encoded.pack(query.id)
+    flags = _RECURSION_DESIRED if query.recursion_desired else 0
+    return _header_only_reply(query.id, flags, Rcode.SERVFAIL)
 
-    A name that cannot be written (the target of an ExternalName, which nobody checks against
-    the limits of DNS) makes it SERVFAIL.
+
+def encode_reply(
+    query: DnsQuery,
+    answer: DnsAnswer,
+    *,
+    authoritative: bool = True,
+    extra: UpstreamReply = _NO_REPLY,
+) -> EncodedReply | None:
+    """Encode the records of a reply; None if a name cannot be written.
+
+    That may be the target of an ExternalName, which nobody checks against the limits of DNS.
     """
+    flags = _RESPONSE | _RECURSION_AVAILABLE | answer.rcode
+    flags |= _AUTHORITATIVE if authoritative else 0
+    flags |= _RECURSION_DESIRED if query.recursion_desired else 0
+    buffer, additional = _ReplyBuffer(query), []
     try:
-        draft = _DraftReply(
-            header=_reply_header(query, answer.rcode, authoritative=authoritative),
-            records=[
-                *_resource_records(answer.records, query),
-                *_with_query_name_case(extra.records, query),
-            ],
-            authority=[*_resource_records(answer.authority, query), *extra.authority],
-            additional=[*_resource_records(answer.additional, query), *extra.additional],
-        )
-        return _encode_within_limit(query, draft)
+        question = buffer.write(query.question)
+        answers = buffer.write_section(answer.records, _with_query_name_case(extra.records, query))
+        authority = buffer.write_section(answer.authority, extra.authority)
+        if buffer.offset + len(answer.additional) * _ADDRESS_BYTES[QTYPE.A] <= query.reply_bytes:
+            additional = buffer.write_section(answer.additional, extra.additional)
     except _MALFORMED:
-        flags = 0x0100 if query.recursion_desired else 0
-        return _header_only_reply(query.id, flags, Rcode.SERVFAIL)
+        return None
+    options = [_EDNS_RECORD] if query.edns else []
+    return EncodedReply(flags, query.reply_bytes, question, answers, authority, additional, options)
 
 
-@dataclass(frozen=True, slots=True)
-class _DraftReply:
-    """A reply before it is cut to the size that the client accepts."""
+class _ReplyBuffer(DNSBuffer):  # type: ignore[misc]
+    """Encodes the parts of one reply in their order, with name compression.
 
-    header: Any
-    records: list[Any]
-    authority: list[Any]
-    additional: list[Any]
-
-
-def _encode_within_limit(query: DnsQuery, draft: _DraftReply) -> bytes:
-    """Encode a DNS reply within the client's size limit.
-
-    Additional records are dropped first; if answers must go too, the TC flag is set.
+    A Service may have thousands of A, AAAA and SRV records, so these bypass dnslib's slow classes.
+    No pointer leads into those of the name asked for, so they can change places afterwards.
     """
-    reply = _pack(query, draft)
-    if len(reply) > query.reply_bytes:
-        draft = replace(draft, additional=[])
-        reply = _pack(query, draft)
-    fitting = len(draft.records)
-    while len(reply) > query.reply_bytes and fitting:
-        fitting -= max(1, fitting // 4)
-        draft.header.tc = 1
-        reply = _pack(query, replace(draft, records=draft.records[:fitting]))
-    return reply
+
+    def __init__(self, query: DnsQuery) -> None:
+        super().__init__(bytes(HEADER_BYTES))
+        self.offset = HEADER_BYTES
+        self._query = query
+
+    def encode_name(self, name: Any) -> None:
+        """Write a name; dnslib would later point to it even beyond the 14 bits of a pointer."""
+        super().encode_name(name)
+        while next(reversed(self.names.values()), 0) > _MAX_POINTER:
+            self.names.popitem()
+
+    def write(self, part: Any) -> bytes:
+        """Append a question or record of dnslib, and return its bytes."""
+        start = self.offset
+        part.pack(self)
+        return bytes(self.data[start:])
+
+    def write_section(self, own: Iterable[ResourceRecord], upstream: Iterable[Any]) -> list[bytes]:
+        """Append records, and return the bytes of each."""
+        return [*map(self._write_record, own), *map(self.write, upstream)]
+
+    def _write_record(self, record: ResourceRecord) -> bytes:
+        # The owner has the query's upper and lower case, which some resolvers check.
+        asked, data = record.name == self._query.name, record.data
+        if isinstance(data, (Soa, str, tuple)):
+            owner = self._query.question.qname if asked else _to_dns_label(record.name)
+            rdata = _rdata(record.type, data)
+            return self.write(RR(owner, int(record.type), ttl=record.ttl_s, rdata=rdata))
+        start, raw = self.offset, _encode_srv(data) if isinstance(data, Srv) else data.packed
+        if asked:
+            self.append(_POINTER_TO_QUESTION)
+        else:
+            self.encode_name(_to_dns_label(record.name))
+        self.append(struct.pack("!HHIH", record.type, _CLASS_IN, record.ttl_s, len(raw)) + raw)
+        return bytes(self.data[start:])
 
 
-def _reply_header(query: DnsQuery, rcode: Rcode, *, authoritative: bool) -> Any:
-    return DNSHeader(
-        id=query.id,
-        bitmap=0,
-        qr=1,
-        aa=int(authoritative),
-        rd=int(query.recursion_desired),
-        ra=1,
-        rcode=int(rcode),
-    )
-
-
-def _pack(query: DnsQuery, draft: _DraftReply) -> bytes:
-    option = [EDNS0(udp_len=EDNS_BYTES)] if query.edns else []
-    reply = DNSRecord(
-        draft.header,
-        questions=[query.question],
-        rr=draft.records,
-        auth=draft.authority,
-        ar=[*draft.additional, *option],
-    )
-    return bytes(reply.pack())
-
-
-def _resource_records(records: Iterable[ResourceRecord], query: DnsQuery) -> list[Any]:
-    # The owner has the query's upper and lower case, which some resolvers check.
-    asked = query.question.qname
-    return [
-        RR(
-            asked if record.name == query.name else _to_dns_label(record.name),
-            int(record.type),
-            ttl=record.ttl_s,
-            rdata=_rdata(record),
-        )
-        for record in records
-    ]
+def _encode_srv(data: Srv) -> bytes:
+    """Encode the data of an SRV record, whose target is never compressed (RFC 2782)."""
+    target = "".join([chr(len(label)) + label for label in data.target]) + "\0"
+    if len(target) > _NAME_BYTES or max(map(len, data.target)) > _LABEL_BYTES:
+        raise ValueError("the target's name is too long")
+    return struct.pack("!3H", 0, data.weight, data.port) + target.encode("latin-1")
 
 
 def _with_query_name_case(records: Iterable[Any], query: DnsQuery) -> list[Any]:
@@ -284,19 +289,15 @@ def _with_query_name_case(records: Iterable[Any], query: DnsQuery) -> list[Any]:
 _OF_NAME: Final = {2: NS, 5: CNAME, 12: PTR}
 
 
-def _rdata(record: ResourceRecord) -> Any:
-    match record.data:
-        case Srv(weight, port, target):
-            return SRV(0, weight, port, _to_dns_label(target))
+def _rdata(kind: int, data: Soa | str | Name) -> Any:
+    match data:
         case Soa(server, mailbox, minimum_s):
             times = (1, 7200, 1800, 86400, minimum_s)  # serial; nobody transfers this zone
             return SOA(_to_dns_label(server), _to_dns_label(mailbox), times)
         case str() as text:
             return TXT(text)
         case tuple() as name:
-            return _OF_NAME[int(record.type)](_to_dns_label(name))
-        case address:
-            return (A if address.version == 4 else AAAA)(tuple(address.packed))
+            return _OF_NAME[kind](_to_dns_label(name))
 
 
 def _from_dns_label(label: Any) -> Name:
@@ -341,17 +342,9 @@ def is_truncated(reply: bytes) -> bool:
     return bool(reply[2] & 0x02)
 
 
-def split_addresses(query: DnsQuery, reply: bytes) -> tuple[bytes, bytes, bytes] | None:
-    """Split an encoded A or AAAA reply into (head, address records, tail), for rotation.
-
-    Return None for other query types, and for a truncated or empty reply.
-    """
-    (count,) = struct.unpack_from("!H", reply, 6)
-    if query.type not in _ADDRESS_BYTES or is_truncated(reply) or not count:
-        return None
-    start = HEADER_BYTES + sum(len(label) + 1 for label in query.question.qname.label) + 5
-    end = start + count * _ADDRESS_BYTES[query.type]
-    return reply[:start], reply[start:end], reply[end:]
+def is_server_failure(reply: bytes) -> bool:
+    """Tell whether a reply has an error after which glibc asks its next server."""
+    return reply[3] & 0xF in (Rcode.SERVFAIL, Rcode.NOTIMP, Rcode.REFUSED)
 
 
 def same_question(query: bytes, reply: bytes) -> bool:

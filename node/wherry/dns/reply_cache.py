@@ -7,37 +7,38 @@ same bytes each time but for the identifier, so the reply is kept until its Serv
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.dns.answer import Name
-from wherry.dns.message import UDP_BYTES, DnsQuery, split_addresses
+from wherry.dns.answer import Name, RecordType
+from wherry.dns.message import UDP_BYTES, DnsQuery
+from wherry.dns.truncation import EncodedReply
 from wherry.dns.zone import Key
 
 MAX_REPLIES: Final = 20_000
+MAX_BYTES: Final = 4 << 20
+_ROTATED: Final = (RecordType.A, RecordType.AAAA, RecordType.SRV)
 
 
 @dataclass(slots=True)
 class PreparedReply:
-    """An encoded DNS reply without its id, split so that its addresses can be rotated.
-
-    `records` holds the address records, of `record_bytes` each.
-    """
+    """A reply without its id: its bytes, or its records if it has several answers."""
 
     type: int
-    head: bytes
-    records: bytes = b""
-    tail: bytes = b""
-    record_bytes: int = 0
+    size_bytes: int
+    reply: bytes | EncodedReply
 
     def reply_to(self, message: bytes) -> bytes:
-        """Return the reply with the id of the query `message`, rotating the addresses each time."""
-        self.records = self.records[self.record_bytes :] + self.records[: self.record_bytes]
-        return message[:2] + self.head + self.records + self.tail
+        """Return the reply with the id of the query `message`, rotating the answers each time."""
+        if isinstance(self.reply, bytes):
+            return message[:2] + self.reply
+        self.reply.answers.append(self.reply.answers.pop(0))
+        return self.reply.pack(int.from_bytes(message[:2]))
 
 
 class PreparedReplies:
-    """A cache of encoded replies to UDP queries, for names of the cluster zone `domain`."""
+    """A cache of encoded replies of one transport, for names of the cluster zone `domain`."""
 
     def __init__(self, domain: Name) -> None:
         self._services = ("svc", *domain)
+        self._size_bytes = 0
         self._replies: dict[bytes, PreparedReply] = {}
         self._queries: dict[Key | None, list[bytes]] = {}
         """The cached queries, by the Service that their reply depends on; under None those that
@@ -47,24 +48,16 @@ class PreparedReplies:
         """Return the cached reply to the query `message`, whatever its id, or None."""
         return self._replies.get(message[2:])
 
-    def put(self, message: bytes, query: DnsQuery, reply: bytes, records: int) -> None:
-        """Cache the encoded `reply` to `message`; `records` is the number of its answers.
-
-        A reply with several answers is cached only if they are addresses that can be rotated.
-        """
-        if len(message) > UDP_BYTES:
+    def put(self, message: bytes, query: DnsQuery, reply: EncodedReply) -> None:
+        """Cache the `reply` to `message`; with several answers, only if they can be rotated."""
+        several = len(reply.answers) > 1
+        if len(message) > UDP_BYTES or (several and query.type not in _ROTATED):
             return
-        if records < 2:
-            prepared = PreparedReply(query.type, reply[2:])
-        elif parts := split_addresses(query, reply):
-            head, addresses, tail = parts
-            prepared = PreparedReply(
-                query.type, head[2:], addresses, tail, len(addresses) // records
-            )
-        else:
-            return
-        if len(self._replies) >= MAX_REPLIES:
+        kept = reply if several else reply.pack(0)[2:]
+        prepared = PreparedReply(query.type, reply.size_bytes, kept)
+        if len(self._replies) >= MAX_REPLIES or self._size_bytes >= MAX_BYTES:
             self.clear()
+        self._size_bytes += prepared.size_bytes
         self._replies[message[2:]] = prepared
         self._queries.setdefault(self._service_of(query.name), []).append(message[2:])
 
@@ -72,10 +65,12 @@ class PreparedReplies:
         """Drop the replies that a change of this Service may outdate."""
         for key in (service, None):
             for query in self._queries.pop(key, ()):
-                self._replies.pop(query, None)
+                if dropped := self._replies.pop(query, None):
+                    self._size_bytes -= dropped.size_bytes
 
     def clear(self) -> None:
         """Drop all replies."""
+        self._size_bytes = 0
         self._replies.clear()
         self._queries.clear()
 

@@ -18,7 +18,7 @@ from wherry.dns import metrics
 from wherry.dns.address import Server
 from wherry.dns.answer import ClusterDomain, DnsAnswer, Name, Rcode, answer
 from wherry.dns.cache import Question, UpstreamCache
-from wherry.dns.message import DnsQuery, RejectedQuery, build_reply, parse_query
+from wherry.dns.message import DnsQuery, RejectedQuery, build_reply, encode_reply, parse_query
 from wherry.dns.reply_cache import PreparedReplies
 from wherry.dns.settings import DnsSettings, QueryRoute
 from wherry.dns.upstream import Upstream
@@ -50,14 +50,16 @@ class Resolver:
         self._clock = clock
         self._rng = rng
         self._settings = DnsSettings()
-        self._prepared = PreparedReplies(domain.name)
+        self._udp_replies = PreparedReplies(domain.name)
+        self._tcp_replies = PreparedReplies(domain.name)
         self._zone = Zone()
         self.loaded = False
 
     def load(self, records: Iterable[ServiceRecord]) -> None:
         """Replace all Service records of the cluster's zone by `records`."""
         self._zone, self.loaded = Zone(records), True
-        self._prepared.clear()
+        self._udp_replies.clear()
+        self._tcp_replies.clear()
 
     def set_service_record(self, key: Key, record: ServiceRecord | None) -> None:
         """Replace the record of a Service; None removes it."""
@@ -65,7 +67,8 @@ class Resolver:
             self._zone.remove(key)
         else:
             self._zone.put(record)
-        self._prepared.invalidate_service(key)
+        self._udp_replies.invalidate_service(key)
+        self._tcp_replies.invalidate_service(key)
 
     def records(self) -> list[ServiceRecord]:
         """Return the records of all Services in the zone, sorted."""
@@ -74,21 +77,22 @@ class Resolver:
     def configure(self, settings: DnsSettings) -> None:
         """Apply new settings from the ConfigMaps kube-dns and coredns-custom."""
         self._settings = settings
-        self._prepared.clear()
+        self._udp_replies.clear()
+        self._tcp_replies.clear()
 
-    def cached_reply(self, message: bytes) -> bytes | None:
-        """Return the cached reply to the UDP query `message`; None if it must be resolved."""
+    def cached_reply(self, message: bytes, *, tcp: bool = False) -> bytes | None:
+        """Return the cached reply to the query `message`; None if it must be resolved."""
         began_s = self._clock.monotonic()
-        prepared = self._prepared.get(message)
+        prepared = (self._tcp_replies if tcp else self._udp_replies).get(message)
         if prepared is None:
             return None
         reply = prepared.reply_to(message)
-        metrics.record_query(prepared.type, reply, self._clock.monotonic() - began_s, tcp=False)
+        metrics.record_query(prepared.type, reply, self._clock.monotonic() - began_s, tcp=tcp)
         return reply
 
     async def handle(self, message: bytes, *, tcp: bool) -> bytes | None:
         """Return the reply to a DNS message; None if no reply is to be sent."""
-        if not tcp and (prepared := self.cached_reply(message)):
+        if prepared := self.cached_reply(message, tcp=tcp):
             return prepared
         began_s = self._clock.monotonic()
         query = parse_query(message, tcp=tcp)
@@ -109,10 +113,11 @@ class Resolver:
             return await self._forward(query, message, route.servers or (), tcp=tcp)
         if found.chase is not None:
             return await self._follow_cname(query, found, tcp=tcp)
-        reply = build_reply(query, found)
-        if not tcp:
-            self._prepared.put(message, query, reply, len(found.records))
-        return reply
+        reply = encode_reply(query, found)
+        if reply is None:
+            return build_reply(query, DnsAnswer(Rcode.SERVFAIL), authoritative=False)
+        (self._tcp_replies if tcp else self._udp_replies).put(message, query, reply)
+        return reply.pack(query.id)
 
     def _answer_locally(self, route: QueryRoute, wanted: int) -> DnsAnswer | None:
         """Answer from the settings or the cluster's zone; None if the query must go upstream."""

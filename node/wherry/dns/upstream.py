@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from wherry.api.errors import UnavailableError
 from wherry.dns import metrics
 from wherry.dns.address import Server, format_server, parse_address
-from wherry.dns.message import TCP_BYTES, same_question
+from wherry.dns.message import TCP_BYTES, is_server_failure, same_question
 from wherry.host.netns_thread import HostThread
 from wherry.host.resolv_conf import name_servers
 
@@ -47,7 +47,8 @@ class Upstream(Protocol):
 class SocketUpstream:
     """Forwards DNS queries to the servers in order, in two rounds, each for `timeout_s`.
 
-    A server that did not answer is asked last for `_SILENT_S`.
+    A server that did not answer is asked last for `_SILENT_S`. After SERVFAIL, REFUSED or NOTIMP
+    the next server is asked; such a reply is returned only if the round brings no better one.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class SocketUpstream:
         return bool(self._servers())
 
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
-        """Send a query to `servers`, or the node's, in turn; return the first reply received."""
+        """Send a query to `servers`, or the node's, in turn; return the first useful reply."""
         chosen = tuple(servers or self._servers())
         if self._open[chosen] >= _MAX_OPEN:
             raise UnavailableError("too many queries wait for these servers")
@@ -88,18 +89,23 @@ class SocketUpstream:
         problem: Exception | None = None
         loop = asyncio.get_running_loop()
         silent = {each for each, until_s in self._silent_until_s.items() if loop.time() < until_s}
-        for server in 2 * sorted(servers, key=silent.__contains__):
-            began_s = loop.time()
-            try:
-                async with asyncio.timeout(self._timeout_s):
-                    ask = self._query_tcp if tcp else self._query_udp
-                    reply = await ask(server, sent)
-            except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
-                problem = error
-                self._silent_until_s[server] = loop.time() + _SILENT_S
-            else:
+        for _ in range(2):
+            reply = None
+            for server in sorted(servers, key=silent.__contains__):
+                began_s = loop.time()
+                try:
+                    async with asyncio.timeout(self._timeout_s):
+                        ask = self._query_tcp if tcp else self._query_udp
+                        reply = await ask(server, sent)
+                except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
+                    problem = error
+                    self._silent_until_s[server] = loop.time() + _SILENT_S
+                    continue
                 self._silent_until_s.pop(server, None)
                 metrics.record_forward(server, reply, loop.time() - began_s)
+                if not is_server_failure(reply):
+                    break
+            if reply is not None:
                 return message[:2] + reply[2:]
         metrics.UPSTREAMS_DOWN.inc()
         raise UnavailableError(f"no upstream server answered: {problem!r}") from problem

@@ -305,3 +305,17 @@ def test_clusterset_names_resolve_only_while_derived_services_exist() -> None:
     assert ask("db.ns.svc.clusterset.local") == Rcode.NXDOMAIN
     zone.remove(("ns", derived_name("web")))
     assert ask(web) is None
+
+
+def test_srv_weight_is_at_least_one() -> None:
+    pods = ({"addresses": [f"10.244.0.{n}"]} for n in range(101))
+    zone = Zone([record("big", {"clusterIP": "None"}, *pods)])
+    found = answer(split_labels("big.ns.svc.cluster.local"), RecordType.SRV, zone, DOMAIN)
+    assert [each.data.weight for each in found.records] == [1] * 101
+
+
+def test_srv_at_the_name_of_a_pod_lists_its_ports() -> None:
+    name = "db-0.db.ns.svc.cluster.local"
+    found = ask(name, RecordType.SRV)
+    assert [each.data for each in found.records] == [Srv(100, 8080, split_labels(name))]
+    assert [str(each.data) for each in found.additional] == ["10.244.1.3"]

@@ -12,16 +12,18 @@ from hypothesis import strategies as st
 
 from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
-from wherry.dns.answer import DnsAnswer, Rcode, RecordType, ResourceRecord
+from wherry.dns.answer import DnsAnswer, Rcode, RecordType, ResourceRecord, Srv
 from wherry.dns.message import (
     DnsQuery,
     RejectedQuery,
     build_query,
     build_reply,
+    encode_reply,
     parse_query,
     parse_reply,
     same_question,
 )
+from wherry.dns.reply_cache import MAX_BYTES, PreparedReplies
 from wherry.dns.upstream import SocketUpstream, UpstreamServers, without_own_addresses
 
 NAME = ("web", "ns", "svc", "cluster", "local")
@@ -59,11 +61,12 @@ def addresses(count: int) -> DnsAnswer:
     ("message", "tcp", "limit"),
     [
         (packed(), False, 512),
-        (packed(udp_len=4096), False, 1232),
+        (packed(udp_len=4096), False, 4096),
+        (packed(udp_len=65535), False, 65507),
         (packed(udp_len=100), False, 512),
         (packed(), True, 65535),
     ],
-    ids=["plain", "EDNS", "EDNS with nonsense", "TCP"],
+    ids=["plain", "EDNS", "more than a datagram", "EDNS with nonsense", "TCP"],
 )
 def test_replies_fit_the_size_limit_and_set_the_truncated_flag(
     message: bytes, tcp: bool, limit: int
@@ -76,7 +79,7 @@ def test_replies_fit_the_size_limit_and_set_the_truncated_flag(
         parsed = DNSRecord.parse(reply)
         assert parsed.header.id == 77
         assert bool(parsed.header.tc) is (len(parsed.rr) < count)
-        assert parsed.rr, "as many as fit"
+        assert len(parsed.rr) == count or len(reply) + 16 > limit, "as many as fit"
 
 
 def test_the_case_of_a_question_is_kept() -> None:
@@ -223,3 +226,48 @@ def test_unresponsive_upstream_does_not_starve_other_upstreams() -> None:
             assert {type(each) for each in await errors} == {UnavailableError}
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    ("rcodes", "returned", "asked"),
+    [([5, 0], 0, 2), ([2, 4, 3], 3, 3), ([3, 0], 3, 1), ([2, 2], 2, 2), ([5, None], 5, 2)],
+)
+def test_next_upstream_is_asked_after_a_server_failure(rcodes, returned, asked) -> None:
+    seen = []
+
+    class Scripted(SocketUpstream):
+        async def _query_udp(self, server, message):
+            seen.append(server)
+            if rcodes[server[1]] is None:
+                raise TimeoutError
+            return message[:3] + bytes([rcodes[server[1]]]) + message[4:]
+
+    upstream = Scripted(None, lambda: [("192.0.2.1", n) for n in range(len(rcodes))], Random(1))
+    assert run(upstream.exchange(packed(), tcp=False))[3] == returned
+    assert len(seen) == asked
+
+
+@pytest.mark.parametrize("name", ["web.ns.svc.cluster.local", "web.ns.svc.cluster.LOCAL"])
+def test_names_beyond_the_reach_of_a_pointer_are_intact_after_rotation(name: str) -> None:
+    pods, address = [(f"web-{n}", *NAME) for n in range(350)], IPv4Address("10.0.0.1")
+    found = DnsAnswer(
+        records=tuple(ResourceRecord(NAME, RecordType.SRV, 5, Srv(1, 80, pod)) for pod in pods),
+        additional=tuple(ResourceRecord(pod, RecordType.A, 5, address) for pod in 2 * pods),
+    )
+    message, cache = bytes(DNSRecord.question(name, "SRV").pack()), PreparedReplies(NAME[-2:])
+    asked = query(message, tcp=True)
+    cache.put(message, asked, encode_reply(asked, found))
+    parsed = DNSRecord.parse(cache.get(message).reply_to(message))
+    names = [".".join(pod) + "." for pod in pods]
+    assert [str(rr.rdata.target) for rr in parsed.rr] == names[1:] + names[:1]
+    assert [str(rr.rname) for rr in parsed.ar] == 2 * names
+
+
+def test_prepared_replies_are_bounded_in_bytes() -> None:
+    cache, asked = PreparedReplies(NAME[-2:]), query(packed())
+    reply = encode_reply(asked, addresses(3000))
+    messages = [packed(udp_len=512 + n) for n in range(MAX_BYTES // reply.size_bytes + 2)]
+    for message in messages:
+        cache.put(message, asked, reply)
+    assert cache.get(messages[0]) is None
+    assert cache.get(messages[-1]) is not None
