@@ -46,7 +46,7 @@ def health_check(
         return None
     by_family: dict[str, set[str]] = {}
     for one in slices:
-        for endpoint in () if one.metadata.deleting else one.endpoints:
+        for endpoint in one.endpoints:
             if endpoint.node_name == node and endpoint.conditions.ready is not False:
                 by_family.setdefault(one.address_type, set()).update(endpoint.addresses[:1])
     count = max(map(len, by_family.values()), default=0)

@@ -326,7 +326,12 @@ class Proxy:
             return []
         slices = self.slices.by_index("service", key)
         found = build_service_ports(
-            service, slices, node=self._config.node, zone=self._zone, family=family
+            service,
+            slices,
+            node=self._config.node,
+            zone=self._zone,
+            family=family,
+            node_addresses=self._node_addresses,
         )
         return [portal for portal in found if portal.cluster_ip not in self._config.cluster_dns]
 

@@ -14,6 +14,7 @@ serve are used when no other endpoint exists.
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 import msgspec
@@ -61,6 +62,7 @@ class ServicePortal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=
         local: Endpoints under policy Local, sorted.
         far: Ready endpoints that hints leave to others; connections to them live on.
         hairpins: Addresses of the endpoints that are on this node, or do not say where.
+        draining: Endpoints of a UDP port that serve but are not ready; they keep their flows.
     """
 
     name: str
@@ -79,6 +81,7 @@ class ServicePortal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=
     local: tuple[ServiceBackend, ...] = ()
     far: tuple[ServiceBackend, ...] = ()
     hairpins: tuple[str, ...] = ()
+    draining: tuple[ServiceBackend, ...] = ()
 
     @property
     def key(self) -> tuple[str, str]:
@@ -130,6 +133,7 @@ def build_service_ports(
     node: str,
     zone: str = "",
     family: str = IPV4,
+    node_addresses: Iterable[str] = (),
 ) -> list[ServicePortal]:
     """Return a `ServicePortal` for each port of a Service, with its endpoints as seen from `node`.
 
@@ -139,14 +143,18 @@ def build_service_ports(
     cluster_ips = parse_addresses(spec.cluster_ips or [spec.cluster_ip], family)
     if spec.type == "ExternalName" or not cluster_ips:
         return []
-    slices = [one for one in slices if one.address_type == family and not one.metadata.deleting]
+    slices = [one for one in slices if one.address_type == family]
     balanced = spec.type == "LoadBalancer"
     targets = _slices_by_port(slices)
     external_ips = parse_addresses(spec.external_ips, family)
     source_ranges = _source_ranges(service, family) if balanced else None
     balancers = _load_balancer_ingresses(service) if balanced else []
+    if source_ranges and _admits_node(source_ranges, parse_addresses(node_addresses, family)):
+        # A node that holds the load balancer's address connects to it from that address.
+        own = parse_source_ranges(parse_addresses((ip for ip, _ in balancers), family), family)
+        source_ranges = tuple(dict.fromkeys((*source_ranges, *(own or ()))))
     for port in spec.ports:
-        endpoints = _endpoints(targets.get((port.name, port.protocol), ()))
+        endpoints = _endpoints(targets.get((port.name, port.protocol), ()), node)
         if len(endpoints) > (most := max(1, MAX_ENDPOINTS // len(spec.ports))):
             endpoints = _limit_endpoints(endpoints, most, node)
         everybody = _usable_backends(endpoints)
@@ -168,6 +176,7 @@ def build_service_ports(
             local=_usable_backends({b: e for b, e in endpoints.items() if e.node_name == node}),
             far=tuple(sorted(set(everybody).difference(near))),
             hairpins=tuple(b.address for b, e in endpoints.items() if e.node_name in (node, None)),
+            draining=_draining_backends(endpoints) if port.protocol == "UDP" else (),
         )
         if portal.protocol in PROTOCOL_NUMBERS:
             found.append(portal)
@@ -215,6 +224,11 @@ def _source_ranges(service: Service, family: str) -> tuple[str, ...] | None:
     return parse_source_ranges(ranges, family) if ranges else None
 
 
+def _admits_node(ranges: Iterable[str], addresses: tuple[str, ...]) -> bool:
+    """Tell whether the source ranges cover the first of a node's addresses."""
+    return bool(addresses) and any(ip_address(addresses[0]) in ip_network(r) for r in ranges)
+
+
 def _affinity_s(service: Service) -> int:
     if service.spec.session_affinity != "ClientIP":
         return 0
@@ -237,13 +251,27 @@ def _slices_by_port(
     return found
 
 
-def _endpoints(targets: Iterable[tuple[EndpointSlice, int]]) -> dict[ServiceBackend, Endpoint]:
+def _endpoints(
+    targets: Iterable[tuple[EndpointSlice, int]], node: str
+) -> dict[ServiceBackend, Endpoint]:
+    """Return one endpoint for each address and port.
+
+    Slices may list an address twice, as for an old and a new pod with hostNetwork. The entry in the
+    best state counts, whatever their order.
+    """
+
+    def rank(endpoint: Endpoint) -> tuple[bool, ...]:
+        state, local = endpoint.conditions, endpoint.node_name == node
+        return state.ready is not False, not state.terminating, state.serving is not False, local
+
     found: dict[ServiceBackend, Endpoint] = {}
     for one, number in targets:
         for endpoint in one.endpoints:
             for text in endpoint.addresses[:1]:  # more addresses mean nothing (API docs)
                 if address := parse_address(text, one.address_type):
-                    found[ServiceBackend(address, number)] = endpoint
+                    backend = ServiceBackend(address, number)
+                    if backend not in found or rank(endpoint) > rank(found[backend]):
+                        found[backend] = endpoint
     return found
 
 
@@ -263,6 +291,11 @@ def _usable_backends(endpoints: Mapping[ServiceBackend, Endpoint]) -> tuple[Serv
     if ready:
         return tuple(sorted(ready))
     return tuple(sorted(b for b, e in endpoints.items() if _serves_while_terminating(e)))
+
+
+def _draining_backends(endpoints: Mapping[ServiceBackend, Endpoint]) -> tuple[ServiceBackend, ...]:
+    states = ((backend, endpoint.conditions) for backend, endpoint in endpoints.items())
+    return tuple(sorted(b for b, s in states if s.ready is False and s.serving is not False))
 
 
 def _filter_by_topology_hints(

@@ -2,7 +2,8 @@
 
 NAT is decided by a connection's first packet. UDP has no connections: a client that keeps
 using one socket keeps its entry alive, and with it an endpoint that is gone, or, where the
-entry was made before there were endpoints, no endpoint at all.
+entry was made before there were endpoints, no endpoint at all. An endpoint that still serves keeps
+its flows, also if it gets no new ones.
 
 Established TCP connections are left alone, because their pod may still be finishing requests. But a
 SYN without an answer leaves an entry for two minutes. The client's next SYN follows it to the lost
@@ -66,10 +67,10 @@ _Ends = dict[tuple[str, str, int], frozenset[_Address]]
 
 
 def _allowed_endpoints(portals: Iterable[ServicePortal], local_addresses: frozenset[str]) -> _Ends:
-    """Return the endpoints that the rules allow, by protocol and original destination."""
+    """Return the endpoints that may keep flows, by protocol and original destination."""
     ends: _Ends = {}
     for portal in portals:
-        allowed = frozenset((*portal.cluster, *portal.local, *portal.far))
+        allowed = frozenset((*portal.cluster, *portal.local, *portal.far, *portal.draining))
         for address in (portal.cluster_ip, *portal.external_and_lb_ips):
             ends[(portal.protocol, address, portal.port)] = allowed
         for address in local_addresses if portal.node_port else ():

@@ -315,3 +315,38 @@ def test_endpoints_are_capped_for_services_with_many_ports() -> None:
     )
     found = build_service_ports(service(ports=ports), [one], node="n60")
     assert {(len(each.cluster), len(each.local)) for each in found} == {(50, 1)}
+
+
+@pytest.mark.parametrize(
+    ("protocol", "state", "stays"),
+    [("UDP", DRAINING, True), ("UDP", GONE, False), ("TCP", DRAINING, False)],
+)
+def test_draining_pod_keeps_udp_flows_but_no_unanswered_syn(protocol, state, stays) -> None:
+    ports = [{"port": 53, "protocol": protocol}]
+    one = endpoints(("a", "there", state), ("b", "there", READY), ports=ports)
+    entry = Flow(protocol.lower(), "10.244.1.9", 40000, "10.96.0.5", 53, ADDRESSES["a"], 53)
+    portal = one_portal(service(ports=ports), one)
+    stale = stale_flows([entry], [portal], local_addresses=LOCAL, service_cidrs=[CIDR])
+    assert stale == ([] if stays else [entry])
+
+
+@pytest.mark.parametrize("twin", [("here", GONE), ("here", STARTING), ("there", READY)])
+@pytest.mark.parametrize("step", [1, -1])
+def test_best_entry_of_a_repeated_address_counts(twin, step) -> None:
+    entries = [("a", "here", READY), ("a", *twin)][::step]
+    for slices in ([endpoints(*entries)], map(endpoints, entries)):
+        assert one_portal(service(), *slices).local == (ServiceBackend("10.0.0.1", 8080),)
+
+
+def test_slice_that_a_finalizer_holds_gets_traffic() -> None:
+    held = endpoints(("a", "here", READY), metadata={"deletionTimestamp": "2026-01-01T00:00:00Z"})
+    assert one_portal(service(), held).cluster
+
+
+@pytest.mark.parametrize(("node", "added"), [("10.1.0.1", ("192.0.2.9/32",)), ("10.2.0.1", ())])
+def test_admitted_node_may_connect_from_the_load_balancer_address(node, added) -> None:
+    status = msgspec.convert({"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}, ServiceStatus)
+    given = service(type="LoadBalancer", loadBalancerSourceRanges=["10.1.0.0/16"])
+    given = msgspec.structs.replace(given, status=status)
+    (found,) = build_service_ports(given, [], node="here", node_addresses=[node])
+    assert found.source_ranges == ("10.1.0.0/16", *added)

@@ -51,6 +51,7 @@ def build_base_table(facts: RuleSettings) -> NftTable:
     for name in ("service-nodeports", "no-endpoint-nodeports"):
         table.declare(name, "type inet_proto . inet_service : verdict")
     table.declare("hairpin-connections", f"type {address} . {address}")
+    table.declare("cluster-ips", f"type {address}")
     return table
 
 
@@ -80,7 +81,11 @@ def _map_lookup_chains(ip: str, facts: RuleSettings) -> dict[str, tuple[str, ...
         "reject-chain": ("reject",),
         # The cluster DNS has a cluster IP that is local. Further ServiceCIDRs are left out: one that
         # covered the masters' addresses by mistake would keep the node from learning of its deletion.
-        "cluster-ips-check": (f"{ip} daddr {facts.service_cidr} fib daddr type != local drop",),
+        "cluster-ips-check": (
+            f"{ip} daddr {facts.service_cidr} fib daddr type != local goto unserved-ports",
+        ),
+        # The SYN to an unknown address is repeated: its Service may be about to arrive.
+        "unserved-ports": (f"{ip} daddr @cluster-ips goto reject-chain", "drop"),
         "masquerading": (
             # The mark is removed, so that a packet that passes twice is masqueraded once.
             f"meta mark & {_MARK} == {_MARK} meta mark set meta mark ^ {_MARK} "

@@ -1,6 +1,7 @@
 """Writes the rules of Service ports by `nft`, in one transaction for each pass."""
 
 import logging
+from collections import Counter
 from collections.abc import Sequence
 
 from wherry.host.netns_thread import HostError
@@ -23,10 +24,12 @@ class NftablesProxier:
         self._nft = nft
         self._table = "ip6 kube-proxy" if ipv6 else "ip kube-proxy"
         self._shared = SharedChains()
+        self._ports_by_ip = Counter[str]()
 
     async def sync(self, portals: Sequence[ServicePortal], facts: RuleSettings) -> None:
         """Read the nftables table back, and repair it to match all Service ports."""
         self._shared = SharedChains().with_ports(portals)
+        self._ports_by_ip = Counter(portal.cluster_ip for portal in portals)
         desired = render(portals, self._shared, facts)
         listing = await self._nft.read(self._table, numeric=True)
         try:
@@ -47,7 +50,12 @@ class NftablesProxier:
         """Replace the rules of the Service ports `old` by those of `new`, writing differences."""
         before = render(old, self._shared, facts)
         self._shared = self._shared.with_ports(new)
-        await self._write(render(new, self._shared, facts), before)
+        after = render(new, self._shared, facts)
+        self._ports_by_ip.subtract(portal.cluster_ip for portal in old)
+        self._ports_by_ip.update(portal.cluster_ip for portal in new)
+        still_used = (each.cluster_ip for each in old if self._ports_by_ip[each.cluster_ip] > 0)
+        after.elements["cluster-ips"].update(still_used)
+        await self._write(after, before)
 
     async def cleanup(self) -> bool:
         """Delete the nftables table `kube-proxy`; return whether it existed."""

@@ -6,6 +6,7 @@
     @service-nodeports   node port         -> external-x
     service-x            DNAT to a random endpoint; with affinity through endpoint-y and @affinity-y
     @no-endpoint-*       reject without endpoints; drop where policy Local finds none here
+    @cluster-ips         reject at a port that the Service does not have
 
 Most portals have only a cluster IP and no affinity. They get no chain of their own, because the
 kernel's time for the maps inside of such chains grows with the square of their number (ADR 94). All
@@ -64,6 +65,7 @@ def render(portals: Iterable[ServicePortal], shared: SharedChains, facts: RuleSe
     builder = _TableBuilder(facts)
     builder.add_shared_chains(shared)
     for portal in portals:
+        builder.table.elements["cluster-ips"].add(portal.cluster_ip)
         if _is_cluster_ip_only(portal):
             builder.add_cluster_ip_only(portal)
         else:
