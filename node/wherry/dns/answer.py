@@ -27,6 +27,8 @@ from enum import IntEnum
 from functools import lru_cache
 from ipaddress import IPv4Address, ip_address
 
+import msgspec
+
 from wherry.api.families import IpAddress
 from wherry.dns.address import parse_dashed_label, parse_reverse_name
 from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
@@ -63,8 +65,7 @@ class Rcode(IntEnum):
     REFUSED = 5
 
 
-@dataclass(frozen=True, slots=True)
-class Srv:
+class Srv(msgspec.Struct, frozen=True, gc=False):
     """Data of an SRV record."""
 
     weight: int
@@ -84,8 +85,7 @@ class Soa:
 Data = IpAddress | Name | Srv | Soa | str
 
 
-@dataclass(frozen=True, slots=True)
-class ResourceRecord:
+class ResourceRecord(msgspec.Struct, frozen=True, gc=False):
     """A resource record of class IN; a str as data is the text of a TXT record."""
 
     name: Name
@@ -153,7 +153,8 @@ def answer(name: Name, wanted: int, zone: Zone, domain: ClusterDomain) -> DnsAns
     if (address := parse_reverse_name(name)) and (
         found := _ptr_records(name, str(address), zone, domain)
     ):
-        return _answer_of_type(wanted, found, zone, domain)
+        # Resolvers ignore the SOA of a zone that the name is not in.
+        return _answer_of_type(wanted, found, zone, replace(domain, name=name[-2:]))
     return None
 
 

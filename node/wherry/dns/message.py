@@ -7,6 +7,7 @@ node, so its fragments are not lost. Upstream servers are offered 1232, which no
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final
 
 from dnslib import (
@@ -268,6 +269,7 @@ class _ReplyBuffer(DNSBuffer):  # type: ignore[misc]
         return bytes(self.data[start:])
 
 
+@lru_cache(maxsize=4096)  # most records outlive a change of their Service
 def _encode_srv(data: Srv) -> bytes:
     """Encode the data of an SRV record, whose target is never compressed (RFC 2782)."""
     target = "".join([chr(len(label)) + label for label in data.target]) + "\0"

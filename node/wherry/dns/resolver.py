@@ -16,7 +16,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
 from wherry.dns import metrics
 from wherry.dns.address import Server
-from wherry.dns.answer import ClusterDomain, DnsAnswer, Name, Rcode, answer
+from wherry.dns.answer import ClusterDomain, DnsAnswer, Name, Rcode, ResourceRecord, answer
 from wherry.dns.cache import Question, UpstreamCache
 from wherry.dns.message import DnsQuery, RejectedQuery, build_reply, encode_reply, parse_query
 from wherry.dns.reply_cache import PreparedReplies
@@ -156,7 +156,8 @@ class Resolver:
             route = self._settings.route(found.chase, query.type)
             if route.name != found.chase:  # the alias must name the owner of the next records
                 *before, alias = found.records
-                found = replace(found, records=(*before, replace(alias, data=route.name)))
+                alias = ResourceRecord(alias.name, alias.type, alias.ttl_s, route.name)
+                found = replace(found, records=(*before, alias))
             step = self._answer_locally(route, query.type)
             if step is None:
                 question = Question(route.name, query.type, route.servers or ())

@@ -158,7 +158,10 @@ def build_service_ports(
         if len(endpoints) > (most := max(1, MAX_ENDPOINTS // len(spec.ports))):
             endpoints = _limit_endpoints(endpoints, most, node)
         everybody = _usable_backends(endpoints)
-        near = _filter_by_topology_hints({b: endpoints[b].hints for b in everybody}, node, zone)
+        hints = {
+            b: endpoints[b].hints for b in everybody if endpoints[b].conditions.ready is not False
+        }
+        near = _filter_by_topology_hints(hints, node, zone) or everybody
         portal = ServicePortal(
             name=service.metadata.key + (f":{port.name}" if port.name else ""),
             protocol=port.protocol.lower(),

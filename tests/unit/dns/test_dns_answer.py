@@ -319,3 +319,8 @@ def test_srv_at_the_name_of_a_pod_lists_its_ports() -> None:
     found = ask(name, RecordType.SRV)
     assert [each.data for each in found.records] == [Srv(100, 8080, split_labels(name))]
     assert [str(each.data) for each in found.additional] == ["10.244.1.3"]
+
+
+def test_empty_answer_for_a_reverse_name_has_the_soa_of_its_zone() -> None:
+    (soa,) = ask("5.0.96.10.in-addr.arpa", RecordType.TXT).authority
+    assert soa.name == ("in-addr", "arpa")

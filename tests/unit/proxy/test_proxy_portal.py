@@ -350,3 +350,9 @@ def test_admitted_node_may_connect_from_the_load_balancer_address(node, added) -
     given = msgspec.structs.replace(given, status=status)
     (found,) = build_service_ports(given, [], node="here", node_addresses=[node])
     assert found.source_ranges == ("10.1.0.0/16", *added)
+
+
+def test_hints_do_not_narrow_terminating_endpoints() -> None:
+    found = [hinted(name, zones=name) | {"conditions": DRAINING} for name in "ab"]
+    (portal,) = build_service_ports(service(), [endpoints(endpoints=found)], node="here", zone="a")
+    assert len(portal.cluster) == 2
