@@ -37,7 +37,7 @@ _COREFILE = """\
 
 def require_program() -> None:
     if not PROGRAM.exists():
-        raise SystemExit("CoreDNS is missing: run scripts/programs --release")
+        raise SystemExit("CoreDNS is missing: run scripts/programs")
 
 
 def start(layout: Layout, host: Host) -> None:

@@ -2,6 +2,8 @@
 
 Each Service is asked for as a pod's resolver does: A and AAAA, and a name of the search path that
 does not exist. The floor is a process that only sends each query back with the expected header.
+
+Lookups in a headless Service of 1,000 pods are measured beside CoreDNS, over UDP and then TCP.
 """
 
 import argparse
@@ -22,6 +24,9 @@ import orjson
 import uvloop
 from _report import Report, fine_cpu_s
 
+from comparelib.dns.generate import Query
+from comparelib.dns.name_servers import DOMAIN, NameServer, NameServers, count_answers
+from comparelib.network.control_plane import Json, control_plane, service_object, slice_objects
 from support.network.fakes import NoUpstream
 from support.ports import claim
 from wherry.api import kinds
@@ -35,6 +40,7 @@ from wherry.host.file import MemoryFile
 from wherry.host.netns_thread import HostThread
 
 ROUNDS = 10
+PODS = 1000
 WINDOW = 60
 """Queries under way; more could overflow a socket's buffer."""
 KINDS = (
@@ -117,25 +123,71 @@ def rate(port: int, pid: int, queries: Sequence[bytes]) -> float:
     return len(queries) / (fine_cpu_s(pid) - before_s)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--json", type=Path)
-    parser.add_argument("--services", type=int, default=2000)
-    options = parser.parse_args()
+def large_service(version: int) -> list[Json]:
+    """Return a headless Service with its slices; `version` decides the address of one pod."""
+    ports = [{"name": "http", "port": 80}]
+    addresses = [f"10.245.0.{version}", *(f"10.244.{n >> 8}.{n & 255}" for n in range(1, PODS))]
+    pods: list[Json] = [{"hostname": f"web-{n}", "addresses": [a]} for n, a in enumerate(addresses)]
+    slices = slice_objects("web", "IPv4", ports, (pods[n : n + 100] for n in range(0, PODS, 100)))
+    return [service_object("web", {"clusterIP": "None", "ports": ports}), *slices]
+
+
+def lookup_ms(server: NameServer, query: bytes, times: int) -> float:
+    """Return the server's CPU for one lookup: a truncated reply, then the whole one over TCP."""
+    before_s = fine_cpu_s(server.pid)
+    for _ in range(times):
+        part, whole = (count_answers(server.ask(query, tcp=tcp)) for tcp in (False, True))
+        if not part or whole != PODS:
+            raise SystemExit(f"wrong replies: {part} and {whole} of {PODS} records")
+    return 1000 * (fine_cpu_s(server.pid) - before_s) / times
+
+
+def measure_large_service(report: Report, *, cached: bool) -> None:
+    """Measure repeated lookups with both caches, or the first after a change with neither."""
+    with control_plane() as plane:
+        servers = NameServers(plane, cache=cached)
+        for wanted, name in (("A", "web"), ("SRV", "_http._tcp.web")):
+            query, rounds = Query("", f"{name}.{DOMAIN}", wanted, offer=1232).pack(), []
+            for version in range(ROUNDS):
+                if not cached or not version:
+                    servers.set_objects(large_service(version))
+                times = 10 if cached else 1
+                rounds.append([lookup_ms(e, query, times) for e in (servers.ours, servers.theirs)])
+            ours, theirs = map(median, zip(*rounds, strict=True))
+            line = f"{wanted} of {PODS:,} pods, {'later lookups' if cached else 'first after a change'}"
+            report.add(line, ours, "ms of CPU")
+            report.add(f"{line}, CoreDNS", theirs, "ms of CPU")
+            report.add(f"{line}, to CoreDNS", ours / theirs, "x", "<= 1" if cached else "<= 3")
+
+
+def measure_many_services(report: Report, services: int) -> None:
     queries = [
         build_query(index, split_labels(f"s{n}.{domain}"), wanted) or b""
-        for n in range(options.services)
+        for n in range(services)
         for index, (domain, wanted, _) in enumerate(KINDS)
     ]
-    with running(partial(serve, options.services)) as server, running(echo) as bare:
+    with running(partial(serve, services)) as server, running(echo) as bare:
         first = rate(*server, queries)
         rounds = [(rate(*server, 3 * queries), rate(*bare, 3 * queries)) for _ in range(ROUNDS)]
     again, floor = map(median, zip(*rounds, strict=True))
-    report = Report("dns")
     report.add("cluster names, first query after a change", first, "/s a core")
     report.add("cluster names, later queries", again, "/s a core")
     report.add("the floor, a UDP echo", floor, "/s a core")
     report.add("cluster names, later queries, to the floor", again / floor, "x", ">= 0.48")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--json", type=Path)
+    parser.add_argument("--services", type=int, default=2000)
+    parser.add_argument("--only", choices=("many", "large"), help="many Services, or a large one")
+    options = parser.parse_args()
+    report = Report("dns")
+    if options.only != "large":
+        measure_many_services(report, options.services)
+    if options.only != "many":
+        measure_large_service(report, cached=False)
+        measure_large_service(report, cached=True)
     return report.finish(options.json)
 
 

@@ -7,6 +7,8 @@ SUBCOMMANDS = {
     "api": "comparelib.api",
     "cel": "comparelib.cel.__main__",
     "pods": "comparelib.pods.__main__",
+    "proxy": "comparelib.proxy.command",
+    "dns": "comparelib.dns.command",
 }
 """The module of each; its `main()` reads the flags from `sys.argv` and returns the exit code."""
 

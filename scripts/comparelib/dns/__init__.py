@@ -1,0 +1,1 @@
+"""`scripts/compare dns`: CoreDNS as the oracle of `wherry dns`."""

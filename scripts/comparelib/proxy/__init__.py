@@ -1,0 +1,1 @@
+"""`scripts/compare proxy`: kube-proxy as the oracle of `wherry proxy`, in both modes."""
