@@ -4,7 +4,7 @@ import asyncio
 import json
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -98,6 +98,13 @@ def test_names_resolve_by_udp_and_tcp_and_large_answers_are_truncated(tmp_path: 
                 assert " tc " in big
                 whole = await dig(host, "+short", "many.default.svc.cluster.local")
                 assert len(whole.split()) == 100, "dig asks again over TCP"
+                await host.sh("ip", "link", "set", "lo", "mtu", "1300")
+                offer = ("+short", "+ignore", "+bufsize=8192", "many.default.svc.cluster.local")
+                assert len((await dig(host, *offer)).split()) == 100, "in fragments"
+                with ExitStack() as idle:
+                    for _ in range(250):
+                        idle.enter_context(await host.call(socket.create_connection, (ADDRESS, 53)))
+                    assert (await dig(host, "+short", "+tcp", WEB)).split() == ["10.96.0.5"]
 
     asyncio.run(main())
 

@@ -182,7 +182,8 @@ def test_existing_name_without_the_record_type_returns_nodata(
     found = ask(name, wanted)
     assert found is not None
     assert (found.rcode, found.records) == (Rcode.NOERROR, ())
-    assert found.authority == (DOMAIN.soa,)
+    zone = ClusterDomain(("in-addr", "arpa")) if name.endswith("arpa") else DOMAIN
+    assert found.authority == (zone.soa,)
 
 
 @pytest.mark.parametrize("name", NO_NAME)
