@@ -8,6 +8,8 @@ SUBCOMMANDS = {
     "cel": "comparelib.cel.__main__",
     "controllers": "comparelib.controllers.command",
     "pods": "comparelib.pods.__main__",
+    "proxy": "comparelib.proxy.command",
+    "dns": "comparelib.dns.command",
 }
 """The module of each; its `main()` reads the flags from `sys.argv` and returns the exit code."""
 

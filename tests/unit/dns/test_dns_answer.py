@@ -182,7 +182,8 @@ def test_existing_name_without_the_record_type_returns_nodata(
     found = ask(name, wanted)
     assert found is not None
     assert (found.rcode, found.records) == (Rcode.NOERROR, ())
-    assert found.authority == (DOMAIN.soa,)
+    zone = ClusterDomain(("in-addr", "arpa")) if name.endswith("arpa") else DOMAIN
+    assert found.authority == (zone.soa,)
 
 
 @pytest.mark.parametrize("name", NO_NAME)
@@ -305,3 +306,22 @@ def test_clusterset_names_resolve_only_while_derived_services_exist() -> None:
     assert ask("db.ns.svc.clusterset.local") == Rcode.NXDOMAIN
     zone.remove(("ns", derived_name("web")))
     assert ask(web) is None
+
+
+def test_srv_weight_is_at_least_one() -> None:
+    pods = ({"addresses": [f"10.244.0.{n}"]} for n in range(101))
+    zone = Zone([record("big", {"clusterIP": "None"}, *pods)])
+    found = answer(split_labels("big.ns.svc.cluster.local"), RecordType.SRV, zone, DOMAIN)
+    assert [each.data.weight for each in found.records] == [1] * 101
+
+
+def test_srv_at_the_name_of_a_pod_lists_its_ports() -> None:
+    name = "db-0.db.ns.svc.cluster.local"
+    found = ask(name, RecordType.SRV)
+    assert [each.data for each in found.records] == [Srv(100, 8080, split_labels(name))]
+    assert [str(each.data) for each in found.additional] == ["10.244.1.3"]
+
+
+def test_empty_answer_for_a_reverse_name_has_the_soa_of_its_zone() -> None:
+    (soa,) = ask("5.0.96.10.in-addr.arpa", RecordType.TXT).authority
+    assert soa.name == ("in-addr", "arpa")
