@@ -1,5 +1,6 @@
 """The command line of scripts/lab."""
 
+import math
 import os
 import re
 import sys
@@ -280,8 +281,10 @@ def slow(
     layout: Layout, host: str, rate: str, queue: int | None, delay: int, loss: float, mtu: int
 ) -> None:
     """Make a host's link slow in both directions, until `heal`."""
-    if rate and not re.fullmatch(r"[1-9]\d*(\.\d+)?[kmg]bit", rate, re.IGNORECASE):
+    if rate and not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)?[kmg]bit", rate, re.IGNORECASE):
         raise LabError(f"cannot read --rate {rate}", "write it like 500kbit or 10mbit")
+    if math.isnan(loss):
+        raise LabError("--loss is not a number")
     if queue and not rate:
         raise LabError("--queue has no effect without --rate")
     shape = LinkShape(rate, delay, loss, queue or 100, mtu)

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.release
 
 def test_slow_host_is_shown_until_it_is_healed(lab: Lab):
     assert "cannot read --rate" in lab.attempt("slow", "node-1", "--rate=fast").stderr
+    assert "not a number" in lab.attempt("slow", "node-1", "--loss=nan").stderr
     printed = lab("slow", "node-1", "--rate", "2mbit", "--delay", "75", "--loss", "1")
     try:
         assert printed == "slowed node-1: 2mbit with a queue of 100 ms, 75 ms delay, 1 % loss\n"
@@ -23,8 +24,8 @@ def test_slow_host_is_shown_until_it_is_healed(lab: Lab):
 
 
 def test_proxy_and_dns_that_cannot_sync_show_on_their_node_and_in_why(lab: Lab):
-    def why():
-        command = [sys.executable, "-m", "wherry.cli", "why", "node/node-1"]
+    def why(target="node/node-1"):
+        command = [sys.executable, "-m", "wherry.cli", "why", target]
         return " ".join(call(command, env={"KUBECONFIG": lab.kubeconfig}).stdout.split())
 
     def condition():
@@ -47,6 +48,7 @@ def test_proxy_and_dns_that_cannot_sync_show_on_their_node_and_in_why(lab: Lab):
             interval_s=3,
         )
         assert "its pods miss changes of Services: the node's proxy has not received" in why()
+        assert "node/node-1 is ready, but its pods miss" in why("service/kubernetes")
     finally:
         lab("exec", "node-1", "--", "iptables", "-w", "-D", *rule)
     until(lambda: condition()["status"] == "False", "its end", timeout_s=180, interval_s=3)

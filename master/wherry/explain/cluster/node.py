@@ -32,7 +32,7 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     else:
         answer = (
             _explain_pressure(node, reader)
-            or _explain_outdated_services(node)
+            or explain_outdated_services(node)
             or _explain_cordon(node, reader)
             or _explain_ready_node(node, reader)
         )
@@ -75,13 +75,14 @@ def _explain_pressure(node: Node, reader: CachedReader) -> Answer | None:
     return Answer(Ref.of(NODE, node.metadata), BROKEN, "NodePressure", cause, helps)
 
 
-def _explain_outdated_services(node: Node) -> Answer | None:
+def explain_outdated_services(node: Node) -> Answer | None:
+    """Explain the condition ServicesOutdated, if the node has it."""
     true = (c for c in node.status.conditions if c.status == "True")
     if (found := next((c for c in true if c.type == "ServicesOutdated"), None)) is None:
         return None
     about = Ref.of(NODE, node.metadata)
     cause = f"is ready, but its pods miss changes of Services: {found.message}"
-    helps = f"check 'wherry status', logs/proxy.log and logs/dns.log on {about.name}, and its link to the masters"
+    helps = f"check 'wherry status', logs/proxy.log and logs/dns.log on {about.name}, and the speed and MTU of its link to the masters"
     return Answer(about, BROKEN, "ConditionFailed", cause, helps)
 
 

@@ -24,6 +24,7 @@ from wherry.controllers.views import DaemonSet, Deployment, StatefulSet
 from wherry.dns.address import parse_address
 from wherry.explain import fix
 from wherry.explain.answer import Answer, DetailTable
+from wherry.explain.cluster.node import explain_outdated_services
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import (
     RECENT_S,
@@ -100,9 +101,23 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
         else _explain_no_backends(service, reader)
     )
     answer = apply_evidence_rules(replace(answer, details=details), reader)
-    return (
-        _with_load_balancer_warning(answer, service, reader) if answer.reason == "Ready" else answer
-    )
+    if answer.reason == "Ready":
+        answer = _with_load_balancer_warning(answer, service, reader)
+    return _with_outdated_node(answer, reader) if answer.reason == "Ready" else answer
+
+
+def _with_outdated_node(answer: Answer, reader: CachedReader) -> Answer:
+    """Make a hint of a ready Service that a node's proxy or DNS may not know."""
+    with suppress(ForbiddenError):
+        if reader.can_fetch_evidence and reader.is_wherry:
+            for found in filter(
+                None, map(explain_outdated_services, reader.list_objects(NODE, Node))
+            ):
+                cause = f"{answer.cause}; {found.about} {found.cause}"
+                return replace(
+                    answer, state=HINT, reason=found.reason, cause=cause, helps=found.helps
+                )
+    return answer
 
 
 def _with_load_balancer_warning(answer: Answer, service: Service, reader: CachedReader) -> Answer:
