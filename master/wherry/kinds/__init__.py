@@ -15,8 +15,7 @@ Each kind, or family of kinds, has one file:
 A built-in kind is served as soon as a file here has its row and its schema is known:
 
 * A kind of Wherry's own has the schema in its row; `overlay_network.py` is the example.
-* For a kind of Kubernetes, run `scripts/schema`, and then with `--zeros`. Go clients send such kinds as protobuf, so add the
-  numbers of the fields to `apiserver/bodies/protobuf/fields.txt`.
+* For a kind of Kubernetes, run `scripts/schema` with the served version.
 
 Three things lie outside the API server's rules: a constant in `api/kinds.py`, by which clients name
 the kind; rules in `apiserver/access/authorization/roles/`, if users other than administrators need

@@ -15,6 +15,8 @@ from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import ORDER, Kind
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import GVK, Refuse, Schema, kubernetes_schema
+from wherry.kinds.schema.decisions import DECISIONS
+from wherry.kinds.schema.field_warnings import FieldWarnings
 from wherry.kinds.schema.type_check import Check
 from wherry.kinds.schema.zero_values import get_zero_table
 
@@ -42,6 +44,12 @@ def get_schema() -> Schema:
     """Return the schema of all built-in kinds, Kubernetes' and Wherry's, loaded at first use."""
     own = {name: each for row in BUILT_IN.values() for name, each in row.schema.items()}
     return Schema(kubernetes_schema().definitions.with_types(own), get_zero_table())
+
+
+@cache
+def get_field_warnings() -> FieldWarnings:
+    """Return what warns of the built-in kinds' fields without effect."""
+    return FieldWarnings(get_schema().definitions, DECISIONS)
 
 
 def normalize(

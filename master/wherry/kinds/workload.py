@@ -20,7 +20,7 @@ from wherry.kinds.columns import (
 from wherry.kinds.pod.defaults import default_template
 from wherry.kinds.pod.feature_gates import drop_gated_fields_at
 from wherry.kinds.pod.spec import validate_long_running_template, validate_template
-from wherry.kinds.pod.warnings import gated_field_warnings, pod_template_warnings
+from wherry.kinds.pod.warnings import pod_template_warnings
 from wherry.kinds.resource import ALL, SCALE, STATUS, Resource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
@@ -50,9 +50,6 @@ class TemplatedStrategy(Strategy):
         """Keep the stored status; drop feature-gated pod fields that the old template lacks."""
         super().prepare_update(new, old)
         drop_gated_fields_at(self.pod_spec, new, old)
-
-    def sent_warnings(self, obj: Object) -> Sequence[str]:
-        return gated_field_warnings(self.pod_spec, obj)
 
     def update_warnings(self, new: Object, old: Object) -> Sequence[str]:
         """Warn if the update makes a new generation; the name cannot be changed any more."""

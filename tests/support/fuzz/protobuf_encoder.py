@@ -98,8 +98,8 @@ def _fields(words: Iterator[str], properties: dict[str, Any], left: dict[str, An
         if word == "(":
             inner = _fields(words, properties, left)
             out += _block(number, inner) if inner else b""
-        elif (name := word.rstrip("?!")) in left:
-            out += _field(number, properties[name], left.pop(name))
+        elif word in left:
+            out += _field(number, properties[word], left.pop(word))
         number += 1
     return out
 

@@ -6,11 +6,12 @@ import pytest
 from support.apiserver.registry_world import in_world
 from support.objects.every_kind import row_of, samples
 from support.objects.strategy_cases import created, cut, refused, status_refused, step_refused
+from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.apiserver.bodies.patch import merge_patch
 from wherry.apiserver.cache.entry_codec import encode
+from wherry.kinds.catalogue import get_field_warnings
 from wherry.kinds.pod.defaults import default_pull_policy
-from wherry.kinds.pod.warnings import sent_pod_warnings
 from wherry.store.kv import Put
 
 SAMPLES = {each["kind"]: each for each in reversed(samples())}
@@ -289,9 +290,10 @@ def test_container_restart_policy_allows_terminated_to_running_status(own, allow
 
 
 def test_dropped_gated_fields_produce_warnings():
-    assert [text.partition(": dropped")[0] for text in sent_pod_warnings({"spec": GATED})] == [
-        "spec.schedulingGroup",
+    warnings = get_field_warnings().for_object(kinds.POD, {"spec": GATED})
+    assert [text.partition(": dropped")[0] for text in warnings] == [
         "spec.containers[0].lifecycle.stopSignal",
+        "spec.schedulingGroup",
     ]
 
 

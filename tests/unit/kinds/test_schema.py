@@ -19,7 +19,9 @@ from wherry.kinds.schema import scalar
 
 
 def test_the_committed_definitions_are_what_the_script_generates() -> None:
-    done = subprocess.run([sys.executable, str(ROOT / "scripts/schema"), "--check"], check=False)
+    done = subprocess.run(
+        [sys.executable, "-m", "schemalib", "--check"], cwd=ROOT / "scripts", check=False
+    )
     assert done.returncode == 0
 
 

@@ -51,7 +51,7 @@ def test_zero_value_table_matches_the_schema():
         zeros, fields = get_zero_table().for_type(name), definition.get("properties", {})
         assert {*zeros.omitted, *zeros.written} <= fields.keys()
         if name.startswith("io.k8s.") and "metadata" in fields:
-            assert "metadata" in zeros.written, f"{name}: run scripts/schema --zeros"
+            assert "metadata" in zeros.written, f"{name}: run scripts/schema with the version"
 
 
 @pytest.mark.parametrize(

@@ -21,19 +21,12 @@ from wherry.kinds.catalogue import get_schema
 from wherry.kinds.custom.structural import PRESERVE, StructuralSchema
 from wherry.kinds.custom.version import CustomVersion, expand_for_openapi
 from wherry.kinds.schema import GVK, Definitions
-from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
+from wherry.kinds.schema.definitions import INT_OR_STRING, KEY_DEFAULTS, MICRO_TIME, QUANTITY, TIME
 from wherry.kinds.schema.zero_values import get_zero_table
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """The types that server-side apply treats as scalars of any JSON type."""
 _RAW = "io.k8s.apimachinery.pkg.runtime.RawExtension"
-_KEY_DEFAULTS = {
-    "io.k8s.api.core.v1.ContainerPort": {"protocol": "TCP"},
-    "io.k8s.api.core.v1.LocalObjectReference": {"name": ""},
-    "io.k8s.api.core.v1.ServicePort": {"protocol": "TCP"},
-}
-"""Defaults of list keys in built-in kinds, such as a port's `protocol`, where they are not Go's
-zero value."""
 
 
 class MergeShape(Enum):
@@ -177,7 +170,7 @@ class _TypeCompiler:
         zeros = {
             key: 0 if properties.get(key, {}).get("type") == "integer" else "" for key in written
         }
-        return zeros | _KEY_DEFAULTS.get(name, {})
+        return zeros | KEY_DEFAULTS.get(name, {})
 
 
 def _has_merge_strategy(schema: dict[str, Any]) -> bool:

@@ -16,7 +16,7 @@ from wherry.api.errors import BadRequestError, Cause, ConflictError
 from wherry.api.times import format_time
 from wherry.apiserver import status_errors
 from wherry.apiserver.verbs import ApiRequest
-from wherry.kinds.catalogue import normalize
+from wherry.kinds.catalogue import get_field_warnings, normalize
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
 from wherry.kinds.rules.ratchet import drop_ratcheted_errors
@@ -78,6 +78,7 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
         out["metadata"] = {}
     if len(out["metadata"].get("ownerReferences") or ()) > 1:
         _drop_duplicate_owners(request, out["metadata"], patched=refuse is not None)
+    _warn_if_valid(request, get_field_warnings().for_object(kind, out))
     _warn_if_valid(request, resource.strategy.sent_warnings(out))
     return out
 

@@ -93,32 +93,13 @@ def _name_resolution_warnings(path: str, spec: Object) -> list[str]:
     return found
 
 
-def gated_field_warnings(path: str, obj: Object) -> list[str]:
-    """Warn of the fields that are dropped from the pod spec at the dotted `path` of `obj`."""
-    spec = obj
-    for name in path.split("."):
-        spec = spec.get(name, {})
-    found = _dropped_field_warnings(path, spec, "schedulingGroup", "GenericWorkload")
-    for at, container in _containers_with_paths(path, spec):
-        if lifecycle := container.get("lifecycle"):
-            found += _dropped_field_warnings(
-                f"{at}.lifecycle", lifecycle, "stopSignal", "ContainerStopSignals"
-            )
-    return found
-
-
 def sent_pod_warnings(pod: Object) -> list[str]:
-    """Warn of a pod's dropped fields, and of annotations that a new pod gets fields for."""
-    found, meta = gated_field_warnings("spec", pod), pod.get("metadata", {})
-    if "annotations" in meta and "uid" not in meta:
-        of_annotations = _annotation_warnings("", meta["annotations"], pod.get("spec", {}))
-        found += [text for text in of_annotations if text.endswith(_OLD_APP_ARMOR)]
-    return found
-
-
-def _dropped_field_warnings(path: str, struct: Object, field: str, gate: str) -> list[str]:
-    """Warn that a field is dropped because its feature gate is off; Kubernetes does not warn."""
-    return [f"{path}.{field}: dropped, the feature gate {gate} is off"] if field in struct else []
+    """Warn of annotations that a new pod gets fields for."""
+    meta = pod.get("metadata", {})
+    if "annotations" not in meta or "uid" in meta:
+        return []
+    of_annotations = _annotation_warnings("", meta["annotations"], pod.get("spec", {}))
+    return [text for text in of_annotations if text.endswith(_OLD_APP_ARMOR)]
 
 
 def _all_container_warnings(path: str, spec: Object) -> list[str]:

@@ -31,6 +31,13 @@ ANY_JSON = f"{EXTENSIONS}JSON"
 JSON_SCHEMA = f"{EXTENSIONS}JSONSchemaProps"
 
 GVK_KEY = "x-kubernetes-group-version-kind"
+KEY_DEFAULTS = {
+    "io.k8s.api.core.v1.ContainerPort": {"protocol": "TCP"},
+    "io.k8s.api.core.v1.LocalObjectReference": {"name": ""},
+    "io.k8s.api.core.v1.ServicePort": {"protocol": "TCP"},
+}
+"""Defaults of list keys in built-in kinds, such as a port's `protocol`, where they are not Go's
+zero value."""
 
 
 def gvk_of(kind: Kind | GVK) -> GVK:

@@ -8,7 +8,7 @@ would write it:
     resources   ResourceRequirements  {} is always written       resources=
     replicas    *int32                0 and absent differ        not listed
 
-The right column is the form of `data/zeros.txt`, which `scripts/schema --zeros` generates. Go writes a list
+The right column is the form of `data/zeros.txt`, which `scripts/schema` generates. Go writes a list
 without `omitempty` as null where it is absent; Wherry stores no nulls, so such a list stays as it came.
 """
 

@@ -338,3 +338,9 @@ def test_v3_protobuf_document_matches_the_json_one() -> None:
     spec = fields(fields(schemas["io.k8s.api.coordination.v1.LeaseSpec"])[1][0])
     duration = fields(fields(entries(spec[31][0])["leaseDurationSeconds"])[1][0])
     assert (duration[25], duration[35]) == ([b"integer"], [b"int32"])
+
+
+@pytest.mark.parametrize("port", ["ContainerPort", "ServicePort"])
+def test_list_keys_have_their_defaults(port: str) -> None:
+    schema = read("api/v1")["components"]["schemas"][f"io.k8s.api.core.v1.{port}"]
+    assert schema["properties"]["protocol"]["default"] == "TCP"

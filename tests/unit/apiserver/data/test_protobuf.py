@@ -113,6 +113,8 @@ def test_quantity_time_and_int_or_string_messages_decode_to_scalars() -> None:
         "Lease", (4, message((1, 1_767_323_045), (2, 6000))), api_version="coordination.k8s.io/v1"
     )
     assert lease == {"renewTime": "2026-01-02T03:04:05.000006Z"}
+    epoch = spec("Lease", (4, message((1, 0), (2, 0))), api_version="coordination.k8s.io/v1")
+    assert epoch == {"renewTime": "1970-01-01T00:00:00.000000Z"}
     early = spec("Lease", (4, message((1, -62_135_596_798))), api_version="coordination.k8s.io/v1")
     assert early == {"renewTime": "0001-01-01T00:00:02.000000Z"}
     port = message((3, 1), (4, message((1, 1), (2, 0), (3, "web"))))

@@ -1,7 +1,7 @@
 r"""Kubernetes' protobuf request bodies: `k8s\0` and a runtime.Unknown become the JSON dict. Pure.
 
 kubectl 1.32 and later send them (`create deployment`, `auth can-i`, ...) and do not fall back.
-Nothing is generated: the types of fields are those of the OpenAPI definitions, and
+No code is generated: the types of fields are those of the OpenAPI definitions, and
 `fields.txt` adds the numbers. A message is compiled into a table when it is first met.
 
     runtime.Unknown  1 TypeMeta{1 apiVersion, 2 kind}  2 raw  3 contentEncoding  4 contentType
@@ -258,7 +258,7 @@ def _decode_string_list(value: Wire) -> list[str]:
 def _decode_time(value: Wire, precision: str) -> str | None:
     parts = dict(_iter_wire_fields(_decode_bytes(value)))
     seconds, nanos = _decode_integer(parts.get(1, 0)), _decode_integer(parts.get(2, 0))
-    if seconds in (0, _ZERO_TIME_S) and not nanos:
+    if not parts or (seconds, nanos) == (_ZERO_TIME_S, 0):  # 0 seconds is 1970, not unset
         return None
     if not _ZERO_TIME_S <= seconds <= _MAX_TIME_S or not 0 <= nanos < 10**9:
         raise MalformedProtobufError("timestamp out of range")
@@ -322,9 +322,8 @@ class FieldTables:
                     "", _message_decoder(inline), "inline", drop_zero=False
                 )
                 continue
-            name = token.rstrip("?!")
-            schema = definition["properties"][name]
-            table[number] = self._compile_field(name, schema, drop_zero=name in omitted)
+            schema = definition["properties"][token]
+            table[number] = self._compile_field(token, schema, drop_zero=token in omitted)
         return table
 
     def _compile_field(

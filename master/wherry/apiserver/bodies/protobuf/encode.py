@@ -85,8 +85,8 @@ def _encode_fields(numbers: Numbers, properties: Object, value: Object) -> bytes
     for number, token in numbers.items():
         if isinstance(token, dict):
             parts.append(_length_delimited_field(number, _encode_fields(token, properties, value)))
-        elif value.get(name := token.rstrip("?!")) is not None:
-            parts.append(_encode_field(number, properties[name], value[name]))
+        elif value.get(token) is not None:
+            parts.append(_encode_field(number, properties[token], value[token]))
     return b"".join(parts)
 
 

@@ -10,7 +10,7 @@ from wherry.apiserver.documents.openapi.operations import (
     OpenApiOperation,
 )
 from wherry.apiserver.documents.openapi.references import reachable_definitions
-from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
+from wherry.kinds.schema.definitions import INT_OR_STRING, KEY_DEFAULTS, QUANTITY
 
 _PREFIX = "#/components/schemas/"
 _NOT_EMPTY = ("properties", "required", "enum", "allOf", "anyOf", "oneOf")
@@ -48,9 +48,9 @@ def render_document(
 
 
 def _render_operation(op: OpenApiOperation) -> dict[str, Any]:
-    told = _render_content(JSON_TYPES, op.response) if op.response else {"*/*": {"schema": TEXT}}
+    content = _render_content(JSON_TYPES, op.response) if op.response else {"*/*": {"schema": TEXT}}
     responses = {
-        code: {"description": name, "content": told} for code, name in op.success_responses
+        code: {"description": name, "content": content} for code, name in op.success_responses
     }
     unauthorized, name = UNAUTHORIZED
     out: dict[str, Any] = {
@@ -93,6 +93,8 @@ def _render_schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
     out = {key: value for key, value in schema.items() if value or key not in _NOT_EMPTY}
     if "properties" in out:
         out["properties"] = {key: _render_schema(sub) for key, sub in schema["properties"].items()}
+    for key, default in KEY_DEFAULTS.get(name, {}).items():  # clients merge lists by them
+        out["properties"][key]["default"] = default
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
             out[key] = _render_schema(schema[key])
