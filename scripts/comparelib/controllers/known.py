@@ -10,6 +10,8 @@ from comparelib.controllers.cluster import Stage
 from comparelib.controllers.kubelet import is_finished
 from wherry.api import Json
 
+_ENDLESS_WRITES = 100
+
 
 class Pattern(NamedTuple):
     reason: str
@@ -49,9 +51,20 @@ def departure(theirs: Stage, ours: Stage) -> str | None:
         return "departure: a NoExecute taint meets a terminating pod"
     if _has_finished_endpoint(theirs) and not _has_finished_endpoint(ours):
         return "departure: Kubernetes keeps a finished pod as an endpoint"
+    if has_endless_reservation(theirs, ours):
+        return "departure: Kubernetes reserves a claim for a finished pod again and again"
     if _job_failed_by_sigterm(theirs) and _job_has_no_failure(ours):
         return "departure: a pod that its Job has stopped meets the failure policy"
     return None
+
+
+def has_endless_reservation(theirs: Stage, ours: Stage) -> bool:
+    """Tell whether Kubernetes alone goes on writing while a finished pod names a shared claim."""
+    return theirs.changes > ours.changes + _ENDLESS_WRITES and any(
+        is_finished(pod) and "resourceClaimName" in claim
+        for pod in theirs.all_of("Pod")
+        for claim in pod["spec"].get("resourceClaims", ())
+    )
 
 
 def _job_failed_by_sigterm(stage: Stage) -> bool:

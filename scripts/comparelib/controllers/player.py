@@ -101,6 +101,8 @@ class Player:
             still_s += _TICK_S
             if changes != (changes := sum(stage.changes for stage in stages)):
                 still_s, lines = 0.0, None
+                if known.has_endless_reservation(*stages):
+                    break
             if still_s >= quiet_s:
                 lines = lines or _compare(stages)
                 if still_s >= patience_s or all(map(known.pattern_of, lines)):
@@ -108,7 +110,8 @@ class Player:
                 if lines != woken_for:
                     woken_for = lines
                     await _refresh_statuses(stages[0])
-        return ["the objects never stop changing", *_compare(stages)]
+        writes = " <> ".join(str(stage.changes) for stage in stages)
+        return [f"the objects never stop changing: {writes} writes", *_compare(stages)]
 
 
 async def _refresh_statuses(theirs: Stage) -> None:
