@@ -34,31 +34,33 @@ TEST: Final = AlertMessage(
 )
 
 
-def format_message(told: Sequence[DueNotification], body: str = "") -> AlertMessage:
-    """Return the message for `told`: one alert in full, or a list of titles for several.
+def format_message(notifications: Sequence[DueNotification], body: str = "") -> AlertMessage:
+    """Return the message for `notifications`: one alert in full, or a list of titles for several.
 
     `body` is the text of the one alert as it is now; "" if its problem is not there to be worded.
     """
-    good = all(each.phase == "ended" for each in told)
-    if len(told) > 1:
-        lines = [_format_title(each) for each in told[:_LISTED]]
-        if len(told) > _LISTED:
-            lines.append(f"and {len(told) - _LISTED} more")
+    good = all(each.phase == "ended" for each in notifications)
+    if len(notifications) > 1:
+        lines = [_format_title(each) for each in notifications[:_LISTED]]
+        if len(notifications) > _LISTED:
+            lines.append(f"and {len(notifications) - _LISTED} more")
         text = truncate_body("\n".join([*lines, "Run 'wherry why -A' for causes and remedies."]))
-        return AlertMessage(f"{_format_title(told[0])}, and {len(told) - 1} more", text, good)
-    alert = told[0].alert
+        return AlertMessage(
+            f"{_format_title(notifications[0])}, and {len(notifications) - 1} more", text, good
+        )
+    alert = notifications[0].alert
     since = format_time(alert.since_s)
     lasted = f"It lasted from {since} to {format_time(alert.absent_since_s or alert.since_s)}."
     if good:
-        return AlertMessage(_format_title(told[0]), lasted, good)
+        return AlertMessage(_format_title(notifications[0]), lasted, good)
     cause = alert.cause
     ask = f"wherry why -n {cause.namespace}" if cause.namespace else "wherry why -A"
     if alert.phase == "ended":
         return AlertMessage(
-            _format_title(told[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good
+            _format_title(notifications[0]), f"{cause.body or f'{cause.reason}.'}\n{lasted}", good
         )
     body = body or cause.body or f"{cause.reason}: run '{ask}' for cause and remedy."
-    return AlertMessage(_format_title(told[0]), f"{body}\nSince {since}.", good)
+    return AlertMessage(_format_title(notifications[0]), f"{body}\nSince {since}.", good)
 
 
 def _format_title(due: DueNotification) -> str:

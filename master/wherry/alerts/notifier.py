@@ -153,12 +153,12 @@ class Notifier:
             alerts = decide.mark_delivered(state.alerts, destination.id, told)
             await self._save_state(replace(state, alerts=alerts, sent_s=sent_s))
 
-    async def _build_message(self, told: Sequence[DueNotification]) -> AlertMessage:
-        alert = told[0].alert
+    async def _build_message(self, notifications: Sequence[DueNotification]) -> AlertMessage:
+        alert = notifications[0].alert
         cause = self._causes.get(alert.cause.key)
-        if len(told) > 1 or alert.phase == "ended" or cause is None:
-            return format_message(told)
-        return format_message(told, cause.body or await self._word(cause))
+        if len(notifications) > 1 or alert.phase == "ended" or cause is None:
+            return format_message(notifications)
+        return format_message(notifications, cause.body or await self._word(cause))
 
     async def _send_message(self, destination: AlertDestination, message: AlertMessage) -> bool:
         if self._cluster:

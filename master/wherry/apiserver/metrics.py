@@ -48,17 +48,17 @@ Address = tuple[str, str, str, str, str]
 """(group, version, plural, subresource, scope), as `resource_labels` returns it."""
 
 
-def resource_labels(asked: RequestAttributes) -> Address:
+def resource_labels(attributes: RequestAttributes) -> Address:
     """Return a request's metric labels: (group, version, resource, subresource, scope).
 
     The scope is "resource", "namespace" or "cluster", as upstream's `CleanScope` gives it.
     """
-    if not asked.resource:
+    if not attributes.resource:
         return NO_RESOURCE
-    scope = "namespace" if asked.namespace else "cluster"
-    if asked.name or asked.verb == "create":
+    scope = "namespace" if attributes.namespace else "cluster"
+    if attributes.name or attributes.verb == "create":
         scope = "resource"
-    return asked.group, asked.version, asked.resource, asked.subresource, scope
+    return attributes.group, attributes.version, attributes.resource, attributes.subresource, scope
 
 
 class _RequestStats:
@@ -109,13 +109,15 @@ class RequestMetrics(Collector):
         self._lifetimes[bisect_left(_LIFETIMES, left_s)] += 1
         self._lifetimes_s += left_s
 
-    def long_running_started(self, listener: str, asked: RequestAttributes = _SOMETHING) -> None:
+    def long_running_started(
+        self, listener: str, attributes: RequestAttributes = _SOMETHING
+    ) -> None:
         """Count the start of a long-running request, such as a watch or exec."""
-        self._open[_series_key(listener, asked.verb, resource_labels(asked))] += 1
+        self._open[_series_key(listener, attributes.verb, resource_labels(attributes))] += 1
 
-    def long_running_ended(self, listener: str, asked: RequestAttributes = _SOMETHING) -> None:
+    def long_running_ended(self, listener: str, attributes: RequestAttributes = _SOMETHING) -> None:
         """Count the end of a long-running request, such as a watch or exec."""
-        self._open[_series_key(listener, asked.verb, resource_labels(asked))] -= 1
+        self._open[_series_key(listener, attributes.verb, resource_labels(attributes))] -= 1
 
     def drop_unserved_series(self, served: Container[tuple[str, ...]]) -> None:
         """Drop the series of every (group, version, plural) that is not `served`."""

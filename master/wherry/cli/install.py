@@ -399,14 +399,14 @@ def _read_join_token(server: str | None, token: str | None, file: Path | None) -
 
 
 def _run_preflight_checks(
-    wanted: DesiredInstallation, facts: MachineFacts, ignored: tuple[str, ...], said: set[str]
+    wanted: DesiredInstallation, facts: MachineFacts, ignored: tuple[str, ...], printed: set[str]
 ) -> None:
     failed = []
     for finding in checks.run_preflight_checks(wanted, facts):
         if finding.fatal and finding.check not in ignored:
             failed.append(f"\n  [{finding.check}] {finding.message}")
-        elif finding.check not in said:
-            said.add(finding.check)
+        elif finding.check not in printed:
+            printed.add(finding.check)
             click.echo(f"warning: {finding.message}", err=True)
     if failed:
         raise ConfigError(

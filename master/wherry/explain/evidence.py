@@ -48,16 +48,18 @@ def with_evidence(answer: Answer, reader: CachedReader) -> Answer:
     return drop_conflicting_fixes(_with_evidence(answer, reader, set()), reader)
 
 
-def _with_evidence(answer: Answer, reader: CachedReader, told: set[object]) -> Answer:
+def _with_evidence(answer: Answer, reader: CachedReader, reported: set[object]) -> Answer:
     if answer.state == FINE and answer.reason != "ScaledToZero" and not answer.because:
         return answer
-    answer = replace(answer, because=tuple(_with_evidence(a, reader, told) for a in answer.because))
+    answer = replace(
+        answer, because=tuple(_with_evidence(a, reader, reported) for a in answer.because)
+    )
     about = answer.about
     if answer.container and not answer.output and about.kind == POD:
         pod = reader.get_if_permitted(POD, Pod, about.name, about.namespace)
         answer = answer if pod is None else _with_container_evidence(answer, pod, reader)
     with suppress(ForbiddenError, NotFoundError):
-        answer = _with_recent_changes(answer, reader, told)
+        answer = _with_recent_changes(answer, reader, reported)
         is_own = about.kind == POD and answer.state == BROKEN and answer.culprit is None
         if is_own and _has_outdated_revision(about, reader):
             helps = (
@@ -80,8 +82,8 @@ def _has_outdated_revision(pod: Ref, reader: CachedReader) -> bool:
     return not kept and meta.labels.get("controller-revision-hash") != owner.status.update_revision
 
 
-def _with_recent_changes(answer: Answer, reader: CachedReader, told: set[object]) -> Answer:
-    told.update((each.about.kind, each.about.name) for each in answer.evidence if each.about)
+def _with_recent_changes(answer: Answer, reader: CachedReader, reported: set[object]) -> Answer:
+    reported.update((each.about.kind, each.about.name) for each in answer.evidence if each.about)
     for found in last_changes(answer, reader):
         if isinstance(found, UnavailableEvidence):
             if answer.checked and (found.why or not reader.is_wherry):
@@ -89,8 +91,8 @@ def _with_recent_changes(answer: Answer, reader: CachedReader, told: set[object]
                 answer = _with_unchecked_note(
                     replace(answer, checked=checked), "recent changes", found
                 )
-        elif (found.about and (found.about.kind, found.about.name)) not in told:
-            told.add(found.about and (found.about.kind, found.about.name))
+        elif (found.about and (found.about.kind, found.about.name)) not in reported:
+            reported.add(found.about and (found.about.kind, found.about.name))
             answer = replace(answer, evidence=(*answer.evidence, found))
             if answer.reason == "SelectorMatchesNoPod" and found.deleted:
                 answer = replace(

@@ -185,13 +185,15 @@ def _is_leftover(api: Ref, reader: CachedReader) -> bool:
 
 
 def _explain_remaining_object(
-    told: Sequence[str], namespace: str, reader: CachedReader
+    messages: Sequence[str], namespace: str, reader: CachedReader
 ) -> tuple[Answer, ...]:
     """Explain the finalizers of one object that keeps a terminating namespace from going.
 
-    `told` are the namespace's condition messages, which name the remaining resources.
+    `messages` are the namespace's condition messages, which name the remaining resources.
     """
-    named = {name for message in told for name in re.findall(r"(\S+) has \d+ resource", message)}
+    named = {
+        name for message in messages for name in re.findall(r"(\S+) has \d+ resource", message)
+    }
     for kind in _resolve_kinds(named, reader):
         with suppress(ForbiddenError, NotFoundError):
             for obj in reader.list_objects(kind, Meta, namespace):

@@ -38,7 +38,7 @@ _HEALTH_PORT = 10256
 _STATUS_PORT = 10249
 
 
-def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) -> None:
+def _cleanup(_context: click.Context, _parameter: click.Parameter, enabled: bool) -> None:
     """Handle `--cleanup`: remove the proxy's rules, routes and tunnels, then exit.
 
     Click calls this before it checks for missing required flags.
@@ -58,7 +58,7 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
             except HostError as error:
                 raise ConfigError(f"--cleanup: {error}") from error
 
-    if asked:
+    if enabled:
         run(main, ProcessOptions("proxy"))
 
 

@@ -342,12 +342,12 @@ class Supervisor:
         life.short_lives, life.failure = 0, ""
 
 
-def _record_exit(child: ChildSpec, life: _ChildStatus, code: int, said: str) -> None:
+def _record_exit(child: ChildSpec, life: _ChildStatus, code: int, message: str) -> None:
     """Record a child's exit: log it, or set `life.failure` once the child is crash-looping."""
     life.short_lives += 1
     has_said = code > 0 and child.log_file is not None  # below 0: a signal, which it cannot report
     if has_said and (code == CONFIG_CODE or life.short_lives >= _FAILING):
-        why = said.removeprefix(f"wherry {child.name}: ")
+        why = message.removeprefix(f"wherry {child.name}: ")
         life.failure = f"{child.name} keeps failing: {why}; it is retried (log: {child.log_file})"
     elif child.log_file is not None and life.short_lives >= _FAILING:
         life.failure = (
@@ -357,7 +357,7 @@ def _record_exit(child: ChildSpec, life: _ChildStatus, code: int, said: str) -> 
     else:
         values: dict[str, object] = {"child": child.name, "code": code}
         if has_said:
-            values |= {"log": str(child.log_file), "said": said}
+            values |= {"log": str(child.log_file), "said": message}
         log.warning("process exited; restarting it", extra=values)
     if life.failure:
         life.tried.set()

@@ -566,7 +566,7 @@ async def test_a_round_without_changes_does_not_write_the_file(tmp_path: Path) -
         )
         for wait_s, same in ((5, True), (60, False)):
             m.clock.wait(wait_s)
-            await recorder._try_round(asked=False)  # as the timer does
+            await recorder._try_round(on_demand=False)  # as the timer does
             assert ((tmp_path / FILE_NAME).read_bytes() == before) == same
         recorder.database.close()
 

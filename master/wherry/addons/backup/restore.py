@@ -43,8 +43,10 @@ from wherry.client.claim_hold import read_claim
 _decode = Decoder(PersistentVolume)
 
 
-def choose_node(world: BackupClusterView, volume: PersistentVolume | None, asked: str) -> str:
-    """Choose the node to restore a volume on: `asked`, else the volume's own, else any.
+def choose_node(
+    world: BackupClusterView, volume: PersistentVolume | None, requested_node: str
+) -> str:
+    """Choose the node to restore a volume on: `requested_node`, else the volume's own, else any.
 
     The node must be Ready and able to mount the volume, or `TaskError` is raised.
     """
@@ -57,9 +59,9 @@ def choose_node(world: BackupClusterView, volume: PersistentVolume | None, asked
     free = [
         n for n in ready if not (world.nodes[n].spec.taints or world.nodes[n].spec.unschedulable)
     ]
-    if (node := asked or (home if home in ready else next(iter(free), ""))) in ready:
+    if (node := requested_node or (home if home in ready else next(iter(free), ""))) in ready:
         return node
-    what = f"node {asked} is not" if asked else "no node without taints is"
+    what = f"node {requested_node} is not" if requested_node else "no node without taints is"
     raise TaskError(
         f"{what} Ready and able to mount the volume; those that are: {', '.join(ready) or 'none'}"
     )
@@ -179,12 +181,12 @@ async def _prepare_claim(
     claim: PersistentVolumeClaim | None,
     run: BackupRun,
     source: ResticSnapshot,
-    asked: str,
+    requested_node: str,
 ) -> "_VolumeRestore":
     """See that a claim exists and has a volume; a new one stays held until `stack` ends."""
     is_new = claim is None or not claim.bound
     if claim is None or is_new:
-        node = choose_node(work.world(), None, asked)
+        node = choose_node(work.world(), None, requested_node)
         await create_or_mark_claim(work, name, claim, run)
         await stack.enter_async_context(work.hold_claims([name], "a restore"))
         claim = await wait_until_bound(work, name, node)
@@ -193,8 +195,8 @@ async def _prepare_claim(
         raise TaskError(f"volume {volume.metadata.name} is not a directory of PVC {name}")
     was_awaited = _check_awaited_volume(work, claim.metadata, volume, run)
     if was_awaited:  # only its own node can tell whether it has files
-        asked = local_path.owner(volume.metadata.annotations) or asked
-    node = choose_node(work.world(), volume, asked)
+        requested_node = local_path.owner(volume.metadata.annotations) or requested_node
+    node = choose_node(work.world(), volume, requested_node)
     if volume.metadata.annotations.get(backup.SAVED) != claim.metadata.uid:
         notes = {backup.SAVED: claim.metadata.uid, backup.RESTORED: source.id}
         await work.annotate(PERSISTENT_VOLUME, volume.metadata, notes)

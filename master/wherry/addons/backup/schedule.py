@@ -173,14 +173,16 @@ def restore_lost_volumes(world: BackupClusterView, now: float) -> Iterator[Creat
 
 
 def _is_set_lost(
-    world: BackupClusterView, claim: PersistentVolumeClaim, asked: Mapping[str, str]
+    world: BackupClusterView, claim: PersistentVolumeClaim, annotations: Mapping[str, str]
 ) -> bool:
     """Tell whether a claim's companions are lost too: old data does not fit a newer log."""
     others = (
         world.claims[f"{claim.metadata.namespace}/{n}"] for n in world.companion_claims(claim)
     )
     volumes = (volume.metadata for each in others if (volume := world.bound_volume(each)))
-    return all(backup.MISSING + v.name in asked for v in volumes if backup.SAVED in v.annotations)
+    return all(
+        backup.MISSING + v.name in annotations for v in volumes if backup.SAVED in v.annotations
+    )
 
 
 def _warn_claim_once(

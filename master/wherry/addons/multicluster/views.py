@@ -54,9 +54,9 @@ class ServiceImport(View, frozen=True, kw_only=True):
 
 
 def changed_conditions(
-    meta: ObjectMeta, old: Sequence[Condition], said: Sequence[NewCondition], now: float
+    meta: ObjectMeta, old: Sequence[Condition], wanted: Sequence[NewCondition], now: float
 ) -> dict[str, Any]:
-    """Return `{"conditions": ...}` for the wanted conditions `said`; {} if they equal `old`."""
+    """Return `{"conditions": ...}` for the wanted conditions `wanted`; {} if they equal `old`."""
     new = [
         {
             "type": type_,
@@ -68,6 +68,6 @@ def changed_conditions(
                 conditions.find(old, type_), str(holds), now
             ),
         }
-        for type_, holds, reason, message in said
+        for type_, holds, reason, message in wanted
     ]
     return {} if msgspec.convert(new, list[Condition]) == list(old) else {"conditions": new}

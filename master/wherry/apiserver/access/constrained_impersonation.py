@@ -28,7 +28,7 @@ _STREAMS: Final = ("attach", "exec", "portforward")
 
 
 def impersonation_modes(
-    client: User, wanted: User, identity: Sequence[RequestAttributes], asked: RequestAttributes
+    client: User, wanted: User, identity: Sequence[RequestAttributes], attributes: RequestAttributes
 ) -> Iterator[tuple[User, list[RequestAttributes]]]:
     """Yield (impersonated user, required permissions) for each impersonation mode that applies.
 
@@ -37,7 +37,7 @@ def impersonation_modes(
         wanted: The user that the Impersonate-* headers name.
         identity: The permissions that unconstrained impersonation needs: first for the user name,
             then for each other header.
-        asked: The request that the client makes as `wanted`.
+        attributes: The request that the client makes as `wanted`.
     """
     name, *more = identity
     node = wanted.name.removeprefix(NODE_PREFIX) if wanted.name.startswith(NODE_PREFIX) else ""
@@ -45,13 +45,16 @@ def impersonation_modes(
         agent = User(wanted.name, (NODES, *wanted.groups))
         nodes = replace(name, resource="nodes", name=node)
         if list(client.extra.get(_NODE_NAME, ())) == [node]:
-            yield agent, _required_permissions("associated-node", [replace(nodes, name="*")], asked)
-        yield agent, _required_permissions("arbitrary-node", [nodes], asked)
+            yield (
+                agent,
+                _required_permissions("associated-node", [replace(nodes, name="*")], attributes),
+            )
+        yield agent, _required_permissions("arbitrary-node", [nodes], attributes)
     elif name.resource == "serviceaccounts":
         if not more:
-            yield wanted, _required_permissions("serviceaccount", identity, asked)
+            yield wanted, _required_permissions("serviceaccount", identity, attributes)
     elif not node and "system:masters" not in wanted.groups and all(map(_is_valid_header, more)):
-        yield wanted, _required_permissions("user-info", identity, asked)
+        yield wanted, _required_permissions("user-info", identity, attributes)
 
 
 def _is_valid_header(header: RequestAttributes) -> bool:
@@ -60,11 +63,13 @@ def _is_valid_header(header: RequestAttributes) -> bool:
 
 
 def _required_permissions(
-    mode: str, identity: Sequence[RequestAttributes], asked: RequestAttributes
+    mode: str, identity: Sequence[RequestAttributes], attributes: RequestAttributes
 ) -> list[RequestAttributes]:
     # A WebSocket begins with GET, and the right to read must not give a shell.
-    verbs = (asked.verb, "create") if asked.subresource in _STREAMS else (asked.verb,)
+    verbs = (
+        (attributes.verb, "create") if attributes.subresource in _STREAMS else (attributes.verb,)
+    )
     return [
-        *(replace(asked, verb=f"impersonate-on:{mode}:{verb}") for verb in verbs),
+        *(replace(attributes, verb=f"impersonate-on:{mode}:{verb}") for verb in verbs),
         *(replace(each, verb=f"impersonate:{mode}", group=_AUTHN) for each in identity),
     ]

@@ -122,7 +122,7 @@ def require_authorized(gate: AuthGate, user: User, attributes: RequestAttributes
 
 
 def effective_user(
-    gate: AuthGate, user: User, headers: Iterable[tuple[str, str]], asked: RequestAttributes
+    gate: AuthGate, user: User, headers: Iterable[tuple[str, str]], request: RequestAttributes
 ) -> User:
     """Return the user that the Impersonate-* headers name, or `user` if there are none.
 
@@ -137,7 +137,7 @@ def effective_user(
         for attributes in wanted.needed:
             require_authorized(gate, user, attributes)
     except ForbiddenError:
-        for acts_as, needed in impersonation_modes(user, wanted.user, wanted.needed, asked):
+        for acts_as, needed in impersonation_modes(user, wanted.user, wanted.needed, request):
             if all(gate.authorize(user, attributes).allowed for attributes in needed):
                 return acts_as
         raise
@@ -246,11 +246,11 @@ def parse_impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | N
 
 
 @lru_cache(maxsize=64)  # each controller sends the same header with every write
-def _build_impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
-    name, uid = _last_header_value(asked, "user"), _last_header_value(asked, "uid")
-    groups = [value for key, value in asked if key == f"{PREFIX}group"]
+def _build_impersonation(headers: tuple[tuple[str, str], ...]) -> Impersonation:
+    name, uid = _last_header_value(headers, "user"), _last_header_value(headers, "uid")
+    groups = [value for key, value in headers if key == f"{PREFIX}group"]
     extra: dict[str, list[str]] = {}
-    for key, value in asked:
+    for key, value in headers:
         if key.startswith(_EXTRA):
             extra.setdefault(unquote(key.removeprefix(_EXTRA)), []).append(value)
     if not name:
@@ -269,8 +269,8 @@ def _build_impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
     return Impersonation(User(name, _impersonated_groups(name, groups), uid, extra), needed)
 
 
-def _last_header_value(asked: Sequence[tuple[str, str]], what: str) -> str:
-    return next((value for name, value in reversed(asked) if name == PREFIX + what), "")
+def _last_header_value(headers: Sequence[tuple[str, str]], what: str) -> str:
+    return next((value for name, value in reversed(headers) if name == PREFIX + what), "")
 
 
 def _parse_service_account(name: str) -> tuple[str, str] | None:
@@ -294,11 +294,11 @@ def _impersonate_user_attributes(name: str) -> RequestAttributes:
     )
 
 
-def _impersonated_groups(name: str, asked: Sequence[str]) -> tuple[str, ...]:
-    if name == ANONYMOUS.name or ANONYMOUS.groups[0] in asked:
-        return tuple(dict.fromkeys((*asked, *ANONYMOUS.groups)))
+def _impersonated_groups(name: str, requested_groups: Sequence[str]) -> tuple[str, ...]:
+    if name == ANONYMOUS.name or ANONYMOUS.groups[0] in requested_groups:
+        return tuple(dict.fromkeys((*requested_groups, *ANONYMOUS.groups)))
     account = _parse_service_account(name)
-    own = asked
-    if account is not None and not asked:
+    own = requested_groups
+    if account is not None and not requested_groups:
         own = ("system:serviceaccounts", f"system:serviceaccounts:{account[0]}")
     return tuple(dict.fromkeys((*own, _AUTHENTICATED)))

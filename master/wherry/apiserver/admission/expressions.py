@@ -80,23 +80,23 @@ def _cached_expressions(spec: bytes) -> CelExpressions:
 
 
 def build_activation(
-    asked: Object, attempt: AdmissionAttempt, view: AdmissionView, **more: Object | None
+    admission_request: Object, attempt: AdmissionAttempt, view: AdmissionView, **more: Object | None
 ) -> Activation:
-    """Return the CEL variables for the AdmissionRequest `asked`.
+    """Return the CEL variables for the AdmissionRequest `admission_request`.
 
     `more` holds the variables `params` and `namespaceObject`.
     """
-    rest = dict(asked)
+    rest = dict(admission_request)
     objects = {name: rest.pop(name) for name in ("object", "oldObject")}
     values = encode_json({"request": rest, "namespaceObject": None, **objects, **more})
     anything = AuthorizationCheck(partial(_authorize_cel_check, attempt.user, view))
     this = replace(
         anything,
-        group=asked["requestResource"]["group"],
-        resource=asked["requestResource"]["resource"],
-        subresource=asked.get("subResource", ""),
-        namespace=asked.get("namespace", ""),
-        name=asked.get("name", ""),
+        group=admission_request["requestResource"]["group"],
+        resource=admission_request["requestResource"]["resource"],
+        subresource=admission_request.get("subResource", ""),
+        namespace=admission_request.get("namespace", ""),
+        name=admission_request.get("name", ""),
     )
     values["authorizer"] = OpaqueValue("Authorizer", anything)
     values["authorizer.requestResource"] = OpaqueValue("ResourceCheck", this)
@@ -125,10 +125,13 @@ def _authorize_cel_check(
 
 
 def match_conditions(
-    conditions: Sequence[Object], asked: Object, attempt: AdmissionAttempt, view: AdmissionView
+    conditions: Sequence[Object],
+    admission_request: Object,
+    attempt: AdmissionAttempt,
+    view: AdmissionView,
 ) -> bool:
     """Tell whether a webhook's `matchConditions` are all true; may raise `ExpressionError`."""
     if not conditions:
         return True
     expressions = expressions_for_spec({"matchConditions": conditions})
-    return expressions.match_conditions_hold(build_activation(asked, attempt, view))
+    return expressions.match_conditions_hold(build_activation(admission_request, attempt, view))

@@ -32,13 +32,13 @@ class GroupResources(_StrictStruct, frozen=True):
         if self.resource_names and not self.resources:
             raise ValueError("using resourceNames requires at least one resource")
 
-    def matches(self, asked: RequestAttributes) -> bool:
+    def matches(self, attributes: RequestAttributes) -> bool:
         """Tell whether the request's group, resource and object name match this entry."""
-        if self.group not in (asked.group, "*"):
+        if self.group not in (attributes.group, "*"):
             return False
-        if self.resource_names and asked.name not in self.resource_names:
+        if self.resource_names and attributes.name not in self.resource_names:
             return False
-        plural, part = asked.resource, asked.subresource
+        plural, part = attributes.resource, attributes.subresource
         names = ("*", f"{plural}/*", *((f"{plural}/{part}", f"*/{part}") if part else (plural,)))
         return not self.resources or not self.resources.isdisjoint(names)
 
@@ -65,24 +65,26 @@ class AuditRule(_StrictStruct, frozen=True):
             if "*" in url[:-1]:
                 raise ValueError("non-resource URL wildcards '*' must be the final character")
 
-    def matches(self, user: User, asked: RequestAttributes) -> bool:
+    def matches(self, user: User, attributes: RequestAttributes) -> bool:
         """Tell whether the request's user, verb, and resource or URL match the audit rule."""
         if (
             (self.users and user.name not in self.users)
             or (self.user_groups and self.user_groups.isdisjoint(user.groups))
-            or (self.verbs and asked.verb not in self.verbs)
+            or (self.verbs and attributes.verb not in self.verbs)
         ):
             return False
         if self.urls:
-            return bool(asked.path) and any(
-                asked.path.startswith(url[:-1]) if url.endswith("*") else asked.path == url
+            return bool(attributes.path) and any(
+                attributes.path.startswith(url[:-1])
+                if url.endswith("*")
+                else attributes.path == url
                 for url in self.urls
             )
-        if asked.path:
+        if attributes.path:
             return not (self.namespaces or self.resources)
-        if self.namespaces and asked.namespace not in self.namespaces:
+        if self.namespaces and attributes.namespace not in self.namespaces:
             return False
-        return not self.resources or any(each.matches(asked) for each in self.resources)
+        return not self.resources or any(each.matches(attributes) for each in self.resources)
 
 
 class AuditPolicy(_StrictStruct, frozen=True):
@@ -95,11 +97,13 @@ class AuditPolicy(_StrictStruct, frozen=True):
     omit_managed_fields: bool = False
     metadata: Any = None
 
-    def find_rule(self, user: User, asked: RequestAttributes, stage: Stage) -> AuditRule | None:
+    def find_rule(
+        self, user: User, attributes: RequestAttributes, stage: Stage
+    ) -> AuditRule | None:
         """Return the audit rule that logs this stage of a request; None if it is not logged."""
         if stage not in self.omit_stages:
             for rule in self.rules:
-                if rule.matches(user, asked):
+                if rule.matches(user, attributes):
                     return None if rule.level == "None" or stage in rule.omit_stages else rule
         return None
 

@@ -60,7 +60,7 @@ class FlowControl(Collector):
         self._rejected = Counter[tuple[str, str, str]]()
         self._reload_configuration()
 
-    async def acquire_seat(self, user: User, asked: RequestAttributes) -> Flow:
+    async def acquire_seat(self, user: User, attributes: RequestAttributes) -> Flow:
         """Wait for a seat at the request's priority level; return its flow, for `release_seat`.
 
         Raises:
@@ -68,7 +68,7 @@ class FlowControl(Collector):
         """
         if self._configured != self._config_revisions():
             self._reload_configuration()
-        flow = self._schemas.classify(user, asked)
+        flow = self._schemas.classify(user, attributes)
         if self._seats.try_acquire(flow):
             return flow
         seated = asyncio.Event()

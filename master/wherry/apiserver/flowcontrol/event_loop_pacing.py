@@ -22,11 +22,13 @@ groups."""
 _SHORT_TURNS: Final = 8
 
 
-def skips_pacing(asked: RequestAttributes) -> bool:
+def skips_pacing(attributes: RequestAttributes) -> bool:
     """Tell whether a request skips pacing: it is for a single Lease, or a Node's status."""
-    if asked.resource == LEASE.plural:
-        return asked.group == LEASE.group and bool(asked.name or asked.verb == "create")
-    return asked.resource == "nodes" and asked.subresource == "status"
+    if attributes.resource == LEASE.plural:
+        return attributes.group == LEASE.group and bool(
+            attributes.name or attributes.verb == "create"
+        )
+    return attributes.resource == "nodes" and attributes.subresource == "status"
 
 
 class RequestPacer:

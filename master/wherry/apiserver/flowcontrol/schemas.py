@@ -56,11 +56,11 @@ class FlowClassifier:
         self.classify = DecisionCache(self._classify).get
         """Returns a request's flow, cached by user, verb and resource."""
 
-    def _classify(self, user: User, asked: RequestAttributes) -> Flow:
-        matches = _matches_path if asked.path else _matches_resource
+    def _classify(self, user: User, attributes: RequestAttributes) -> Flow:
+        matches = _matches_path if attributes.path else _matches_resource
         for rule, level, schema, method in self._rules_of(user.name, user.groups):
-            if matches(rule, asked):
-                by = user.name if method == "ByUser" else asked.namespace if method else ""
+            if matches(rule, attributes):
+                by = user.name if method == "ByUser" else attributes.namespace if method else ""
                 return Flow(level, schema, by)
         return Flow(CATCH_ALL, CATCH_ALL, user.name)
 
@@ -88,14 +88,18 @@ def _is_listed_or_wildcard(listed: list[str], value: str) -> bool:
     return "*" in listed or value in listed
 
 
-def _matches_resource(rules: Object, asked: RequestAttributes) -> bool:
-    resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
-    namespace = asked.namespace
+def _matches_resource(rules: Object, attributes: RequestAttributes) -> bool:
+    resource = (
+        f"{attributes.resource}/{attributes.subresource}"
+        if attributes.subresource
+        else attributes.resource
+    )
+    namespace = attributes.namespace
     for rule in rules.get("resourceRules", ()):
         if (
             _is_listed_or_wildcard(rule["resources"], resource)
-            and _is_listed_or_wildcard(rule["verbs"], asked.verb)
-            and _is_listed_or_wildcard(rule["apiGroups"], asked.group)
+            and _is_listed_or_wildcard(rule["verbs"], attributes.verb)
+            and _is_listed_or_wildcard(rule["apiGroups"], attributes.group)
             and (
                 _is_listed_or_wildcard(rule.get("namespaces", []), namespace)
                 if namespace
@@ -106,14 +110,15 @@ def _matches_resource(rules: Object, asked: RequestAttributes) -> bool:
     return False
 
 
-def _matches_path(rules: Object, asked: RequestAttributes) -> bool:
+def _matches_path(rules: Object, attributes: RequestAttributes) -> bool:
     """Tell whether a FlowSchema rule's `nonResourceRules` match the request's verb and path.
 
     A URL also matches the paths below it, with or without `/*`.
     """
     return any(
-        url == asked.path or asked.path.startswith(url.removesuffix("*").removesuffix("/") + "/")
+        url == attributes.path
+        or attributes.path.startswith(url.removesuffix("*").removesuffix("/") + "/")
         for rule in rules.get("nonResourceRules", ())
-        if _is_listed_or_wildcard(rule["verbs"], asked.verb)
+        if _is_listed_or_wildcard(rule["verbs"], attributes.verb)
         for url in rule["nonResourceURLs"]
     )

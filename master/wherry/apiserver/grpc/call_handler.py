@@ -338,18 +338,25 @@ def _fill_audit_record(record: AuditRecord, caller: CallCredentials) -> None:
     record.annotations[_LISTENER] = "grpc"
 
 
-def _equivalent_rest_uri(asked: RequestAttributes, message: Any) -> str:
+def _equivalent_rest_uri(attributes: RequestAttributes, message: Any) -> str:
     """Return the REST URI that equals a gRPC request, so one audit log search finds both."""
-    prefix = ("apis", asked.group) if asked.group else ("api",)
+    prefix = ("apis", attributes.group) if attributes.group else ("api",)
     within = ("namespaces", message.namespace) if message.namespace else ()
-    parts = (*prefix, asked.version, *within, asked.resource, asked.name, asked.subresource)
+    parts = (
+        *prefix,
+        attributes.version,
+        *within,
+        attributes.resource,
+        attributes.name,
+        attributes.subresource,
+    )
     path = quote("/" + "/".join(filter(None, parts)), safe="/:")
     query = []
-    if asked.verb in _SELECTING:
+    if attributes.verb in _SELECTING:
         query += [("labelSelector", message.labels), ("fieldSelector", message.fields)]
-    if asked.verb == "watch":
+    if attributes.verb == "watch":
         query.append(("watch", "true"))
-    elif asked.verb not in ("get", "list") and message.options.dry_run:
+    elif attributes.verb not in ("get", "list") and message.options.dry_run:
         query.append(("dryRun", "All"))
     given = [pair for pair in query if pair[1]]
     return f"{path}?{urlencode(given)}" if given else path

@@ -231,7 +231,7 @@ class HistoryRecorder:
                 asked = self._wanted.is_set()
                 self._wanted.clear()
                 done, self._next_round = self._next_round, asyncio.Event()
-                fits = await self._try_round(asked=asked)
+                fits = await self._try_round(on_demand=asked)
                 done.set()
                 if fits:
                     pause_s = ROUND_S
@@ -246,7 +246,7 @@ class HistoryRecorder:
         finally:
             self.database.close()
 
-    async def _try_round(self, *, asked: bool) -> bool:
+    async def _try_round(self, *, on_demand: bool) -> bool:
         """Run one recording round, and set `problem` to its error or "".
 
         Return False if the current objects alone exceed `--history-max-bytes`.
@@ -255,12 +255,12 @@ class HistoryRecorder:
         try:
             async with self.database.recorder_lock():
                 try:
-                    await self._record_round(asked=asked)
+                    await self._record_round(on_demand=on_demand)
                 except HistoryCorruptError as error:
                     log.warning("the history is discarded and starts over: %s", error)
                     self._damage = ""
                     await self.database.delete_files()
-                    await self._record_round(asked=asked)
+                    await self._record_round(on_demand=on_demand)
         except HistoryTooSmallError:
             problem, fits = "the current objects alone exceed --history-max-bytes: raise it", False
             with suppress(DiskError):
@@ -278,7 +278,7 @@ class HistoryRecorder:
         self.problem = problem
         return fits
 
-    async def _record_round(self, *, asked: bool) -> None:
+    async def _record_round(self, *, on_demand: bool) -> None:
         if self._damage:
             raise HistoryCorruptError(self._damage)
         if (state := await self.database.read(HistoryTables.load_state)) != self._in_file:
@@ -289,7 +289,7 @@ class HistoryRecorder:
         if state.since and not state.interrupted:
             try:
                 if await self._read_author(state.revision) == state.author:
-                    return await self._record_from_watch(state, asked=asked)
+                    return await self._record_from_watch(state, on_demand=on_demand)
                 reason = _FOREIGN
             except FutureRevisionError:
                 reason = _FOREIGN
@@ -361,7 +361,7 @@ class HistoryRecorder:
         found = await self._store.range(Range(AUTHOR_KEY))
         return found.revision, found.kvs[0].value if found.kvs else b"", self.now_microseconds()
 
-    async def _record_from_watch(self, state: RecorderState, *, asked: bool) -> None:
+    async def _record_from_watch(self, state: RecorderState, *, on_demand: bool) -> None:
         """Watch the store from `state.revision` to its current revision, recording the changes."""
         revision, author, now = await self._read_store_head()
         packer = _BatchBuilder(self.encryption, state.last)
@@ -384,7 +384,7 @@ class HistoryRecorder:
                     await asyncio.sleep(0)
         last = packer.last = max(packer.last, now)
         state = replace(state, until=last, last=last, revision=revision, author=author)
-        if packer.size_bytes or asked or last > self._in_file.until + _MINUTE_US:
+        if packer.size_bytes or on_demand or last > self._in_file.until + _MINUTE_US:
             await self._append_batch(packer, state)
         else:  # only Leases were renewed, which is not worth a sync of an SD card
             self._reached = state

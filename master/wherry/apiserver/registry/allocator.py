@@ -205,8 +205,8 @@ class ServiceAllocator:
             self._claim_key(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
         spec["clusterIP"], spec["clusterIPs"] = addresses[0], addresses
 
-    def _ip_allocation_error(self, new: Object, asked: str, why: str) -> StatusError:
-        detail = f"failed to allocate IP {asked}: {why}"
+    def _ip_allocation_error(self, new: Object, requested_ip: str, why: str) -> StatusError:
+        detail = f"failed to allocate IP {requested_ip}: {why}"
         return self._invalid_service_error(
             new, fields.invalid("spec.clusterIPs", new["spec"]["clusterIPs"], detail)
         )
@@ -215,7 +215,7 @@ class ServiceAllocator:
         self,
         further: Sequence[ServiceCIDR] | None,
         family: str,
-        asked: str | None,
+        requested_ip: str | None,
         allocation: ServiceAllocation,
     ) -> str:
         """Return a cluster IP from the first ServiceCIDR in `further` that has one, else ""."""
@@ -223,7 +223,9 @@ class ServiceAllocator:
             raise _NeedsServiceCIDRsError
         for cidr in further:
             for network in cidr.networks:
-                if family_of(str(network)) == family and (address := self._pick_ip(network, asked)):
+                if family_of(str(network)) == family and (
+                    address := self._pick_ip(network, requested_ip)
+                ):
                     key = BUILT_IN[kinds.SERVICE_CIDR].storage_key("", cidr.metadata.name)
                     revision = int(cidr.metadata.resource_version)
                     allocation.guards.append(
@@ -232,10 +234,10 @@ class ServiceAllocator:
                     return address
         return ""
 
-    def _pick_ip(self, network: IpNetwork, asked: str | None) -> str:
-        """Return the IP `asked` if it is in `network`, or a free IP if none is asked; else ""."""
-        if asked:
-            return asked if is_allocatable_ip(network, asked) else ""
+    def _pick_ip(self, network: IpNetwork, requested_ip: str | None) -> str:
+        """Return the IP `requested_ip` if it is in `network`, or a free IP if none is asked; else ""."""
+        if requested_ip:
+            return requested_ip if is_allocatable_ip(network, requested_ip) else ""
         end = network.num_addresses - 1
         if end < 2:
             return ""
@@ -292,10 +294,10 @@ class ServiceAllocator:
         if causes := check_duplicate_node_ports(spec):
             raise status_errors.invalid(self._resource, new["metadata"]["name"], causes)
 
-    def _check_port(self, new: Object, index: int, asked: int) -> None:
-        if why := self._why_port_out_of_range(asked):
+    def _check_port(self, new: Object, index: int, requested_port: int) -> None:
+        if why := self._why_port_out_of_range(requested_port):
             raise self._invalid_service_error(
-                new, fields.invalid(f"spec.ports[{index}].nodePort", asked, why)
+                new, fields.invalid(f"spec.ports[{index}].nodePort", requested_port, why)
             )
 
     def _why_port_out_of_range(self, port: int) -> str:
@@ -306,9 +308,9 @@ class ServiceAllocator:
             f"provided port is not in the valid range. The range of valid ports is {first}-{last}"
         )
 
-    def _port_taken_error(self, new: Object, index: int, asked: int) -> StatusError:
+    def _port_taken_error(self, new: Object, index: int, requested_port: int) -> StatusError:
         return self._invalid_service_error(
-            new, fields.invalid(f"spec.ports[{index}].nodePort", asked, _TAKEN)
+            new, fields.invalid(f"spec.ports[{index}].nodePort", requested_port, _TAKEN)
         )
 
     def _allocate_health_check_port(self, new: Object, allocation: ServiceAllocation) -> None:

@@ -80,7 +80,7 @@ class RevisionReader:
             self._waiting.pop(0).set_result(None)
 
 
-def _resolve_waiters(waiters: list[asyncio.Future[_Told]], told: _Told) -> None:
+def _resolve_waiters(waiters: list[asyncio.Future[_Told]], outcome: _Told) -> None:
     for waiter in waiters:
         if not waiter.done():
-            waiter.set_result(told)
+            waiter.set_result(outcome)

@@ -91,16 +91,16 @@ def _conversions() -> dict[Resource, Conversion]:
 
 
 def set_initial_managed_fields(
-    request: ApiRequest, obj: Object, asked: Object | None, managers: Sequence[Object] | None
+    request: ApiRequest, obj: Object, as_sent: Object | None, managers: Sequence[Object] | None
 ) -> None:
     """Set `metadata.managedFields` of the new object `obj`, in place.
 
-    `asked` is the result of `sent_fields.copy_sent_for_create`. `managers` are given if a server-side apply has
+    `as_sent` is the result of `sent_fields.copy_sent_for_create`. `managers` are given if a server-side apply has
     already computed them.
     """
     metadata = obj["metadata"]
     if managers is None and request.field_manager:
-        shown = sent_fields.sent_with_defaults(request.resource, asked, obj)
+        shown = sent_fields.sent_with_defaults(request.resource, as_sent, obj)
         if "status" in obj and request.resource.subresource("status") is not None:
             shown = {name: value for name, value in shown.items() if name != "status"}
         managers = _tracker_for_request(request, metadata["creationTimestamp"]).fields_after_create(
@@ -115,14 +115,14 @@ def with_updated_managed_fields(
     new: Object,
     old: Object,
     edited: EditedObject,
-    asked: Object | None,
+    as_sent: Object | None,
     versions: CustomVersions | None,
     *,
     now: float,
 ) -> Object:
     """Return the updated object `new` with its `metadata.managedFields` recomputed.
 
-    `asked` is the result of `sent_fields.copy_sent_for_update` or `sent_fields.copy_sent_status`.
+    `as_sent` is the result of `sent_fields.copy_sent_for_update` or `sent_fields.copy_sent_status`.
     """
     managers = edited.managers
     if managers is None:
@@ -130,9 +130,9 @@ def with_updated_managed_fields(
         if request.field_manager:
             tracker = _tracker_for_request(request, format_time(now), versions)
             if request.subresource == "status":
-                shown = sent_fields.with_dropped_status_fields(asked, new)
+                shown = sent_fields.with_dropped_status_fields(as_sent, new)
             else:
-                shown = sent_fields.sent_with_defaults(request.resource, asked, new)
+                shown = sent_fields.sent_with_defaults(request.resource, as_sent, new)
             managers = tracker.fields_after_update(old, shown, edited.sent)
     metadata = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
     if managers:

@@ -254,15 +254,17 @@ def check_subresource_identity(request: ApiRequest, sent: Object, old: Object) -
         raise status_errors.invalid(request.resource, request.name, [cause])
 
 
-def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str) -> ConflictError:
+def failed_precondition(
+    request: ApiRequest, what: str, expected: str, actual: str
+) -> ConflictError:
     """Return the 409 for a failed UID or ResourceVersion precondition, in upstream's wording.
 
-    `what` names the precondition; `asked` is the client's value, and `actual` the stored one.
+    `what` names the precondition; `expected` is the client's value, and `actual` the stored one.
     """
     key = request.resource.storage_key(request.namespace, request.name).decode()
     why = (
         f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
-        f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
+        f"Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}"
     )
     return status_errors.conflict(request.resource, request.name, why)
 

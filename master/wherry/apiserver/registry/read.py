@@ -381,8 +381,8 @@ def _build_page(
     return ListPage([e.object for e in found[:fit]], revision, token, remaining)
 
 
-def parse_revision(text: str, said: str = "") -> int:
-    """Parse a client's resourceVersion, "" as 0; `said` is a prefix for the error message.
+def parse_revision(text: str, prefix: str = "") -> int:
+    """Parse a client's resourceVersion, "" as 0; `prefix` is a prefix for the error message.
 
     Raises:
         BadRequestError: the text is not a number, or does not fit into an int64.
@@ -395,5 +395,5 @@ def parse_revision(text: str, said: str = "") -> int:
             return revision
         text, why = text[: _LONGEST_REVISION + 1], "value out of range"
     raise BadRequestError(
-        f'{said}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": {why}'
+        f'{prefix}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": {why}'
     )

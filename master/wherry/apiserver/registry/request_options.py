@@ -62,19 +62,17 @@ def check_delete_preconditions(request: ApiRequest, old: Object, options: Delete
 
 
 def _precondition_error(
-    request: ApiRequest, what: str, asked: str, actual: str, guess: str
+    request: ApiRequest, what: str, expected: str, actual: str, guess: str
 ) -> ConflictError:
     """Return the Conflict for a failed delete precondition, in Kubernetes' words."""
     kind = request.resource.kind
     if kind in (NAMESPACE, CUSTOM_RESOURCE_DEFINITION):  # their storage checks before it
-        why = (
-            f"Precondition failed: {what} in precondition: {asked}, {what} in object meta: {actual}"
-        )
+        why = f"Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}"
         return status_errors.conflict(request.resource, request.name, why)
     name = f"{kind.kind}.{kind.group}" if kind.group else kind.kind
     return ConflictError(
         f'Operation cannot be fulfilled on {name} "{request.name}": the {what} in the precondition '
-        f"({asked}) does not match the {what} in record ({actual}). {guess}",
+        f"({expected}) does not match the {what} in record ({actual}). {guess}",
         name=request.name,
         kind=kind.kind,
         group=kind.group,
@@ -103,10 +101,10 @@ def not_served_error(request: ApiRequest, verb: str) -> StatusError:
     )
 
 
-def _require_object_patch(patch: Any, said: str = "") -> Object:
+def _require_object_patch(patch: Any, message: str = "") -> Object:
     if not isinstance(patch, dict):
         raise BadRequestError(
-            f"{said}json: cannot unmarshal {json_type(patch)} into Go value of type map[string]interface {{}}"
+            f"{message}json: cannot unmarshal {json_type(patch)} into Go value of type map[string]interface {{}}"
         )
     return patch
 

@@ -62,19 +62,19 @@ def with_dropped_status_fields(status: Object | None, prepared: Object) -> Objec
     return {**prepared, "status": status | kept}
 
 
-def sent_with_defaults(resource: Resource, asked: Object | None, prepared: Object) -> Object:
-    """Return the object whose fields a writer owns: `asked`, as it was sent, with defaults.
+def sent_with_defaults(resource: Resource, as_sent: Object | None, prepared: Object) -> Object:
+    """Return the object whose fields a writer owns: `as_sent`, as it was sent, with defaults.
 
-    If `asked` is None, return `prepared`, the object after the server's preparation.
+    If `as_sent` is None, return `prepared`, the object after the server's preparation.
     """
-    if asked is None:
+    if as_sent is None:
         return prepared
-    sent = dict(asked.get("spec", ()))
-    keep_field(asked, prepared, "status")
-    resource.strategy.default(asked)
+    sent = dict(as_sent.get("spec", ()))
+    keep_field(as_sent, prepared, "status")
+    resource.strategy.default(as_sent)
     for field in _ALLOCATED if resource.kind is kinds.SERVICE else ():
-        keep_field(asked["spec"], sent, field)
-    return asked
+        keep_field(as_sent["spec"], sent, field)
+    return as_sent
 
 
 def _strategy_may_rewrite(resource: Resource, obj: Object, step: str) -> bool:

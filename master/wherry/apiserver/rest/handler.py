@@ -269,11 +269,13 @@ class RestHandler:
             peer.cache[_CERTIFIED] = self._gate.certificate_user(peer.certificate)
         return user
 
-    def _anonymous_user_if_allowed(self, parts: tuple[str, ...], asked: RequestAttributes) -> User:
+    def _anonymous_user_if_allowed(
+        self, parts: tuple[str, ...], attributes: RequestAttributes
+    ) -> User:
         """Return the anonymous user if the path is public or a role allows it; else raise 401."""
         if parts not in PUBLIC:
             try:
-                require_authorized(self._gate, ANONYMOUS, asked)
+                require_authorized(self._gate, ANONYMOUS, attributes)
             except ForbiddenError:
                 raise UnauthorizedError("Unauthorized") from None
         return ANONYMOUS
@@ -331,7 +333,7 @@ class RestHandler:
     async def _serve_other_paths(
         self,
         parts: Sequence[str],
-        asked: RequestAttributes,
+        attributes: RequestAttributes,
         http: Request,
         query: QueryParameters,
         user: User,
@@ -340,7 +342,7 @@ class RestHandler:
             return await self._proxies.build_reply(forwarded, _NOTHING, http)
         reads = http.method in READS
         if (row := self._review_resource(parts)) is not None:
-            return await self._serve_review(row, asked.namespace, http, query, user)
+            return await self._serve_review(row, attributes.namespace, http, query, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
             options = partial(parse_list_options, query)
             body = await self._usage.handle_request(parts[3:], http.method, options, user)

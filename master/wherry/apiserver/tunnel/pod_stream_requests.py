@@ -85,10 +85,10 @@ decode_pod = Decoder(StreamPod)
 decode_node = Decoder(StreamNode)
 
 
-def choose_container(pod: StreamPod, asked: str) -> str:
+def choose_container(pod: StreamPod, requested_name: str) -> str:
     """Return the name of the container for logs, exec or attach.
 
-    That is `asked`, else the pod's default-container annotation, else the pod's only container.
+    That is `requested_name`, else the pod's default-container annotation, else the pod's only container.
 
     Raises:
         BadRequestError: the pod has no such container, or has several and none is named.
@@ -97,11 +97,11 @@ def choose_container(pod: StreamPod, asked: str) -> str:
     main = [c.name for c in pod.spec.containers]
     init = [c.name for c in pod.spec.init_containers]
     known = {*main, *init, *(c.name for c in pod.spec.ephemeral_containers)}
-    asked = asked or pod.metadata.annotations.get(DEFAULT_CONTAINER, "")
-    if asked in known:
-        return asked
-    if asked:
-        raise BadRequestError(f"container {asked} is not valid for pod {name}")
+    requested_name = requested_name or pod.metadata.annotations.get(DEFAULT_CONTAINER, "")
+    if requested_name in known:
+        return requested_name
+    if requested_name:
+        raise BadRequestError(f"container {requested_name} is not valid for pod {name}")
     if len(main) == 1:
         return main[0]
     message = (

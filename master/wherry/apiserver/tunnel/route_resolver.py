@@ -83,7 +83,7 @@ class RouteResolver:
         self._rng = rng
         self._revision = revision
 
-    async def route_for_request(self, request: ApiRequest, asked: ProxyTarget) -> NetworkRoute:
+    async def route_for_request(self, request: ApiRequest, target: ProxyTarget) -> NetworkRoute:
         """Return the route to the pod, Service or node of a request for the `proxy` subresource.
 
         Raises:
@@ -91,23 +91,23 @@ class RouteResolver:
         """
         user = request.user
         if request.resource.kind == kinds.NODE:
-            return await self._route_to_node(user, asked)
+            return await self._route_to_node(user, target)
         if request.resource.kind == kinds.SERVICE:
-            return await self.route_to_service(user, request.namespace, asked, pods_only=True)
-        pod = decode_pod(await self._get_object(user, kinds.POD, request.namespace, asked.name))
+            return await self.route_to_service(user, request.namespace, target, pods_only=True)
+        pod = decode_pod(await self._get_object(user, kinds.POD, request.namespace, target.name))
         address = next(iter(pod.addresses), "")
-        return await self._route_to_pod(user, pod, address, pod_port(pod, asked), asked)
+        return await self._route_to_pod(user, pod, address, pod_port(pod, target), target)
 
     async def route_to_service(
         self,
         user: User,
         namespace: str,
-        asked: ProxyTarget,
+        target: ProxyTarget,
         *,
         pods_only: bool,
         besides: Collection[AgentAddress] = (),
     ) -> NetworkRoute:
-        """Return the route to a ready endpoint of the Service `asked`, by no agent of `besides`.
+        """Return the route to a ready endpoint of the Service `target`, by no agent of `besides`.
 
         Without `pods_only`, an ExternalName or an endpoint that is not a pod is allowed too.
 
@@ -115,19 +115,21 @@ class RouteResolver:
             StatusError: the Service or its port does not exist, or it has no usable endpoint.
         """
         spec = _decode_service(
-            await self._get_object(user, kinds.SERVICE, namespace, asked.name)
+            await self._get_object(user, kinds.SERVICE, namespace, target.name)
         ).spec
         if spec.type == "ExternalName" and not pods_only:
-            return NetworkRoute(spec.external_name, parse_port_number(asked.port), asked.uses_https)
-        port = service_port_name(spec.ports, asked)
-        found = await self._ready_endpoints(user, namespace, asked.name, port, pods_only=pods_only)
+            return NetworkRoute(
+                spec.external_name, parse_port_number(target.port), target.uses_https
+            )
+        port = service_port_name(spec.ports, target)
+        found = await self._ready_endpoints(user, namespace, target.name, port, pods_only=pods_only)
         if self._rng is not None:
             self._rng.shuffle(found)
         for one in found:
-            way = await self._route_to_endpoint(user, namespace, one, asked)
+            way = await self._route_to_endpoint(user, namespace, one, target)
             if way is not None and way.agent not in besides:
                 return way
-        raise no_endpoints_error(asked.name)
+        raise no_endpoints_error(target.name)
 
     async def open(
         self, way: NetworkRoute, tls: ssl.SSLContext, server_name: str
@@ -167,12 +169,12 @@ class RouteResolver:
         request = ApiRequest("get", BUILT_IN[kind], namespace, name, user=user)
         return await self._verbs.get(request, self._revision)
 
-    async def _route_to_node(self, user: User, asked: ProxyTarget) -> NetworkRoute:
-        host, port = await self._agent_address(user, asked.name)
-        if asked.port in ("", str(port)):
-            return NetworkRoute(host, port, agent=AgentAddress(asked.name, host, port))
+    async def _route_to_node(self, user: User, target: ProxyTarget) -> NetworkRoute:
+        host, port = await self._agent_address(user, target.name)
+        if target.port in ("", str(port)):
+            return NetworkRoute(host, port, agent=AgentAddress(target.name, host, port))
         check_address(host)
-        return NetworkRoute(host, parse_port_number(asked.port), asked.uses_https)
+        return NetworkRoute(host, parse_port_number(target.port), target.uses_https)
 
     async def _agent_address(self, user: User, node: str) -> tuple[str, int]:
         host, port = decode_node(await self._get_object(user, kinds.NODE, "", node)).agent_address
@@ -181,7 +183,7 @@ class RouteResolver:
         return host, port
 
     async def _route_to_pod(
-        self, user: User, pod: ProxyPod, address: str, port: int, asked: ProxyTarget
+        self, user: User, pod: ProxyPod, address: str, port: int, target: ProxyTarget
     ) -> NetworkRoute:
         check_address(address)
         node = pod.spec.node_name
@@ -190,7 +192,7 @@ class RouteResolver:
         except NotFoundError as error:
             raise unreachable_error(f"no such node {node}") from error
         where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
-        return NetworkRoute(address, port, asked.uses_https, agent, where)
+        return NetworkRoute(address, port, target.uses_https, agent, where)
 
     async def _ready_endpoints(
         self, user: User, namespace: str, service: str, port: str, *, pods_only: bool
@@ -209,16 +211,16 @@ class RouteResolver:
         return ready_from_endpoints(decode_endpoints(raw), port, namespace)
 
     async def _route_to_endpoint(
-        self, user: User, namespace: str, one: ReadyEndpoint, asked: ProxyTarget
+        self, user: User, namespace: str, one: ReadyEndpoint, target: ProxyTarget
     ) -> NetworkRoute | None:
         """Return the route to an endpoint; None if its pod is gone or has another IP."""
         if not one.pod:
             check_address(one.address)
-            return NetworkRoute(one.address, one.port, asked.uses_https)
+            return NetworkRoute(one.address, one.port, target.uses_https)
         try:
             pod = decode_pod(await self._get_object(user, kinds.POD, namespace, one.pod))
         except NotFoundError:
             return None
         if one.address not in pod.addresses:
             return None
-        return await self._route_to_pod(user, pod, one.address, one.port, asked)
+        return await self._route_to_pod(user, pod, one.address, one.port, target)

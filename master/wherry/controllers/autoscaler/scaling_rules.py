@@ -87,7 +87,7 @@ _HELD_DOWN: Final = ConditionReason(
 
 def apply_scaling_rules(
     spec: AutoscalerSpec,
-    asked: int,
+    recommended: int,
     *,
     current: int,
     recent: Sequence[Recommendation],
@@ -95,11 +95,11 @@ def apply_scaling_rules(
     window_s: float,
     now: float,
 ) -> AllowedReplicas:
-    """Apply stabilization, rate limits, `minReplicas` and `maxReplicas` to the count `asked`.
+    """Apply stabilization, rate limits, `minReplicas` and `maxReplicas` to the count `recommended`.
 
     Args:
         spec: The autoscaler's spec; `current` is not 0 and within its minimum and maximum.
-        asked: Replicas that the metrics ask for.
+        recommended: Replicas that the metrics ask for.
         current: The workload's present `.spec.replicas`.
         recent: Earlier recommendations.
         changes: What the autoscaler did earlier.
@@ -107,13 +107,13 @@ def apply_scaling_rules(
         now: The current time, in epoch seconds.
     """
     if spec.behavior is None:
-        steady = max([asked, *(r.replicas for r in recent if r.at >= now - window_s)])
-        able = _READY if steady == asked else _HELD_UP
+        steady = max([recommended, *(r.replicas for r in recent if r.at >= now - window_s)])
+        able = _READY if steady == recommended else _HELD_UP
         bounded, limited = _apply_default_limits(spec, steady, current)
     else:
-        steady = _apply_stabilization(spec.behavior, asked, current, recent, window_s, now)
-        held = _HELD_DOWN if asked >= current else _HELD_UP
-        able = _READY if steady == asked else held
+        steady = _apply_stabilization(spec.behavior, recommended, current, recent, window_s, now)
+        held = _HELD_DOWN if recommended >= current else _HELD_UP
+        able = _READY if steady == recommended else held
         bounded, limited = _apply_rate_policies(spec, spec.behavior, steady, current, changes, now)
     return AllowedReplicas(bounded, able, limited, bounded != steady)
 
@@ -131,7 +131,7 @@ def _apply_default_limits(
 
 def _apply_stabilization(
     behavior: Behavior,
-    asked: int,
+    recommended: int,
     current: int,
     recent: Sequence[Recommendation],
     window_s: float,
@@ -141,8 +141,8 @@ def _apply_stabilization(
     up_s = behavior.scale_up.stabilization_window_seconds or 0
     own_s = behavior.scale_down.stabilization_window_seconds
     down_s = window_s if own_s is None else own_s
-    lowest = min([asked, *(r.replicas for r in recent if r.at > now - up_s)])
-    highest = max([asked, *(r.replicas for r in recent if r.at > now - down_s)])
+    lowest = min([recommended, *(r.replicas for r in recent if r.at > now - up_s)])
+    highest = max([recommended, *(r.replicas for r in recent if r.at > now - down_s)])
     return min(max(current, lowest), highest)
 
 

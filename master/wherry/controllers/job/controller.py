@@ -194,11 +194,17 @@ def _seconds_until_deadline(job: Job, status: JobStatus, now: float) -> float | 
 
 
 def _with_terminal_conditions(
-    job: Job, status: JobStatus, ending: Ending, now: float, told: list[Action], *, unfinished: bool
+    job: Job,
+    status: JobStatus,
+    ending: Ending,
+    now: float,
+    events: list[Action],
+    *,
+    unfinished: bool,
 ) -> JobStatus:
     """Return `status` with the `ending` condition, plus Complete or Failed once no pod is left.
 
-    A pod is left while it is active, terminating or uncounted. Events are appended to `told`.
+    A pod is left while it is active, terminating or uncounted. Events are appended to `events`.
     """
     type_, reason, message = ending
     status = _with_start_time(job, status, now)
@@ -206,13 +212,13 @@ def _with_terminal_conditions(
     if unfinished or status.active or status.terminating:
         return status
     if type_ == "FailureTarget":
-        told.append(_job_event(job, "Warning", reason, message))
+        events.append(_job_event(job, "Warning", reason, message))
         return _with_condition(status, "Failed", "True", reason, message, now)
     wanted = job.spec.completions
     if wanted is not None and status.succeeded > wanted:
         message_ = "Too many succeeded pods running after completion count reached"
-        told.append(_job_event(job, "Warning", "TooManySucceededPods", message_))
-    told.append(_job_event(job, "Normal", "Completed", "Job completed"))
+        events.append(_job_event(job, "Warning", "TooManySucceededPods", message_))
+    events.append(_job_event(job, "Normal", "Completed", "Job completed"))
     # Clocks of two masters differ; the API server refuses an end before the beginning.
     end = max(format_time(now), status.start_time or "")
     return replace(
@@ -230,20 +236,20 @@ def _delete_active_pods(job: Job, active: Sequence[Pod], ending: Ending) -> list
 # -- while it runs -----------------------------------------------------------------------
 
 
-def _with_suspend_state(job: Job, status: JobStatus, now: float, told: list[Action]) -> JobStatus:
+def _with_suspend_state(job: Job, status: JobStatus, now: float, events: list[Action]) -> JobStatus:
     """Return `status` with `startTime` and the Suspended condition matching `spec.suspend`.
 
-    Resuming resets `startTime`, and so restarts the deadline. Events are appended to `told`.
+    Resuming resets `startTime`, and so restarts the deadline. Events are appended to `events`.
     """
     if job.metadata.deleting:
         return status
     if job.spec.suspend:
         if job.true_condition("Suspended") is None:
-            told.append(_job_event(job, "Normal", "Suspended", "Job suspended"))
+            events.append(_job_event(job, "Normal", "Suspended", "Job suspended"))
         status = replace(status, start_time=None)
         return _with_condition(status, "Suspended", "True", "JobSuspended", "Job suspended", now)
     if job.true_condition("Suspended") is not None:
-        told.append(_job_event(job, "Normal", "Resumed", "Job resumed"))
+        events.append(_job_event(job, "Normal", "Resumed", "Job resumed"))
         status = _with_condition(status, "Suspended", "False", "JobResumed", "Job resumed", now)
         return replace(status, start_time=format_time(now))
     return _with_start_time(job, status, now)

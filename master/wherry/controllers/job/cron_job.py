@@ -84,10 +84,10 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float, edited_at: floa
 # -- what became of the Jobs -------------------------------------------------------------
 
 
-def _status_from_jobs(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJobStatus:
+def _status_from_jobs(cron: CronJob, jobs: Sequence[Job], events: list[Action]) -> CronJobStatus:
     """Return the CronJob's status with `active` and `lastSuccessfulTime` updated from `jobs`.
 
-    Events about finished and missing Jobs are appended to `told`.
+    Events about finished and missing Jobs are appended to `events`.
     """
     by_uid = {job.metadata.uid: job for job in jobs}
     known = {ref.uid for ref in cron.status.active}
@@ -97,10 +97,10 @@ def _status_from_jobs(cron: CronJob, jobs: Sequence[Job], told: list[Action]) ->
         end = job.finished_condition if job is not None else None
         if job is None:
             text = f"Active job went missing: {ref.name}"
-            told.append(_cron_job_event(cron, "Normal", "MissingJob", text))
+            events.append(_cron_job_event(cron, "Normal", "MissingJob", text))
         elif end is not None:
             text = f"Saw completed job: {ref.name}, condition: {end.type}"
-            told.append(_cron_job_event(cron, "Normal", "SawCompletedJob", text))
+            events.append(_cron_job_event(cron, "Normal", "SawCompletedJob", text))
         else:
             active.append(ref)
     active += [
@@ -173,21 +173,21 @@ def _due_schedule_time(
     schedule: CronSchedule,
     zone: tzinfo,
     now: float,
-    told: list[Action],
+    events: list[Action],
     *,
     edited_at: float,
 ) -> float | None:
     """Return the latest scheduled time that has no Job yet, in epoch seconds.
 
     Return None if nothing is due or `startingDeadlineSeconds` has passed. Warning Events are
-    appended to `told`.
+    appended to `events`.
     """
     since = cron.status.last_schedule_time or cron.metadata.creation_timestamp
     begin = max(parse_time(since), edited_at) if since else now
     first = schedule.next_time(begin, zone)
     if first is None:
         text = f"invalid schedule: {cron.spec.schedule} : it is never due"
-        told.append(_cron_job_event(cron, "Warning", "InvalidSchedule", text))
+        events.append(_cron_job_event(cron, "Warning", "InvalidSchedule", text))
         return None
     if first > now:
         return None
@@ -196,7 +196,7 @@ def _due_schedule_time(
     if deadline_s is not None and due + deadline_s < now:
         date = format_datetime(datetime.fromtimestamp(due, UTC))
         text = f"Missed scheduled time to start a job: {date}"
-        told.append(_cron_job_event(cron, "Warning", "MissSchedule", text))
+        events.append(_cron_job_event(cron, "Warning", "MissSchedule", text))
         return None
     earliest = first if deadline_s is None else max(first, now - deadline_s)
     second = schedule.next_time(first, zone) or now
@@ -205,7 +205,7 @@ def _due_schedule_time(
             "too many missed start times. Set or decrease .spec.startingDeadlineSeconds "
             "or check clock skew"
         )
-        told.append(_cron_job_event(cron, "Warning", "TooManyMissedTimes", text))
+        events.append(_cron_job_event(cron, "Warning", "TooManyMissedTimes", text))
     return due
 
 

@@ -93,11 +93,18 @@ def mentions_failure(text: str) -> bool:
     return _FAILURE.search(_words(prose)) is not None
 
 
-def says_done(said: Statement) -> bool:
+def says_done(statement: Statement) -> bool:
     """Tell whether a statement says that the object's work has ended well."""
-    word = said.name if said.form == "condition" and said.value == "True" else said.value
-    is_done = _DONE.fullmatch(_words(word)) or (said.name, said.value) == ("readyToUse", "true")
-    return bool(is_done) and not said.is_of_part and not mentions_failure(said.reason)
+    word = (
+        statement.name
+        if statement.form == "condition" and statement.value == "True"
+        else statement.value
+    )
+    is_done = _DONE.fullmatch(_words(word)) or (statement.name, statement.value) == (
+        "readyToUse",
+        "true",
+    )
+    return bool(is_done) and not statement.is_of_part and not mentions_failure(statement.reason)
 
 
 def is_superseded(failure: Statement, good: Statement) -> bool:
@@ -117,42 +124,44 @@ def is_superseded(failure: Statement, good: Statement) -> bool:
     return bool(failure.value == "True" and is_success and is_same_step and is_later)
 
 
-def conventional_meaning(said: Statement) -> Meaning:
+def conventional_meaning(statement: Statement) -> Meaning:
     """Return what a statement means by the words in it."""
-    match said.form:
+    match statement.form:
         case "condition":
-            return _condition_meaning(said)
+            return _condition_meaning(statement)
         case "state":
-            return _with_message(said, _state_meaning(_words(said.value)))
+            return _with_message(statement, _state_meaning(_words(statement.value)))
         case "flag":
-            return _with_message(said, "fine" if said.value == "true" else "waiting")
+            return _with_message(statement, "fine" if statement.value == "true" else "waiting")
         case "count":
             return "waiting"
         case "error":
-            return "fine" if _words(said.message) in ("", "ok", "none", "nil", "0") else "failing"
+            return (
+                "fine" if _words(statement.message) in ("", "ok", "none", "nil", "0") else "failing"
+            )
         case "message":
-            return "hint" if mentions_failure(said.message) else "fine"
+            return "hint" if mentions_failure(statement.message) else "fine"
 
 
-def _with_message(said: Statement, meaning: Meaning) -> Meaning:
+def _with_message(statement: Statement, meaning: Meaning) -> Meaning:
     """Correct the meaning of a state word by the message beside it."""
-    is_retrying = meaning in ("working", "waiting") and mentions_failure(said.message)
-    if meaning in ("failing", "broken") and not mentions_failure(said.message):
-        message = _words(said.message)
+    is_retrying = meaning in ("working", "waiting") and mentions_failure(statement.message)
+    if meaning in ("failing", "broken") and not mentions_failure(statement.message):
+        message = _words(statement.message)
         if _IDLE.search(message):
             return "hint"
-        if is_only_symptom(said) and _WORKING.search(message):
+        if is_only_symptom(statement) and _WORKING.search(message):
             return "working"
-    if meaning == "working" and _DONE.fullmatch(_words(said.message)):
+    if meaning == "working" and _DONE.fullmatch(_words(statement.message)):
         return "fine"  # some operators call their steady state `reconciling`
     return "failing" if is_retrying else meaning
 
 
-def is_only_symptom(said: Statement) -> bool:
+def is_only_symptom(statement: Statement) -> bool:
     """Tell whether a bad word, such as `Degraded`, is also usual in the middle of an update."""
-    word = _words(said.name if said.value == "True" else said.value)
+    word = _words(statement.name if statement.value == "True" else statement.value)
     is_symptom = word in ("degraded", "not ready", "unready", "unavailable", "unhealthy")
-    return is_symptom and not mentions_failure(said.message)
+    return is_symptom and not mentions_failure(statement.message)
 
 
 def _state_meaning(words: str) -> Meaning:
@@ -172,30 +181,36 @@ def _state_meaning(words: str) -> Meaning:
     return next((meaning for pattern, meaning in ranks if pattern.search(words)), "unknown")
 
 
-def _condition_meaning(said: Statement) -> Meaning:
-    name = _words(said.name.rpartition("/")[2])
+def _condition_meaning(statement: Statement) -> Meaning:
+    name = _words(statement.name.rpartition("/")[2])
     last = name.rpartition(" ")[2]
     ends_well = _WELL.search(last) or _DONE.search(last) or last == "free"  # ConflictsResolved
     is_negative = _DOWN.search(name) or (_FAILURE.search(name) and not ends_well)
-    if said.value in ("True", ""):
-        return _bad_condition_meaning(said, "failing") if is_negative else _true_meaning(said, name)
+    if statement.value in ("True", ""):
+        return (
+            _bad_condition_meaning(statement, "failing")
+            if is_negative
+            else _true_meaning(statement, name)
+        )
     if is_negative or _DOUBT.search(name) or _IDLE.search(name):
         return "fine"
-    if said.value not in ("False", "Unknown"):
-        return _state_meaning(_words(said.value))
-    if said.name in _CENTRAL_TYPES:
-        return _bad_condition_meaning(said, "waiting" if said.reason or said.message else "working")
-    return _minor_condition_meaning(said, name)
+    if statement.value not in ("False", "Unknown"):
+        return _state_meaning(_words(statement.value))
+    if statement.name in _CENTRAL_TYPES:
+        return _bad_condition_meaning(
+            statement, "waiting" if statement.reason or statement.message else "working"
+        )
+    return _minor_condition_meaning(statement, name)
 
 
-def _true_meaning(said: Statement, name: str) -> Meaning:
-    if mentions_failure(said.reason):
-        return "broken" if _DONE.fullmatch(name) and said.reason.endswith("Failed") else "hint"
+def _true_meaning(statement: Statement, name: str) -> Meaning:
+    if mentions_failure(statement.reason):
+        return "broken" if _DONE.fullmatch(name) and statement.reason.endswith("Failed") else "hint"
     if _HALT_TYPE.fullmatch(name):
         return "idle"
     if _DOUBT.search(name) or name.startswith("no match"):
         return "hint"
-    reason = _words(said.reason)
+    reason = _words(statement.reason)
     if _FOR_A_PERSON.search(reason) and _WAITING.search(name):
         return "hint"
     if _DONE.search(f"{name} {reason}") or _WELL.search(f"{name} {reason}"):
@@ -203,43 +218,46 @@ def _true_meaning(said: Statement, name: str) -> Meaning:
     return "working" if _WORKING.search(name) else "waiting" if _WAITING.search(name) else "unknown"
 
 
-def _bad_condition_meaning(said: Statement, otherwise: Meaning) -> Meaning:
-    reason = _words(said.reason)
+def _bad_condition_meaning(statement: Statement, otherwise: Meaning) -> Meaning:
+    reason = _words(statement.reason)
     if _FAILURE.search(reason):
-        is_final = _FINAL.search(f"{_words(said.name)} {reason}") or said.name in _VERDICT_TYPES
-        return "broken" if is_final or said.name == "Failed" else "failing"
+        is_final = (
+            _FINAL.search(f"{_words(statement.name)} {reason}") or statement.name in _VERDICT_TYPES
+        )
+        return "broken" if is_final or statement.name == "Failed" else "failing"
     if _IDLE.search(reason) or (_DONE.search(reason) and not _NEGATION.search(reason)):
-        if mentions_failure(said.message):
+        if mentions_failure(statement.message):
             return "hint"
-        return "idle" if said.name in (*SUMMARY_TYPES, "Succeeded", "Synced") else "fine"
-    if mentions_failure(said.message):
+        return "idle" if statement.name in (*SUMMARY_TYPES, "Succeeded", "Synced") else "fine"
+    if mentions_failure(statement.message):
         return "failing"
     ranks: tuple[tuple[object, Meaning], ...] = (
-        (_FOR_A_PERSON.search(reason) or _IDLE.search(_words(said.message)), "hint"),
+        (_FOR_A_PERSON.search(reason) or _IDLE.search(_words(statement.message)), "hint"),
         (_WAITING.search(reason), "waiting"),
         (_WORKING.search(reason) or reason in ("running", "started"), "working"),
-        (said.value == "False" and said.name in _VERDICT_TYPES, "broken"),
-        ("not yet" in reason or _WORKING.search(_words(said.message)), "working"),
+        (statement.value == "False" and statement.name in _VERDICT_TYPES, "broken"),
+        ("not yet" in reason or _WORKING.search(_words(statement.message)), "working"),
     )
     return next((meaning for found, meaning in ranks if found), otherwise)
 
 
-def _minor_condition_meaning(said: Statement, name: str) -> Meaning:
+def _minor_condition_meaning(statement: Statement, name: str) -> Meaning:
     """Rank a condition that is not True, and of which it is not certain that it should be."""
-    reason = _words(said.reason)
+    reason = _words(statement.reason)
     if _FAILURE.search(reason):
-        return "failing" if said.value == "False" else "hint"
+        return "failing" if statement.value == "False" else "hint"
     is_at_rest = _IDLE.search(reason) or _WORKING.search(name) or _WAITING.search(name)
     is_between_runs = name.endswith("ing") and _WAITING.search(reason)
     return "fine" if (is_at_rest or is_between_runs) and not _DOUBT.search(reason) else "unknown"
 
 
-def is_central(said: Statement) -> bool:
+def is_central(statement: Statement) -> bool:
     """Tell whether a bad condition can outweigh the same object's Ready=True."""
-    has_failed = said.reason.endswith(("Failed", "Failing", "Failure", "Error"))
-    is_needed = said.name.endswith((*_CENTRAL_TYPES, "Failed")) or re.search(
-        "Backup|Archiv", said.name
+    has_failed = statement.reason.endswith(("Failed", "Failing", "Failure", "Error"))
+    is_needed = statement.name.endswith((*_CENTRAL_TYPES, "Failed")) or re.search(
+        "Backup|Archiv", statement.name
     )
-    return said.form == "condition" and (
-        said.name in (*_CENTRAL_TYPES, "Degraded", "Stalled") or (has_failed and bool(is_needed))
+    return statement.form == "condition" and (
+        statement.name in (*_CENTRAL_TYPES, "Degraded", "Stalled")
+        or (has_failed and bool(is_needed))
     )

@@ -216,10 +216,10 @@ class _Summary:
         return not (self.is_done or (is_minor and (self.has_good_word or self.has_good_condition)))
 
 
-def _age_s(said: Statement, obj: AnyObject, now: float) -> float:
+def _age_s(statement: Statement, obj: AnyObject, now: float) -> float:
     """Return for how long a statement has held. A phase has no date, but conditions change with it."""
-    if said.since is not None:
-        return now - said.since
+    if statement.since is not None:
+        return now - statement.since
     dates = [each.last_transition_time for each in obj.conditions]
     return now - max(parse_date(each) or 0 for each in (obj.metadata.creation_timestamp, *dates))
 
@@ -236,10 +236,10 @@ def _state_by_age(
     return BROKEN if can_expire and _age_s(said, obj, now) > _PATIENCE_S[meaning] else WAITING
 
 
-def _is_plain_no(said: Statement) -> bool:
+def _is_plain_no(statement: Statement) -> bool:
     """Tell whether a central condition is False, and its reason promises no progress."""
-    reason = conventional_meaning(Statement("state", "", "", said.reason))
-    return said.value == "False" and is_central(said) and reason not in _UNDER_WAY
+    reason = conventional_meaning(Statement("state", "", "", statement.reason))
+    return statement.value == "False" and is_central(statement) and reason not in _UNDER_WAY
 
 
 def _is_notable(found: _Finding, obj: AnyObject, now: float) -> bool:

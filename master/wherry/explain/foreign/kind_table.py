@@ -31,11 +31,11 @@ class _Entry:
     text: str
     meaning: Meaning
 
-    def matches(self, said: Statement) -> bool:
+    def matches(self, statement: Statement) -> bool:
         return (
-            fnmatchcase(said.full_name, self.name)
-            and fnmatchcase(said.value, self.value)
-            and (self.text in said.reason or self.text in said.message)
+            fnmatchcase(statement.full_name, self.name)
+            and fnmatchcase(statement.value, self.value)
+            and (self.text in statement.reason or self.text in statement.message)
         )
 
 
@@ -46,9 +46,9 @@ class KindRow:
     entries: tuple[_Entry, ...] = ()
     operators: tuple[str, ...] = ()
 
-    def meaning_of(self, said: Statement) -> Meaning | None:
+    def meaning_of(self, statement: Statement) -> Meaning | None:
         """Return the meaning of the first entry that matches."""
-        return next((each.meaning for each in self.entries if each.matches(said)), None)
+        return next((each.meaning for each in self.entries if each.matches(statement)), None)
 
 
 def row_for(kind: Kind, reader: CachedReader) -> KindRow:

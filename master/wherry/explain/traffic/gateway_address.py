@@ -19,12 +19,14 @@ def _condition(status: object, name: str) -> Json:
     return next((e for e in listed if isinstance(e, dict) and e.get("type") == name), {})
 
 
-def _shared_hint(told: Answer, exposure: str) -> Answer:
+def _shared_hint(answer: Answer, exposure: str) -> Answer:
     cause = f"is not private: {exposure}"
-    return replace(told, state=HINT, reason="SharedAddress", cause=cause, helps=sharing.HOW_TO_PART)
+    return replace(
+        answer, state=HINT, reason="SharedAddress", cause=cause, helps=sharing.HOW_TO_PART
+    )
 
 
-def explain_gateway_address(told: Answer, status: object) -> Answer | None:
+def explain_gateway_address(answer: Answer, status: object) -> Answer | None:
     """Say that a Gateway of Wherry lacks its own address or shares one; None if neither is so."""
     place, message = (
         _condition(status, sharing.CONDITION),
@@ -34,29 +36,29 @@ def explain_gateway_address(told: Answer, status: object) -> Answer | None:
         lack = message.removesuffix(f"; {sharing.HOW_TO_GET_ONE}")
         cause = f"needs its own address, because {place.get('message')}, but {lack}"
         return replace(
-            told, state=BROKEN, reason="NoAddress", cause=cause, helps=sharing.HOW_TO_GET_ONE
+            answer, state=BROKEN, reason="NoAddress", cause=cause, helps=sharing.HOW_TO_GET_ONE
         )
-    if told.state in (FINE, HINT) and place.get("reason") == sharing.AT_SHARED_WITH_OTHERS:
-        return _shared_hint(told, place["message"])
+    if answer.state in (FINE, HINT) and place.get("reason") == sharing.AT_SHARED_WITH_OTHERS:
+        return _shared_hint(answer, place["message"])
     return None
 
 
 def _parent_gateways(
-    told: Answer, parents: Sequence[Json], reader: CachedReader
+    answer: Answer, parents: Sequence[Json], reader: CachedReader
 ) -> Iterator[tuple[Json, Gateway]]:
     for ref in (each.get("parentRef") or {} for each in parents):
         if ref.get("name") and ref.get("kind", GATEWAY.kind) == GATEWAY.kind:
-            namespace = ref.get("namespace") or told.about.namespace
+            namespace = ref.get("namespace") or answer.about.namespace
             if found := reader.get_if_permitted(GATEWAY, Gateway, ref["name"], namespace):
                 yield ref, found
 
 
 def explain_by_parents(
-    told: Answer, parents: Sequence[Json], reader: CachedReader
+    answer: Answer, parents: Sequence[Json], reader: CachedReader
 ) -> Answer | None:
     """Say that a Gateway has accepted a route but does not serve it, or serves it to others too."""
     hint = None
-    for ref, gateway in _parent_gateways(told, parents, reader):
+    for ref, gateway in _parent_gateways(answer, parents, reader):
         meta = gateway.metadata
         if unprogrammed := _unprogrammed_condition(gateway, ref):
             state: State = WAITING if unprogrammed.get("reason") == "Pending" else BROKEN
@@ -67,9 +69,14 @@ def explain_by_parents(
             because = (explain_gateway_address(root, gateway.status) or root,)
             cause = f"is not served at Gateway {meta.name}"
             return replace(
-                told, state=state, reason="BrokenReference", cause=cause, helps="", because=because
+                answer,
+                state=state,
+                reason="BrokenReference",
+                cause=cause,
+                helps="",
+                because=because,
             )
-        hint = hint or explain_gateway_address(told, gateway.status)
+        hint = hint or explain_gateway_address(answer, gateway.status)
     return hint
 
 
@@ -91,7 +98,7 @@ def _unprogrammed_condition(gateway: Gateway, ref: Json) -> Json | None:
     return None
 
 
-def explain_class_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer | None:
+def explain_class_address(answer: Answer, ingress: Json, reader: CachedReader) -> Answer | None:
     """Say that the class of an Ingress lacks its own address or shares one; None if neither is so."""
     meta = ingress["metadata"]
     name = ingress["spec"].get("ingressClassName") or (meta.get("annotations") or {}).get(
@@ -105,5 +112,5 @@ def explain_class_address(told: Answer, ingress: Json, reader: CachedReader) -> 
     ):
         cause = f"is not served: IngressClass {state.meta.name} needs its own address, and has none"
         helps = f"for that class, {state.invalid or sharing.HOW_TO_GET_ONE}"
-        return replace(told, state=BROKEN, reason="NoAddress", cause=cause, helps=helps)
-    return _shared_hint(told, exposure) if exposure else None
+        return replace(answer, state=BROKEN, reason="NoAddress", cause=cause, helps=helps)
+    return _shared_hint(answer, exposure) if exposure else None

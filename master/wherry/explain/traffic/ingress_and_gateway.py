@@ -117,54 +117,54 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
     return told
 
 
-def _explain_missing_address(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+def _explain_missing_address(answer: Answer, ingress: Json, reader: CachedReader) -> Answer:
     """Explain an Ingress that has no address. The rules of evidence add its controller's Events."""
     old_class = ingress["metadata"].get("annotations", {}).get(OLD_CLASS, "")
     named = ingress.get("spec", {}).get("ingressClassName") or old_class
     with suppress(ForbiddenError):
-        if unserved := _explain_missing_class(told.about, named, reader):
+        if unserved := _explain_missing_class(answer.about, named, reader):
             cause, remedy = unserved
             return replace(
-                told,
+                answer,
                 state=BROKEN,
                 reason="NoIngressClass",
                 cause=cause,
                 helps=remedy.text,
                 fix=remedy.fix,
             )
-    if told.state == BROKEN:
-        return told
+    if answer.state == BROKEN:
+        return answer
     helps = (
         "check that the ingress controller of its class runs, and that its Service has an address"
     )
     cause = "has no address from its controller yet"
-    return replace(told, state=WAITING, reason="NoAddress", cause=cause, helps=helps)
+    return replace(answer, state=WAITING, reason="NoAddress", cause=cause, helps=helps)
 
 
-def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader) -> Answer:
+def _recompute_with_controller(answer: Answer, ingress: Json, reader: CachedReader) -> Answer:
     """Recompute an Ingress's answer with the code of Wherry's controller, not from Events.
 
-    For another controller's Ingress, `told` is returned unchanged.
+    For another controller's Ingress, `answer` is returned unchanged.
     """
     warnings = ingress_warnings(ingress, reader) if reader.is_wherry else None
     if warnings is None:
-        return told
-    told = replace(told, state=FINE, reason="Exists", cause=UNREPORTED)
+        return answer
+    answer = replace(answer, state=FINE, reason="Exists", cause=UNREPORTED)
     for warning, (reason, effect, helps) in _WARNINGS.items():
         for message in (text for word, text in warnings if word == warning):
             cause = f"{effect}: {message}"
-            return replace(told, state=BROKEN, reason=reason, cause=cause, helps=helps)
-    if unserved := explain_unserved(told, reader):
+            return replace(answer, state=BROKEN, reason=reason, cause=cause, helps=helps)
+    if unserved := explain_unserved(answer, reader):
         return unserved
-    by_class = explain_class_address(told, ingress, reader)
+    by_class = explain_class_address(answer, ingress, reader)
     if by_class and by_class.state == BROKEN:
         return by_class
     for message in (text for word, text in warnings if word == "SharedHost"):
         cause = f"shares its host: {message}"
-        return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
+        return replace(answer, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
     for message in (text for word, text in warnings if word == "IgnoredAnnotation"):
         cause, helps = f"ignores annotations ({message})", "remove or correct them"
-        return replace(told, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
+        return replace(answer, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
     meta = ingress["metadata"]
     events = reader.events_for(
         ObjectMeta(name=meta["name"], namespace=meta["namespace"], uid=meta["uid"])
@@ -174,9 +174,9 @@ def _recompute_with_controller(told: Answer, ingress: Json, reader: CachedReader
     ):
         cause = f"its controller has warned within the last hour: {event.message}"
         if event.reason == "SharedHost":
-            return replace(told, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
-        return replace(told, state=HINT, reason="ConditionFailed", cause=cause)
-    return by_class or told
+            return replace(answer, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
+        return replace(answer, state=HINT, reason="ConditionFailed", cause=cause)
+    return by_class or answer
 
 
 def _is_event_only_warning(event: Event, ingress: Json, reader: CachedReader) -> bool:

@@ -17,15 +17,15 @@ from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 
 
-def explain_unserved(told: Answer, reader: CachedReader) -> Answer | None:
-    """Say why HAProxy does not serve the Ingress or HTTPRoute of `told` as it is; else None."""
+def explain_unserved(answer: Answer, reader: CachedReader) -> Answer | None:
+    """Say why HAProxy does not serve the Ingress or HTTPRoute of `answer` as it is; else None."""
     found = reader.get_if_permitted(CONFIG_MAP, IngressConfigMap, CONFIG_MAP_NAME, NAMESPACE)
-    state, about = parse_state(found.data if found else {}), told.about
+    state, about = parse_state(found.data if found else {}), answer.about
     if outdated := state.describe_outdated():
         cause, helps = outdated
         pods = Ref(DAEMON_SET, NAME, NAMESPACE)
         return replace(
-            told,
+            answer,
             state=BROKEN,
             reason="OldConfiguration",
             cause="may be served with old rules and endpoints, or not at all",
@@ -38,5 +38,5 @@ def explain_unserved(told: Answer, reader: CachedReader) -> Answer | None:
         if verdict == "unchecked":
             helps = "wait, or correct the other closed objects of the namespace"
         cause = f"answers 503: {CAUSES[verdict]}"
-        return replace(told, state=BROKEN, reason="Closed", cause=cause, helps=helps)
+        return replace(answer, state=BROKEN, reason="Closed", cause=cause, helps=helps)
     return None

@@ -77,27 +77,27 @@ def _resources_by_name(spec: Object, *lists: str) -> dict[str, Object]:
     return {c["name"]: c.get("resources", {}) for field in lists for c in spec.get(field, ())}
 
 
-def _check_device_health(path: str, reports: list[Object], asked: Object | None) -> list[Cause]:
+def _check_device_health(path: str, reports: list[Object], resources: Object | None) -> list[Cause]:
     """Check a container's `allocatedResourcesStatus`, the health of its devices.
 
-    `asked` is the container's `resources`; None if the spec has no such container.
+    `resources` is the container's `resources`; None if the spec has no such container.
     """
     wrong: list[Cause] = []
     for index, report in enumerate(reports):
         at, name = f"{path}[{index}]", report.get("name", "")
-        if asked is not None and (why := _unrequested_resource_error(name, asked)):
+        if resources is not None and (why := _unrequested_resource_error(name, resources)):
             wrong.append(fields.invalid(f"{at}.name", name, why))
         wrong += _HEALTH(at, report)
     return wrong
 
 
-def _unrequested_resource_error(name: str, asked: Object) -> str:
+def _unrequested_resource_error(name: str, resources: Object) -> str:
     if not name.startswith("claim:"):
-        known = name in asked.get("requests", {})
+        known = name in resources.get("requests", {})
         return "" if known else "must match one of the container's resource requests"
     claims = {
         f"claim:{claim['name']}/{claim.get('request', '')}".removesuffix("/")
-        for claim in asked.get("claims", ())
+        for claim in resources.get("claims", ())
     }
     return "" if name in claims else _NO_CLAIM
 

@@ -161,7 +161,7 @@ class _DatastoreMove:
         return done.revision
 
     async def _send_order_and_wait(
-        self, order: MoveOrder, lease: int, revision: int, said: str
+        self, order: MoveOrder, lease: int, revision: int, message: str
     ) -> int:
         """Give the masters an order, and wait for all answers; return the order's revision."""
         revision = await self._write_if_order_unchanged(
@@ -183,7 +183,7 @@ class _DatastoreMove:
             for name in filter(answers.get, answers):
                 raise ConfigError(f"master {name}: {answers[name]}")
             if not (silent := sorted(names - answers.keys())):
-                self._say(said)
+                self._say(message)
                 return revision
             if asyncio.get_running_loop().time() > deadline:
                 raise ConfigError(

@@ -303,10 +303,10 @@ def _why_stopped(facts: StatusFacts) -> str:
             return f"stopped: {start}"
 
 
-def _problem_rows(facts: StatusFacts, told: Collection[str]) -> Iterator[StatusRow]:
+def _problem_rows(facts: StatusFacts, reported: Collection[str]) -> Iterator[StatusRow]:
     """Yield a warning row for each distinct problem that the processes report.
 
-    `told` has the topics that already have a warning or worse; a disk, quota or clock problem among
+    `reported` has the topics that already have a warning or worse; a disk, quota or clock problem among
     them is skipped.
     """
     said: set[str] = set()
@@ -314,7 +314,7 @@ def _problem_rows(facts: StatusFacts, told: Collection[str]) -> Iterator[StatusR
         for name, text in process.problems.items():
             if _is_already_reported(name, facts):
                 continue
-            if text not in said and not (name in told and name in _OWN_TOPICS):
+            if text not in said and not (name in reported and name in _OWN_TOPICS):
                 said.add(text)
                 yield StatusRow(process.name, Severity.WARNING, text, name)
 

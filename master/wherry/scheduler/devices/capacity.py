@@ -39,18 +39,19 @@ def consumed_capacity(request: ExactRequest, driver: str, device: Device) -> Sha
     return None if asked else share
 
 
-def _round_to_request_policy(asked: Fraction | None, capacity: Amount) -> Fraction | None:
+def _round_to_request_policy(requested: Fraction | None, capacity: Amount) -> Fraction | None:
     policy = capacity.request_policy
-    if asked is None:
+    if requested is None:
         return parse_exact_quantity(capacity.value if policy.default is None else policy.default)
     if policy.valid_values:
         return min(
-            (v for v in map(parse_exact_quantity, policy.valid_values) if v >= asked), default=None
+            (v for v in map(parse_exact_quantity, policy.valid_values) if v >= requested),
+            default=None,
         )
     if (valid := policy.valid_range) is None:
-        return asked
+        return requested
     least, step = parse_exact_quantity(valid.min), parse_exact_quantity(valid.step)
-    above = max(asked, least) - least
+    above = max(requested, least) - least
     amount = least + (ceil(above / step) * step if step else above)
     return amount if valid.max is None or amount <= parse_exact_quantity(valid.max) else None
 

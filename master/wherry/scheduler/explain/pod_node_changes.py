@@ -135,14 +135,14 @@ def taint_text(taint: Taint) -> str:
     return f"{taint.key}{'=' if taint.value else ''}{taint.value}:{taint.effect}"
 
 
-def propose_lower_request(name: str, asked: int, lacking: int) -> ProposedChange:
-    """Propose to lower the pod's request `asked` of resource `name` by `lacking`, rounded up."""
+def propose_lower_request(name: str, requested: int, lacking: int) -> ProposedChange:
+    """Propose to lower the pod's request `requested` of resource `name` by `lacking`, rounded up."""
     step = max(1, _display_unit(name, lacking)[0] // 100)
-    less = min(asked, -(-lacking // step) * step)
+    less = min(requested, -(-lacking // step) * step)
 
     def apply_to_pod(pod: Pod) -> Pod:
         overhead = parse_amount(name, str(pod.spec.overhead.get(name, 0)))
-        rest = max(0, asked - less - overhead)
+        rest = max(0, requested - less - overhead)
         own = pod.spec.resources or ResourceRequirements()
         requests = {**own.requests, name: f"{rest}m" if name == CPU else str(rest)}
         return _with_spec(pod, resources=replace(own, requests=requests))
@@ -155,7 +155,7 @@ def propose_lower_request(name: str, asked: int, lacking: int) -> ProposedChange
             )
 
         largest = max(spec["containers"], key=container_request)
-        is_whole = sum(map(container_request, spec["containers"])) == asked
+        is_whole = sum(map(container_request, spec["containers"])) == requested
         if (
             name not in (CPU, MEMORY, EPHEMERAL)
             or not is_whole
@@ -166,16 +166,16 @@ def propose_lower_request(name: str, asked: int, lacking: int) -> ProposedChange
         return {"containers": [{"name": largest["name"], "resources": {"requests": requests}}]}
 
     def split_among_pods(count: int) -> ProposedChange:
-        return propose_lower_request(name, asked, asked - (asked - lacking) // count)
+        return propose_lower_request(name, requested, requested - (requested - lacking) // count)
 
     what = "CPU" if name == CPU else name
-    text = f"lower the {what} request from {amount_text(name, asked)} to {_format_rounded_down(name, asked - less)}"
-    if less == asked:
+    text = f"lower the {what} request from {amount_text(name, requested)} to {_format_rounded_down(name, requested - less)}"
+    if less == requested:
         text = f"remove the {what} request"
     caution = f"the pod is then guaranteed less {what} than its author asked for"
     return ProposedChange(
         text,
-        1 + 3 * less / asked,
+        1 + 3 * less / requested,
         pod=apply_to_pod,
         patch=build_patch,
         caution=caution,

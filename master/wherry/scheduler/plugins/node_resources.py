@@ -203,9 +203,9 @@ class NodeResourcesBalancedAllocation:
 
 
 @lru_cache(maxsize=1024)  # many nodes are of one size, and equally full
-def _balance_score(asked: Sequence[int], used: Sequence[int], sizes: Sequence[int]) -> int:
+def _balance_score(pod_requests: Sequence[int], used: Sequence[int], sizes: Sequence[int]) -> int:
     """Score by how much a pod raises a node's balance: 100 minus the deviation of used shares."""
-    amounts = list(zip(asked, used, sizes, strict=True))
+    amounts = list(zip(pod_requests, used, sizes, strict=True))
     before = _deviation([min(has / size, 1.0) for _, has, size in amounts if size])
     after = _deviation([min((has + more) / size, 1.0) for more, has, size in amounts if size])
     gain = int((1 - after) * MAX_NODE_SCORE) - int((1 - before) * MAX_NODE_SCORE)

@@ -58,27 +58,27 @@ class MembershipChanges:
         return bool(self._leaving or self._moving)
 
     def request_change(
-        self, asked: Change, reply: MembersReply, *, passed_on: bool = False
+        self, change: Change, reply: MembersReply, *, passed_on: bool = False
     ) -> None:
         """Apply a membership change if this member leads, otherwise forward it to the leader.
 
         `reply` gets the outcome. `passed_on` means that another replica forwarded the request.
         """
         if self._node.is_leader:
-            if isinstance(asked, RemoveMember) and asked.id == self._node.member_id:
-                self._remove_after_leader_transfer(asked, reply, passed_on=passed_on)
+            if isinstance(change, RemoveMember) and change.id == self._node.member_id:
+                self._remove_after_leader_transfer(change, reply, passed_on=passed_on)
             else:
-                self._node.change_members(asked, self._rng.getrandbits(63) | 1, reply)
-        elif isinstance(asked, RemoveMember):  # perhaps of the leader, who goes meanwhile
+                self._node.change_members(change, self._rng.getrandbits(63) | 1, reply)
+        elif isinstance(change, RemoveMember):  # perhaps of the leader, who goes meanwhile
             self._forward_to_leader(
-                asked, self._retrying_reply(asked, reply, self._removal_deadline())
+                change, self._retrying_reply(change, reply, self._removal_deadline())
             )
         else:
-            self._forward_to_leader(asked, reply)
+            self._forward_to_leader(change, reply)
 
-    def _forward_to_leader(self, asked: Change, reply: MembersReply) -> None:
+    def _forward_to_leader(self, change: Change, reply: MembersReply) -> None:
         self._ask(
-            lambda number: messages.ChangeMembers(number, asked),
+            lambda number: messages.ChangeMembers(number, change),
             lambda answer: reply(_parse_members_answer(answer)),
         )
 
@@ -86,28 +86,28 @@ class MembershipChanges:
         return self._clock.monotonic() + _LEAVE_S
 
     def _retrying_reply(
-        self, asked: RemoveMember, reply: MembersReply, deadline: float
+        self, command: RemoveMember, reply: MembersReply, deadline: float
     ) -> MembersReply:
         """Wrap `reply` so that a lost member removal, which is idempotent, is retried until `deadline`."""
 
         def on_reply(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:
             if isinstance(got, NoResult) and self._clock.monotonic() < deadline:
-                self._leaving.append(_PendingRemoval(asked, reply, deadline, passed_on=False))
+                self._leaving.append(_PendingRemoval(command, reply, deadline, passed_on=False))
             else:
                 reply(got)
 
         return on_reply
 
     def _remove_after_leader_transfer(
-        self, asked: RemoveMember, reply: MembersReply, *, passed_on: bool
+        self, command: RemoveMember, reply: MembersReply, *, passed_on: bool
     ) -> None:
-        refused = self._node.check_change(asked, 0)
+        refused = self._node.check_change(command, 0)
         if isinstance(refused, MemberError | NoResult):
             reply(refused)
             return
         self._node.transfer_leadership()
         self._leaving.append(
-            _PendingRemoval(asked, reply, self._removal_deadline(), passed_on=passed_on)
+            _PendingRemoval(command, reply, self._removal_deadline(), passed_on=passed_on)
         )
 
     def move_leader(self, member: int, reply: MovedReply) -> None:

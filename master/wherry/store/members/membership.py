@@ -231,52 +231,52 @@ def with_peer_addresses(
 
 
 def apply_change(
-    before: MemberConfiguration, asked: Change, new_id: int, progress: ReplicationProgress
+    before: MemberConfiguration, change: Change, new_id: int, progress: ReplicationProgress
 ) -> MemberConfiguration | MemberError:
     """Apply a change to the configuration, or return the refusal. An added member gets `new_id`."""
-    match asked:
+    match change:
         case AddMember():
-            return _add_member(before, asked, new_id, progress)
+            return _add_member(before, change, new_id, progress)
         case PromoteMember(number):
             return _promote_member(before, number, progress)
         case RemoveMember(number):
             return _remove_member(before, number, progress)
         case UpdateMember():
-            return _update_member(before, asked)
+            return _update_member(before, change)
         case ReplaceMember(number):
             return _replace_member(before, number, new_id, progress)
 
 
 def _add_member(
-    before: MemberConfiguration, asked: AddMember, new_id: int, progress: ReplicationProgress
+    before: MemberConfiguration, command: AddMember, new_id: int, progress: ReplicationProgress
 ) -> MemberConfiguration | MemberError:
-    if any(one.peer == asked.peer for one in before.members):
+    if any(one.peer == command.peer for one in before.members):
         return PEER_EXISTS
     taken = {one.id for one in before.members} | set(before.removed)
-    if new_id in taken or (asked.name and before.find_by_name(asked.name) is not None):
+    if new_id in taken or (command.name and before.find_by_name(command.name) is not None):
         return ID_EXISTS
-    no_room = _limit_or_quorum_error(before, asked)
+    no_room = _limit_or_quorum_error(before, command)
     if no_room is not None:
         return no_room
     if any(one.id not in progress.active for one in before.voters):
         return UNHEALTHY
     return _with_member_replaced(
-        before, 0, MemberInfo(new_id, asked.name, asked.peer, asked.learner)
+        before, 0, MemberInfo(new_id, command.name, command.peer, command.learner)
     )
 
 
-def _limit_or_quorum_error(before: MemberConfiguration, asked: AddMember) -> MemberError | None:
-    """Return the error if a member limit or the quorum forbids adding `asked`, else None.
+def _limit_or_quorum_error(before: MemberConfiguration, command: AddMember) -> MemberError | None:
+    """Return the error if a member limit or the quorum forbids adding `command`, else None.
 
     A new voter is refused if the cluster would have no majority until that voter has started.
     """
-    if asked.learner:
+    if command.learner:
         waiting = [one for one in before.learners if one.id not in before.returning]
         return TOO_MANY_LEARNERS if len(waiting) >= MAX_LEARNERS else None
     count = len(before.voters)
     if count >= MAX_VOTERS:
         return TOO_MANY_VOTERS
-    if count == 1 and not asked.name:
+    if count == 1 and not command.name:
         return NAMELESS
     started = sum(bool(one.name) for one in before.voters)
     alone = (started, count) == (1, 1)
@@ -317,20 +317,20 @@ def _remove_member(
 
 
 def _update_member(
-    before: MemberConfiguration, asked: UpdateMember
+    before: MemberConfiguration, command: UpdateMember
 ) -> MemberConfiguration | MemberError:
-    member = before.find_by_id(asked.id)
+    member = before.find_by_id(command.id)
     if member is None:
         return NOT_FOUND
-    others = [one for one in before.members if one.id != asked.id]
-    if any(one.peer == asked.peer for one in others):
+    others = [one for one in before.members if one.id != command.id]
+    if any(one.peer == command.peer for one in others):
         return PEER_EXISTS
-    if asked.name and any(one.name == asked.name for one in others):
+    if command.name and any(one.name == command.name for one in others):
         return ID_EXISTS
-    if asked.name and member.name:
+    if command.name and member.name:
         return STARTED  # so one disk at most is told that the id is its own
-    updated = msgspec.structs.replace(member, peer=asked.peer, name=member.name or asked.name)
-    return _with_member_replaced(before, asked.id, updated)
+    updated = msgspec.structs.replace(member, peer=command.peer, name=member.name or command.name)
+    return _with_member_replaced(before, command.id, updated)
 
 
 def _replace_member(

@@ -105,12 +105,12 @@ class MemberUpkeep:
     def _served_index(self) -> int:
         return min(self._replica.last_applied, self._replica.node.durable_index)
 
-    def _log_problem_changes(self, said: dict[str, str | None]) -> None:
+    def _log_problem_changes(self, logged: dict[str, str | None]) -> None:
         for name, check in self._problems.items():
             why = check()
-            if why != said.get(name):
+            if why != logged.get(name):
                 log.warning("%s", why or f"the problem with the {name} is resolved")
-            said[name] = why
+            logged[name] = why
 
     def close(self) -> None:
         """Write the last applied index to the file SERVED, after the member has stopped."""

@@ -1084,18 +1084,18 @@ class RaftCore(SyncObjMember, Generic[R]):
         return self.progress.members_catching_up(now)
 
     def check_change(
-        self, asked: Change, new_id: int
+        self, change: Change, new_id: int
     ) -> MemberConfiguration | MemberError | NoResult:
         """Return the configuration after a change, or why it cannot be made now."""
         if not self.is_leader:
             return NoResult.NOT_LEADER
         if self._in_force[0] > self.commit_index or self.commit_index < self._noop_index:
             return NoResult.BUSY
-        return apply_change(self.configuration, asked, new_id, self.progress)
+        return apply_change(self.configuration, change, new_id, self.progress)
 
-    def change_members(self, asked: Change, new_id: int, reply: MembersReply) -> None:
+    def change_members(self, change: Change, new_id: int, reply: MembersReply) -> None:
         """Change the configuration; `reply` gets the members once that is committed."""
-        wanted = self.check_change(asked, new_id)
+        wanted = self.check_change(change, new_id)
         if not isinstance(wanted, MemberConfiguration):
             reply(wanted)
             return

@@ -262,17 +262,17 @@ class RaftNode(Generic[R]):
         )
 
     def check_change(
-        self, asked: Change, new_id: int
+        self, change: Change, new_id: int
     ) -> MemberConfiguration | MemberError | NoResult:
         """Return the configuration after a change of members, or why it cannot be made now."""
-        return self._core.check_change(asked, new_id) if self._core else NoResult.NOT_LEADER
+        return self._core.check_change(change, new_id) if self._core else NoResult.NOT_LEADER
 
-    def change_members(self, asked: Change, new_id: int, reply: MembersReply) -> None:
+    def change_members(self, change: Change, new_id: int, reply: MembersReply) -> None:
         """Change the members; `reply` gets them when that is applied. Only on the leader."""
         if self._core is None:
             reply(NoResult.NOT_LEADER)
         else:
-            self._core.change_members(asked, new_id, reply)
+            self._core.change_members(change, new_id, reply)
 
     # ---- life
 

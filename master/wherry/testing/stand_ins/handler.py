@@ -90,15 +90,15 @@ class StandInHandler:
         matching = self._matching_stand_ins(pod, (*pod.spec.containers, *pod.spec.sidecars))
         return {port: local for each in matching for port, local in each.ports.items()}
 
-    def _port_forward(self, asked: ParsedRequest, pod: Pod) -> Reply:
+    def _port_forward(self, parsed: ParsedRequest, pod: Pod) -> Reply:
         if not (ports := self._forwarded_ports(pod)):
             raise _no_stand_in_error(pod, "ports={PORT: LOCAL_PORT}")
-        named = [int(text) for text in asked.query_value("port").split(",") if text]
-        if _is_websocket(asked) and not (named and all(0 < port < 65536 for port in named)):
+        named = [int(text) for text in parsed.query_value("port").split(",") if text]
+        if _is_websocket(parsed) and not (named and all(0 < port < 65536 for port in named)):
             raise BadRequestError('query parameter "ports" must name ports from 1 to 65535')
-        return _upgrade(asked, partial(forward, ports), (_FORWARD,), named)
+        return _upgrade(parsed, partial(forward, ports), (_FORWARD,), named)
 
-    def _exec(self, asked: ParsedRequest, pod: Pod, name: str) -> Reply:
+    def _exec(self, parsed: ParsedRequest, pod: Pod, name: str) -> Reply:
         container = pod.container(name)
         found = [
             each
@@ -107,7 +107,7 @@ class StandInHandler:
         ]
         if not found:
             raise _no_stand_in_error(pod, "exec=[PROGRAM]")
-        wanted = {"error", *(stream for stream, flag in _FLAGS.items() if asked.query_flag(flag))}
+        wanted = {"error", *(stream for stream, flag in _FLAGS.items() if parsed.query_flag(flag))}
         if "resize" in wanted:
             wanted.discard("stderr")
         stand_in, directory = found[-1], self._directory()
@@ -117,36 +117,36 @@ class StandInHandler:
             "POD_NAME": pod.metadata.name,
             "CONTAINER_NAME": name,
         }
-        argv = [*stand_in.argv, *asked.query_values("command")]
+        argv = [*stand_in.argv, *parsed.query_values("command")]
         return _upgrade(
-            asked, ExecCommand(argv, env, stand_in.cwd, wanted, directory).serve, (V4,), ()
+            parsed, ExecCommand(argv, env, stand_in.cwd, wanted, directory).serve, (V4,), ()
         )
 
 
 def _upgrade(
-    asked: ParsedRequest,
+    parsed: ParsedRequest,
     serve: Callable[[StreamSession], Awaitable[None]],
     over_spdy: Sequence[str],
     ports: Sequence[int],
 ) -> Upgrade:
-    if _is_websocket(asked):
-        protocol = _negotiate_subprotocol(asked, "sec-websocket-protocol", _CHANNELS)
-        key = asked.headers.get("sec-websocket-key", "")
+    if _is_websocket(parsed):
+        protocol = _negotiate_subprotocol(parsed, "sec-websocket-protocol", _CHANNELS)
+        key = parsed.headers.get("sec-websocket-key", "")
         return Upgrade(lambda to: WebSocketSession(to, protocol, key, ports).run(serve))
-    protocol = _negotiate_subprotocol(asked, "x-stream-protocol-version", over_spdy)
+    protocol = _negotiate_subprotocol(parsed, "x-stream-protocol-version", over_spdy)
     return Upgrade(lambda to: SpdySession(to, protocol).run(serve))
 
 
-def _is_websocket(asked: ParsedRequest) -> bool:
-    return asked.headers.get("upgrade", "").lower() == "websocket"
+def _is_websocket(parsed: ParsedRequest) -> bool:
+    return parsed.headers.get("upgrade", "").lower() == "websocket"
 
 
-def _negotiate_subprotocol(asked: ParsedRequest, header: str, spoken: Iterable[str]) -> str:
+def _negotiate_subprotocol(parsed: ParsedRequest, header: str, spoken: Iterable[str]) -> str:
     """Return the first subprotocol in `spoken` that the request's `header` offers.
 
     Return "" if the client offers none; raise BadRequestError if it offers only others.
     """
-    lines = (value for name, value in asked.whole.header_lines if name == header)
+    lines = (value for name, value in parsed.whole.header_lines if name == header)
     offered = [each.strip() for line in lines for each in line.split(",")]
     agreed = next((each for each in spoken if each in offered), "")
     if offered and not agreed:

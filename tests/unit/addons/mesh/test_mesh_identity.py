@@ -251,8 +251,8 @@ def test_expired_or_invalid_root_ca_is_reported_and_can_be_replaced(tmp_path, ag
 
 def test_old_root_ca_is_trusted_until_its_leaf_certificates_expire():
     new = roots.create_root(2e9, roots.create_root(2e9 - DAY_S))
-    assert roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S - 1, asked=False) == new
-    later = roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S, asked=False)
+    assert roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S - 1, forced=False) == new
+    later = roots.rotate_root_if_due(new, 2e9 + roots.LEAF_S, forced=False)
     assert (later.trust_bundle, later.cross) == (new.certificate.decode(), b"")
 
 

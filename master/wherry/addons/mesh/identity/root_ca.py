@@ -101,13 +101,13 @@ def create_root(now: float, old: RootCA | None = None) -> RootCA:
     return replace(new, cross=cross, retired=b"".join(map(_to_pem, retired)))
 
 
-def rotate_root_if_due(root: RootCA | None, now: float, *, asked: bool) -> RootCA:
+def rotate_root_if_due(root: RootCA | None, now: float, *, forced: bool) -> RootCA:
     """Return the mesh's root CA for `now`: a new one if `root` is missing or about to expire.
 
-    `asked` is an administrator's request for a new root. Earlier roots are dropped once no valid
+    `forced` is an administrator's request for a new root. Earlier roots are dropped once no valid
     certificate needs them.
     """
-    if root is None or asked or now >= root.expires_at - REPLACE_S:
+    if root is None or forced or now >= root.expires_at - REPLACE_S:
         return create_root(now, root)
     return RootCA(root.certificate, root.key) if now >= root.previous_root_retires_at else root
 

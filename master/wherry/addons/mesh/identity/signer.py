@@ -106,7 +106,7 @@ def reconcile_root(
             f"no pod gets a certificate: {error}; restore the Secret, or delete it for a new root"
         )
         return [warning(SECRET, meta, "RootInvalid", text)]
-    desired = roots.rotate_root_if_due(root, now, asked=REPLACE in meta.annotations)
+    desired = roots.rotate_root_if_due(root, now, forced=REPLACE in meta.annotations)
     if desired != root:
         change = {"metadata": {"annotations": {REPLACE: None}}, "data": _secret_data(desired)}
         text = f"the mesh has a new root, valid until {format_time(desired.expires_at)}"

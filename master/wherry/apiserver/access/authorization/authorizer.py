@@ -100,8 +100,10 @@ def _rbac_sync_cursor(cache: WatchCache, rbac: RbacAuthorizer) -> ChangeCursor:
     return ChangeCursor(cache, apply_change, clear)
 
 
-def _is_own_bootstrap_token(user: User, asked: RequestAttributes) -> bool:
+def _is_own_bootstrap_token(user: User, attributes: RequestAttributes) -> bool:
     if BOOTSTRAPPERS not in user.groups or not user.name.startswith("system:bootstrap:"):
         return False
     name = f"bootstrap-token-{user.name.rpartition(':')[2]}"
-    return asked == RequestAttributes("get", "", asked.version, "secrets", "", "kube-system", name)
+    return attributes == RequestAttributes(
+        "get", "", attributes.version, "secrets", "", "kube-system", name
+    )

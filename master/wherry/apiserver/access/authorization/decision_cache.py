@@ -22,21 +22,21 @@ class DecisionCache(Generic[T]):
         self._answers: dict[tuple[object, ...], T] = {}
         self.clear = self._answers.clear
 
-    def get(self, user: User, asked: RequestAttributes) -> T:
+    def get(self, user: User, attributes: RequestAttributes) -> T:
         """Return the cached result for this user and request, computing it at first use."""
         question = (
             user.name,
             user.groups,
-            asked.namespace,
-            asked.verb,
-            asked.group,
-            asked.resource,
-            asked.subresource,
-            asked.path,
+            attributes.namespace,
+            attributes.verb,
+            attributes.group,
+            attributes.resource,
+            attributes.subresource,
+            attributes.path,
         )
         answer = self._answers.get(question)
         if answer is None:
-            answer = self._compute(user, asked)
+            answer = self._compute(user, attributes)
             if len(self._answers) >= _MAX_ANSWERS:
                 self._answers.clear()
             if len(repr(question)) <= _LONGEST_QUESTION:  # an access review may hold megabytes

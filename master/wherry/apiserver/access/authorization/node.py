@@ -79,47 +79,56 @@ def node_name_of_user(user: User) -> str:
     return user.name.removeprefix(NODE_PREFIX) if is_node else ""
 
 
-def authorize_node(node: str, asked: RequestAttributes, related: Related) -> AuthorizationDecision:
+def authorize_node(
+    node: str, attributes: RequestAttributes, related: Related
+) -> AuthorizationDecision:
     """Decide whether the agent of `node` may make the request."""
-    what = (asked.group, asked.resource, asked.subresource)
-    if asked.verb in _ON_ANY.get(what, ()):
+    what = (attributes.group, attributes.resource, attributes.subresource)
+    if attributes.verb in _ON_ANY.get(what, ()):
         return ALLOWED
-    if asked.verb in _ON_RELATED.get(what, ()):
-        why = _why_unrelated(node, asked, related)
+    if attributes.verb in _ON_RELATED.get(what, ()):
+        why = _why_unrelated(node, attributes, related)
     elif what == ("coordination.k8s.io", "leases", ""):
-        why = _why_lease_denied(node, asked)
-    elif what == ("storage.k8s.io", "csinodes", "") and asked.verb in ("get", "delete", *_CHANGE):
-        why = "" if asked.name == node else OWN_CSI_NODE
-    elif asked.verb in _SELECTED_BY_NODE.get(what, ()):
-        own = required_field_value(asked.fields, "spec.nodeName") == node
+        why = _why_lease_denied(node, attributes)
+    elif what == ("storage.k8s.io", "csinodes", "") and attributes.verb in (
+        "get",
+        "delete",
+        *_CHANGE,
+    ):
+        why = "" if attributes.name == node else OWN_CSI_NODE
+    elif attributes.verb in _SELECTED_BY_NODE.get(what, ()):
+        own = required_field_value(attributes.fields, "spec.nodeName") == node
         verbs = "/".join(_SELECTED_BY_NODE[what])
-        why = "" if own else f"can only {verbs} {asked.resource} with nodeName field selector"
-    elif what == ("", "nodes", "") and asked.verb in _READ:
-        which = f"'{asked.name}'" if asked.name else "all nodes"
+        why = "" if own else f"can only {verbs} {attributes.resource} with nodeName field selector"
+    elif what == ("", "nodes", "") and attributes.verb in _READ:
+        which = f"'{attributes.name}'" if attributes.name else "all nodes"
         other = f"node '{node}' cannot read {which}, only its own Node object"
-        why = "" if asked.name == node else other
+        why = "" if attributes.name == node else other
     else:
         return NO_OPINION
     return AuthorizationDecision(allowed=not why, reason=why)
 
 
-def _why_unrelated(node: str, asked: RequestAttributes, related: Related) -> str:
-    if asked.resource == "pods" and required_field_value(asked.fields, "spec.nodeName") == node:
+def _why_unrelated(node: str, attributes: RequestAttributes, related: Related) -> str:
+    if (
+        attributes.resource == "pods"
+        and required_field_value(attributes.fields, "spec.nodeName") == node
+    ):
         return ""
-    if asked.resource in ("configmaps", "secrets") and not asked.namespace:
+    if attributes.resource in ("configmaps", "secrets") and not attributes.namespace:
         return "can only read namespaced object of this type"
-    if not asked.name:
+    if not attributes.name:
         by_node = "can only list/watch pods with spec.nodeName field selector"
-        return by_node if asked.resource == "pods" else "No Object name found"
-    reference = (asked.resource, asked.namespace, asked.name)
+        return by_node if attributes.resource == "pods" else "No Object name found"
+    reference = (attributes.resource, attributes.namespace, attributes.name)
     if reference == _REGISTRIES or related(node, reference):
         return ""
     return f"no relationship found between node '{node}' and this object"
 
 
-def _why_lease_denied(node: str, asked: RequestAttributes) -> str:
-    if asked.verb not in ("get", "create", "delete", *_CHANGE):
+def _why_lease_denied(node: str, attributes: RequestAttributes) -> str:
+    if attributes.verb not in ("get", "create", "delete", *_CHANGE):
         return "can only get, create, update, patch, or delete a node lease"
-    if asked.namespace != _LEASES:
+    if attributes.namespace != _LEASES:
         return f'can only access leases in the "{_LEASES}" system namespace'
-    return "" if asked.verb == "create" or asked.name == node else OWN_LEASE
+    return "" if attributes.verb == "create" or attributes.name == node else OWN_LEASE

@@ -62,14 +62,14 @@ class RbacAuthorizer:
             if not self._grants[subject]:
                 del self._grants[subject]
 
-    def authorize(self, user: User, asked: RequestAttributes) -> AuthorizationDecision:
-        """Decide by RBAC whether `user` may make the request `asked`.
+    def authorize(self, user: User, attributes: RequestAttributes) -> AuthorizationDecision:
+        """Decide by RBAC whether `user` may make the request `attributes`.
 
         The decision's reason names the binding that allows the request, or the bound roles that do
         not exist.
         """
-        answer = self._answers.get(user, asked)
-        return answer.by_name.get(asked.name, answer.otherwise)
+        answer = self._answers.get(user, attributes)
+        return answer.by_name.get(attributes.name, answer.otherwise)
 
     def rules_for_user(self, user: User, namespace: str) -> list[PolicyRule]:
         """Return the user's RBAC rules in `namespace`; with "" only the cluster-wide rules."""
@@ -78,16 +78,16 @@ class RbacAuthorizer:
         )
         return list(dict.fromkeys(rule for rules in roles for rule in rules))
 
-    def _compute_decisions(self, user: User, asked: RequestAttributes) -> _DecisionsByName:
+    def _compute_decisions(self, user: User, attributes: RequestAttributes) -> _DecisionsByName:
         by_name: dict[str, AuthorizationDecision] = {}
         missing: set[_Key] = set()
-        for role, decision in self._grants_for_user(user, asked.namespace):
+        for role, decision in self._grants_for_user(user, attributes.namespace):
             if role not in self._roles:
                 missing.add(role)
             for rule in self._roles.get(role, ()):
-                if not rule.allows_request(asked):
+                if not rule.allows_request(attributes):
                     continue
-                if asked.path or not rule.resource_names:
+                if attributes.path or not rule.resource_names:
                     return _DecisionsByName({}, decision)
                 by_name |= dict.fromkeys(rule.resource_names, decision)
         return _DecisionsByName(

@@ -23,14 +23,18 @@ class PolicyRule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True
     resource_names: tuple[str, ...] = ()
     paths: tuple[str, ...] = msgspec.field(default=(), name="nonResourceURLs")
 
-    def allows_request(self, asked: RequestAttributes) -> bool:
+    def allows_request(self, attributes: RequestAttributes) -> bool:
         """Tell whether the rule allows a request, leaving `resourceNames` aside."""
-        if not self.has_verb(asked.verb):
+        if not self.has_verb(attributes.verb):
             return False
-        if asked.path:
-            return self.has_path(asked.path)
-        resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
-        return self.has_group(asked.group) and self.has_resource(resource)
+        if attributes.path:
+            return self.has_path(attributes.path)
+        resource = (
+            f"{attributes.resource}/{attributes.subresource}"
+            if attributes.subresource
+            else attributes.resource
+        )
+        return self.has_group(attributes.group) and self.has_resource(resource)
 
     def has_verb(self, verb: str) -> bool:
         """Tell whether the rule's `verbs` contain `verb` or `*`."""

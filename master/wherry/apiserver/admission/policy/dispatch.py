@@ -72,13 +72,15 @@ class PolicyInvocation:
     version: Resource
 
     async def build_activation(
-        self, asked: Object, attempt: AdmissionAttempt, view: AdmissionView
+        self, admission_request: Object, attempt: AdmissionAttempt, view: AdmissionView
     ) -> Activation:
         """Return the CEL variables for the policy, with `params` and `namespaceObject`."""
         name = attempt.request.namespace
         found = await view.find(_NAMESPACE, "", name) if name else None
         namespace = orjson.loads(found.object) if found else None
-        return build_activation(asked, attempt, view, params=self.params, namespaceObject=namespace)
+        return build_activation(
+            admission_request, attempt, view, params=self.params, namespaceObject=namespace
+        )
 
 
 class PolicyPlugin(DynamicPlugin):

@@ -123,14 +123,18 @@ def _encode_as_text(value: Any) -> str:
     return base64.b64encode(value).decode()
 
 
-def _check_patched_object(asked: Object, patched: Object, version: Resource) -> None:
+def _check_patched_object(admission_request: Object, patched: Object, version: Resource) -> None:
     """Fail a JSON patch that gives a built-in kind an unknown field, or a value of a wrong type.
 
     The field would be dropped, and the object admitted without the policy's change.
     """
-    gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
+    gvk = (
+        admission_request["kind"]["group"],
+        admission_request["kind"]["version"],
+        admission_request["kind"]["kind"],
+    )
     if (
-        patched == asked["object"]
+        patched == admission_request["object"]
         or version.custom is not None
         or not get_schema().has_definition(gvk)
     ):
@@ -140,7 +144,9 @@ def _check_patched_object(asked: Object, patched: Object, version: Resource) -> 
     except BadRequestError as error:
         raise _UndecodableError(error.message) from error
     if unknown:
-        stored = normalize(gvk, asked["object"])[1]  # a later release may have written these
+        stored = normalize(gvk, admission_request["object"])[
+            1
+        ]  # a later release may have written these
         if added := [each for each in unknown if each not in stored]:
             raise _UndecodableError(f"strict decoding error: {', '.join(added)}")
 
@@ -156,8 +162,14 @@ def _apply_json_patch(obj: Object, operations: Any) -> Object:
         ) from error
 
 
-def _merge_apply_configuration(asked: Object, configuration: Any, version: Resource) -> Object:
-    gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
+def _merge_apply_configuration(
+    admission_request: Object, configuration: Any, version: Resource
+) -> Object:
+    gvk = (
+        admission_request["kind"]["group"],
+        admission_request["kind"]["version"],
+        admission_request["kind"]["kind"],
+    )
     custom = version.custom if gvk[2] == version.kind.kind else None  # not for its Scale
     if not isinstance(configuration, dict):
         raise ExpressionError("invalid ApplyConfiguration: the value is not an Object")
@@ -174,7 +186,7 @@ def _merge_apply_configuration(asked: Object, configuration: Any, version: Resou
         raise ExpressionError(
             f"error applying patch: invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
         )
-    merged: Object = merge(copy_json(asked["object"]), configuration, typ)
+    merged: Object = merge(copy_json(admission_request["object"]), configuration, typ)
     return merged
 
 

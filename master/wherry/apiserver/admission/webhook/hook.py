@@ -155,7 +155,7 @@ class WebhookCaller:
                 raise DeniedError(hook.name, response)
         return response
 
-    async def _send_review(self, hook: Webhook, asked: Object) -> AdmissionResponse:
+    async def _send_review(self, hook: Webhook, admission_request: Object) -> AdmissionResponse:
         known = [v for v in hook.spec.get("admissionReviewVersions", ()) if v in _VERSIONS]
         if not known:
             raise UnavailableError("webhook does not accept known AdmissionReview versions")
@@ -163,7 +163,7 @@ class WebhookCaller:
         review = {
             "kind": "AdmissionReview",
             "apiVersion": f"{GROUP}/{known[0]}",
-            "request": {"uid": uid, **asked},
+            "request": {"uid": uid, **admission_request},
         }
         config, timeout_s = hook.spec.get("clientConfig", {}), hook.spec.get("timeoutSeconds", 10)
         try:

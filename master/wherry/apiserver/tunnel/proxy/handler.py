@@ -126,27 +126,27 @@ class ProxyHandler:
             raise unreachable_error(str(error)) from error
 
     def _upgrade_reply(
-        self, answer: ClientResponse, asked: RequestAttributes, *, asked_for: bool
+        self, answer: ClientResponse, attributes: RequestAttributes, *, asked_for: bool
     ) -> Reply:
         if not asked_for:
             answer.connection.writer.transport.abort()
             raise BadGatewayError("the backend switched protocols without an upgrade request")
 
         async def run(tunnel: Tunnel) -> None:
-            self._metrics.long_running_started("rest", asked)
+            self._metrics.long_running_started("rest", attributes)
             try:
                 await tunnel.write(answer.head)
                 await relay_streams(tunnel, answer.connection)
             finally:
                 answer.connection.writer.close()
-                self._metrics.long_running_ended("rest", asked)
+                self._metrics.long_running_ended("rest", attributes)
 
         return Upgrade(run)
 
     async def build_reply(
         self,
         answer: ClientResponse,
-        asked: RequestAttributes,
+        attributes: RequestAttributes,
         http: Request,
         prefix: str = "",
         hosts: tuple[str, ...] = (),
@@ -157,7 +157,7 @@ class ProxyHandler:
         `rewrite_url`).
         """
         if answer.status == 101:
-            return self._upgrade_reply(answer, asked, asked_for=http.upgrade)
+            return self._upgrade_reply(answer, attributes, asked_for=http.upgrade)
         if http.upgrade and answer.status < 400:  # a client would follow a redirect with its token
             answer.connection.writer.transport.abort()
             raise InternalError(f"invalid upgrade response: status code {answer.status}")
@@ -187,7 +187,7 @@ class ProxyHandler:
             )
             headers = [(name, value) for name, value in headers if name.lower() != _ENCODING]
             length = None
-        pieces = self._stream_body(answer, asked, len(http.body), page)
+        pieces = self._stream_body(answer, attributes, len(http.body), page)
         await anext(pieces)  # it has begun, so that its end comes, whatever becomes of the client
         return StreamingResponse(
             pieces, answer.status, content_type="", headers=headers, length=length
@@ -196,11 +196,11 @@ class ProxyHandler:
     async def _stream_body(
         self,
         answer: ClientResponse,
-        asked: RequestAttributes,
+        attributes: RequestAttributes,
         held: int,
         page: HtmlUrlRewriter | None,
     ) -> AsyncGenerator[bytes, None]:
-        self._metrics.long_running_started("rest", asked)
+        self._metrics.long_running_started("rest", attributes)
         body = answer.body()
         try:
             with self._reserve_buffer(held):  # the end of it may not have been sent yet
@@ -213,7 +213,7 @@ class ProxyHandler:
         finally:
             await body.aclose()
             answer.connection.writer.close()
-            self._metrics.long_running_ended("rest", asked)
+            self._metrics.long_running_ended("rest", attributes)
 
 
 async def _empty_body() -> AsyncGenerator[bytes, None]:

@@ -150,21 +150,21 @@ def parse_proxy_target(text: str, singular: str) -> ProxyTarget:
     return asked
 
 
-def pod_port(pod: ProxyPod, asked: ProxyTarget) -> int:
+def pod_port(pod: ProxyPod, target: ProxyTarget) -> int:
     """Return the pod port to proxy to: the requested one, else the first, else 80 or 443.
 
     Raises:
         ServiceUnavailableError: no container has a port of that name, or it is out of range.
     """
     ports = [port for container in pod.spec.containers for port in container.ports]
-    if not asked.port:
-        return ports[0].container_port if ports else _default_port(asked)
-    if asked.port.isdecimal():
-        return parse_port_number(asked.port)
+    if not target.port:
+        return ports[0].container_port if ports else _default_port(target)
+    if target.port.isdecimal():
+        return parse_port_number(target.port)
     for port in ports:
-        if port.name == asked.port:
+        if port.name == target.port:
             return port.container_port
-    raise unreachable_error(f"dial tcp: lookup tcp/{asked.port}: unknown port")
+    raise unreachable_error(f"dial tcp: lookup tcp/{target.port}: unknown port")
 
 
 def parse_port_number(text: str) -> int:
@@ -181,31 +181,31 @@ def unreachable_error(why: str) -> ServiceUnavailableError:
     return ServiceUnavailableError(f"error trying to reach service: {why}")
 
 
-def _default_port(asked: ProxyTarget) -> int:
-    return 443 if asked.uses_https else 80
+def _default_port(target: ProxyTarget) -> int:
+    return 443 if target.uses_https else 80
 
 
-def service_port_name(ports: Sequence[ServicePort], asked: ProxyTarget) -> str:
-    """Return the name of the Service port that `asked` selects; "" for an unnamed port.
+def service_port_name(ports: Sequence[ServicePort], target: ProxyTarget) -> str:
+    """Return the name of the Service port that `target` selects; "" for an unnamed port.
 
-    If `asked` has no port, that is the unnamed port, or else the first port.
+    If `target` has no port, that is the unnamed port, or else the first port.
 
     Raises:
         ServiceUnavailableError: the Service has no such port.
     """
-    if _NUMBER.fullmatch(asked.port):
-        number = int(asked.port)
+    if _NUMBER.fullmatch(target.port):
+        number = int(target.port)
         for port in ports:
             if port.port == number:
                 return port.name
-        raise ServiceUnavailableError(f'no service port {number} found for service "{asked.name}"')
+        raise ServiceUnavailableError(f'no service port {number} found for service "{target.name}"')
     names = [port.name for port in ports]
-    if asked.port and asked.port not in names:
+    if target.port and target.port not in names:
         raise ServiceUnavailableError(
-            f'no service port "{asked.port}" found for service "{asked.name}"'
+            f'no service port "{target.port}" found for service "{target.name}"'
         )
-    if asked.port in names:
-        return asked.port
+    if target.port in names:
+        return target.port
     return names[0] if names else ""
 
 

@@ -287,10 +287,13 @@ def pod_level_fields(pod: Pod, snapshot: PodSnapshot) -> dict[str, Any]:
 
 
 def _resource_status_fields(
-    asked: ResourceRequirements, now: ResourceRequirements | None, pod: Pod, snapshot: PodSnapshot
+    requested: ResourceRequirements,
+    now: ResourceRequirements | None,
+    pod: Pod,
+    snapshot: PodSnapshot,
 ) -> dict[str, Any]:
-    has = with_cpu_and_memory(asked, now)
-    granted = has if has is asked or resize_pending_reason(snapshot, pod)[0] else asked
+    has = with_cpu_and_memory(requested, now)
+    granted = has if has is requested or resize_pending_reason(snapshot, pod)[0] else requested
     shown = {"requests": has.requests, "limits": has.limits}
     status: dict[str, Any] = {"resources": {k: dict(v) for k, v in shown.items() if v}}
     return status | ({"allocatedResources": dict(granted.requests)} if granted.requests else {})
