@@ -80,7 +80,8 @@ class ConnectionRelay:
                     await self._writer.drain()
                 if self._refusal.is_refused:
                     break
-            self._writer.close()
+            if not self._writer.is_closing():  # after a second close, asyncio's TLS cannot abort
+                self._writer.close()
             async with asyncio.timeout(limits.goodbye_s):
                 await self._writer.wait_closed()
         self.ended.set()
