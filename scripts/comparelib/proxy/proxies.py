@@ -32,10 +32,13 @@ class Proxies:
         self._marker_port = 0
         self.pairs = {mode: (Node(plane.stack), Node(plane.stack)) for mode in MODES}
         self.nodes = [node for pair in self.pairs.values() for node in pair]
-        plane.set_objects([_NODE])
+        self._node = _NODE | {"metadata": {"name": NODE_NAME}}
+        plane.set_objects([self._node])
         for mode, (theirs, ours) in self.pairs.items():
             self._start_kube_proxy(theirs, mode)
             self._start_wherry(ours, mode)
+        self.set_services([])
+        self._node = _NODE  # kube-proxy 1.34 may miss a zone that its node has from the start
 
     def set_services(self, services: Iterable[Service]) -> None:
         """Write the objects, and wait for a marker that follows them in both watches.
@@ -47,7 +50,7 @@ class Proxies:
             self._marker_port += 1
             ports, pods = (("TCP", self._marker_port),), (Pod(0, "remote", "ready"),)
             marker = Service("marker", _MARKER, FAMILIES, ports, pods)
-            self._plane.set_objects([_NODE, *objects, *marker.objects()])
+            self._plane.set_objects([self._node, *objects, *marker.objects()])
             self._plane.wait_until(lambda: all(map(self._has_marker, self.nodes)))
 
     def _has_marker(self, node: Node) -> bool:
