@@ -162,7 +162,7 @@ async def admission(outbound, config):
 async def conversion(outbound, config):
     webhook = {"clientConfig": config, "conversionReviewVersions": ["v1beta1"]}
     converter = CustomResourceConverter(outbound, Random(1))
-    return (await converter._call_conversion_webhook(webhook, [WIDGET], "a.test/v2"))[0]["word"]
+    return (await converter.call_webhook(webhook, [WIDGET], "a.test/v2"))[0]["word"]
 
 
 @from_api_server
