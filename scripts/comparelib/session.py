@@ -113,7 +113,7 @@ class Session:
                 break
             self.sent += 1
             if request.later:
-                time.sleep(1 - REAL.now() % 1)
+                time.sleep(1 - REAL.now() % 1)  # the times in managedFields are whole seconds
             answers = self._ask(request, name)
             new = differences(request, *answers)
             found += new

@@ -121,7 +121,7 @@ def measure_bytes(report: Report, nodes: Nodes) -> None:
     nodes.stop()
     before = nodes.moved_bytes()
     add_times(report, "a start on a fast link", nodes.restart(LinkShape()))
-    time.sleep(15)
+    time.sleep(15)  # lists that end after the proxy's first sync belong to the start
     ours, theirs = nodes.moved_bytes(before)
     add_counts(report, "bytes of a start", [ours / 1000, theirs / 1000], "kB")
     report.add("bytes of a start", ours / theirs, "x", "<= 3")

@@ -53,7 +53,7 @@ def departure(theirs: Stage, ours: Stage) -> str | None:
         return "departure: Kubernetes keeps a finished pod as an endpoint"
     if has_endless_reservation(theirs, ours):
         return "departure: Kubernetes reserves a claim for a finished pod again and again"
-    if _job_failed_by_sigterm(theirs) and _job_has_no_failure(ours):
+    if _job_failed_by_sigterm(theirs) and _job_only_stopped_pods(ours):
         return "departure: a pod that its Job has stopped meets the failure policy"
     return None
 
@@ -75,8 +75,9 @@ def _job_failed_by_sigterm(stage: Stage) -> bool:
     )
 
 
-def _job_has_no_failure(stage: Stage) -> bool:
-    return not any(job["status"].get("failed") for job in stage.all_of("Job"))
+def _job_only_stopped_pods(stage: Stage) -> bool:
+    has_deleted = any(event["reason"] == "SuccessfulDelete" for event in stage.all_of("Event"))
+    return has_deleted and not any(job["status"].get("failed") for job in stage.all_of("Job"))
 
 
 def _is_ready(obj: Json) -> bool:
