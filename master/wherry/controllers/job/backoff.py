@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from wherry.api.objects import Pod
-from wherry.controllers.job.pod import finished_at, has_tracking_finalizer
+from wherry.controllers.job.pod import finished_at, is_deleted_and_untracked
 from wherry.controllers.job.pod_counting import has_failed
 from wherry.controllers.job.views import Job
 
@@ -29,7 +29,7 @@ def consecutive_failures(job: Job, pods: Iterable[Pod], earlier: Failures) -> Fa
     failures = dict(earlier)
     last_success = 0.0
     for pod in pods:
-        is_released = pod.metadata.deleting and not has_tracking_finalizer(pod)
+        is_released = is_deleted_and_untracked(pod)
         if is_released or pod.metadata.uid in earlier:
             continue  # a deleted pod that was counted as failed may still exit with 0
         if pod.status.phase == "Succeeded":

@@ -55,6 +55,7 @@ from wherry.controllers.job.pod import (
     earlier_index_failures,
     finished_at,
     has_tracking_finalizer,
+    is_deleted_and_untracked,
     new_pod,
     remove_finalizer_patch,
     tracking_finalizer_patch,
@@ -137,7 +138,7 @@ def _terminal_condition(
     if held is not None:
         return held.type, held.reason, held.message
     # A pod that the Job itself stops, as on suspension, loses its finalizer first.
-    judged = (pod for pod in pods if has_tracking_finalizer(pod) or not pod.metadata.deleting)
+    judged = (pod for pod in pods if not is_deleted_and_untracked(pod))
     why = reason_to_fail(job, (pod for pod in judged if has_failed(job, pod)))
     if why:
         return "FailureTarget", "PodFailurePolicy", why

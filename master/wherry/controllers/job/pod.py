@@ -33,6 +33,11 @@ def has_tracking_finalizer(pod: Pod) -> bool:
     return TRACKING in pod.metadata.finalizers
 
 
+def is_deleted_and_untracked(pod: Pod) -> bool:
+    """Tell whether a terminating pod is counted already, or was stopped by its own Job."""
+    return pod.metadata.deleting and not has_tracking_finalizer(pod)
+
+
 def completion_index(pod: Pod) -> int | None:
     """Return the completion index, None where the pod has none."""
     text = pod.metadata.annotations.get(INDEX, "")
