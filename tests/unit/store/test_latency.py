@@ -50,3 +50,23 @@ def test_election_timeout_and_disk_mode_recover():
         latencies.record_fsync(0.001, second)
         latencies.adapt(["b"], second)
     assert (latencies.election_s, latencies.is_disk_slow) == (0.5, False)
+
+
+@pytest.mark.parametrize(
+    ("peers", "fsyncs_s", "is_slow"),
+    [
+        ("bc", [0.06], False),
+        ("bc", [0.2], True),
+        ("bc", [0.03] * 5, True),
+        ("", [0.5], False),
+        ("", [2.0], True),
+        ("", [0.03] * 5, True),
+    ],
+)
+def test_short_pause_of_a_fast_disk_keeps_fsync_in_the_loop(peers, fsyncs_s, is_slow) -> None:
+    latencies = Latencies(0.5, adapts=True)
+    for name in peers:
+        latencies.on_connected(name, 0)
+    for seconds in [0.001] * 9 + fsyncs_s:
+        latencies.record_fsync(seconds, 0)
+    assert latencies.is_disk_slow is is_slow

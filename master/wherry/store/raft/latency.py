@@ -27,8 +27,10 @@ _ROUND_TRIP_SAMPLES: Final = 3
 _FSYNC_SAMPLES: Final = 9
 _ELECTION_HALF_LIFE_S: Final = 15.0
 _SLOW_FSYNC_S: Final = 0.025
+_STALL_S: Final = 0.1
+_LONE_STALL_S: Final = 1.0  # a member without peers sends no heartbeats; only its clients wait
 _PEAK_HALF_LIFE_S: Final = 60.0
-"""After a stall of 3 s a disk counts as slow for seven minutes, after one of 50 ms for one."""
+"""After a stall of 3 s a disk counts as slow for five minutes, after one of 0.2 s for one."""
 
 
 @dataclass(slots=True)
@@ -43,6 +45,7 @@ class Latencies:
 
     Attributes:
         election_s: The shortest silence after which this member campaigns.
+        fsync_s: This member's usual fsync time.
     """
 
     def __init__(self, election_s: float, *, adapts: bool) -> None:
@@ -52,23 +55,24 @@ class Latencies:
         self._peers: dict[str, _Peer] = {}  # those that are connected
         self._peer_election_s: dict[str, float] = {}  # kept for a member that is away
         self._fsyncs_s = deque([0.0, 0.0], maxlen=_FSYNC_SAMPLES)  # the first ones decide nothing
+        self.fsync_s = 0.0
         self._peak_fsync_s = 0.0
         self._peak_at = 0.0
 
     def record_fsync(self, seconds: float, now: float) -> None:
         self._fsyncs_s.append(seconds)
+        self.fsync_s = sorted(self._fsyncs_s)[(len(self._fsyncs_s) - 1) // 2]
         earlier_s = _decayed(self._peak_fsync_s, now - self._peak_at, _PEAK_HALF_LIFE_S)
         self._peak_fsync_s, self._peak_at = max(seconds, earlier_s), now
 
     @property
-    def fsync_s(self) -> float:
-        """Return this member's usual fsync time."""
-        return sorted(self._fsyncs_s)[(len(self._fsyncs_s) - 1) // 2]
-
-    @property
     def is_disk_slow(self) -> bool:
-        """Whether an fsync in the event loop would be likely to delay a heartbeat."""
-        return self._peak_fsync_s > _SLOW_FSYNC_S
+        """Whether an fsync in the event loop would be likely to delay a heartbeat.
+
+        A thread adds a third to the store's CPU time of a write, and fast disks pause briefly too.
+        """
+        stall_s = _STALL_S if self._peers else _LONE_STALL_S
+        return self.fsync_s > _SLOW_FSYNC_S or self._peak_fsync_s > stall_s
 
     def on_connected(self, member: str, now: float) -> None:
         self._peers[member] = _Peer(now)
