@@ -4,7 +4,10 @@ JSON, YAML and Kubernetes' protobuf. Sizes, nesting and YAML aliases are bounded
 anything else sees the value. Messages are those of kube-apiserver.
 """
 
+from contextlib import suppress
 from typing import Any
+
+import orjson
 
 from wherry.api import yaml_text
 from wherry.api.errors import (
@@ -96,10 +99,24 @@ def decode_patch(data: bytes, form: PatchType) -> tuple[Any, list[str]]:
     _check_size(data)
     try:
         if form is PatchType.APPLY:
-            return yaml_text.decode(data)
+            return _decode_apply_patch(data)
         return json_body.decode(data, duplicates=True)
     except UnreadableError as error:
         raise BadRequestError(f"{_PATCH_SAID[form]}{error.message}") from error
+
+
+def _decode_apply_patch(data: bytes) -> tuple[Any, list[str]]:
+    """Decode YAML, with a shortcut for the compact JSON that Go clients send.
+
+    JSON that encodes to the same bytes again has no duplicate keys. Beyond printable ASCII, YAML
+    refuses or folds some characters.
+    """
+    if data.startswith(b'{"') and data.isascii() and b"\x7f" not in data:
+        with suppress(UnreadableError):
+            value, _ = json_body.decode(data, duplicates=False)
+            if orjson.dumps(value) == data.removesuffix(b"\n"):
+                return value, []
+    return yaml_text.decode(data)
 
 
 def as_strict_errors(found: list[str]) -> list[str]:

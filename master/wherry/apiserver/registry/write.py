@@ -116,9 +116,9 @@ class StoreWriter:
             StatusError: `transform` refused the object as the store has it.
         """
         resource, name, key = request.resource, request.name, request.store_key
-        current = self._current_from_cache(resource, key) or await self._current_from_store(
-            resource, key, name
-        )
+        # No transaction confirms a dry run, so one on the cached object would have to be repeated.
+        cached = None if request.dry_run else self._current_from_cache(resource, key)
+        current = cached or await self._current_from_store(resource, key, name)
         for _ in range(_ATTEMPTS):
             try:
                 plan = await transform(current)
