@@ -53,7 +53,13 @@ var specialFillers = []any{
 	func(v *intstr.IntOrString, c randfill.Continue) {
 		*v = []intstr.IntOrString{intstr.FromInt32(c.Int31n(3) - 1), intstr.FromString(c.String(4))}[c.Intn(2)]
 	},
-	func(r *runtime.RawExtension, c randfill.Continue) { r.Raw = []byte(`{"a":[1,null]}`) },
+	func(r *runtime.RawExtension, c randfill.Continue) {
+		r.Raw = [][]byte{nil, []byte(`{}`), []byte(`{"a":[1,null]}`)}[c.Intn(3)]
+	},
+	// A pointer to an empty one has no JSON form of its own: Go too reads null as nil.
+	func(r **runtime.RawExtension, c randfill.Continue) {
+		*r = []*runtime.RawExtension{nil, {Raw: []byte(`{"a":[1,null]}`)}}[c.Intn(2)]
+	},
 	func(f *metav1.FieldsV1, c randfill.Continue) { check(f.UnmarshalJSON([]byte(`{"f:a":{}}`))) },
 	func(j *extensions.JSON, c randfill.Continue) {
 		j.Raw = []byte([]string{`0`, `false`, `""`, `{"a":[]}`}[c.Intn(4)])

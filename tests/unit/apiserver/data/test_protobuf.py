@@ -210,3 +210,9 @@ def test_damaged_bodies_are_refused_or_read(row: dict[str, Any], data: st.DataOb
 def test_a_byte_that_is_not_utf_8_is_replaced() -> None:
     sent = body("v1", "ConfigMap", message((1, message((1, b"a\xff")))))
     assert decode_body(sent, PROTOBUF_TYPE, strict=False)[0]["metadata"]["name"] == "a\ufffd"
+
+
+def test_raw_extension_without_bytes_is_absent() -> None:
+    name = "io.k8s.api.apps.v1.ControllerRevision"
+    assert get_tables().decode_message(name, b"\x12\x00") == {}
+    assert get_tables().decode_message(name, b"\x12\x04\x0a\x02{}") == {"data": {}}

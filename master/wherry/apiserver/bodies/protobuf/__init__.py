@@ -236,7 +236,7 @@ def _decode_int_or_string(value: Wire) -> int | str:
 
 def _decode_raw_json(value: Wire) -> Any:
     raw = _decode_bytes(dict(_iter_wire_fields(_decode_bytes(value))).get(1, b""))
-    return _parse_json(raw) if raw else {}
+    return _parse_json(raw) if raw else None
 
 
 def _parse_json(raw: bytes) -> Any:
