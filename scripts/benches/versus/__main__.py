@@ -11,15 +11,15 @@ import asyncio
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
 import uvloop
 from _report import Report
-from versus import masters
-from versus.bounds import BOUNDS
+from versus import gitops, masters
+from versus.bounds import BOUNDS, GITOPS_BOUNDS
 from versus.client import JSON, PROTOBUF, Codec
 from versus.loads import SMALL, WHOLE, EventsMissingError, Loads, Size, admit_user
 from versus.masters import Master
@@ -28,6 +28,7 @@ from versus.table import Table
 SETTLE_S = 5.0
 """A start's CPU time is read so long after the controllers' first work; others start later."""
 LONGEST_S = 1800.0
+Load = Callable[[Table, list[Master], Size], Awaitable[None]]
 
 
 async def measure(table: Table, both: list[Master], size: Size) -> None:
@@ -65,12 +66,21 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
     add("memory after the load", [master.pss_mb() for master in both], "MB")
 
 
+async def measure_gitops(table: Table, both: list[Master], size: Size) -> None:
+    costs = await gitops.reapply(both, size)
+    table.add("apply an unchanged object", *wherry_first(both, costs), "ms")
+    memory = [master.pss_mb() for master in both]
+    table.add(f"memory with {size.definitions} large CRDs", *wherry_first(both, memory), "MB")
+
+
 def wherry_first(both: list[Master], figures: Sequence[float]) -> tuple[float, float]:
     by_name = {master.name: figure for master, figure in zip(both, figures, strict=True)}
     return by_name["Wherry"], by_name["Kubernetes"]
 
 
-def run(table: Table, size: Size, *, administrator: bool, kubernetes_first: bool) -> None:
+def run(
+    table: Table, size: Size, load: Load, *, administrator: bool, kubernetes_first: bool
+) -> None:
     """Start two new masters, and give each load to one and then to the other."""
     starts = [masters.wherry, masters.kubernetes]
     with ExitStack() as stack:
@@ -87,7 +97,7 @@ def run(table: Table, size: Size, *, administrator: bool, kubernetes_first: bool
             both = [replace(master, user=master.admin) for master in both]
         table.add("CPU of a start", *wherry_first(both, used), "s")
         table.add("time of a start", *wherry_first(both, took), "s")
-        uvloop.run(asyncio.wait_for(measure(table, both, size), LONGEST_S))
+        uvloop.run(asyncio.wait_for(load(table, both, size), LONGEST_S))
 
 
 def main() -> int:
@@ -104,6 +114,9 @@ def main() -> int:
         "--no-pods", action="store_true", help="only requests for ConfigMaps, and watches"
     )
     parser.add_argument(
+        "--gitops", action="store_true", help="only apply unchanged objects, beside 100 large CRDs"
+    )
+    parser.add_argument(
         "--runs", type=int, default=3, help="the masters take turns to be first; the median counts"
     )
     options = parser.parse_args()
@@ -118,12 +131,15 @@ def main() -> int:
     if options.no_pods:
         size = replace(size, lists={})
     runs = 1 if options.small else options.runs
+    load, bounds = (measure_gitops, GITOPS_BOUNDS) if options.gitops else (measure, BOUNDS)
     for number in range(1, runs + 1):
         print(f"run {number} of {runs}", flush=True)
-        run(table, size, administrator=options.administrator, kubernetes_first=number % 2 == 0)
-    table.report_medians(BOUNDS)
+        run(
+            table, size, load, administrator=options.administrator, kubernetes_first=number % 2 == 0
+        )
+    table.report_medians(bounds)
     if size is WHOLE:
-        for name in sorted(BOUNDS.keys() - table.rows.keys()):
+        for name in sorted(bounds.keys() - table.rows.keys()):
             table.add_failure(name, "no run has this row")
     if options.plot:
         from versus.plot import draw  # half a second, only if asked

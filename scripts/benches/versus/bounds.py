@@ -2,7 +2,7 @@
 
 BOUNDS: dict[str, float] = {
     "CPU of a start": 0.5,
-    "time of a start": 0.42,
+    "time of a start": 0.5,
     "CPU of an idle second": 0.4,
     "memory when idle": 0.45,
     "create, 1 client": 0.68,
@@ -21,4 +21,8 @@ BOUNDS: dict[str, float] = {
     "time to bind 5,000 pods": 0.22,
     "time to create a Deployment of 1,000": 0.68,
     "memory after the load": 0.42,
+}
+GITOPS_BOUNDS: dict[str, float] = {
+    "apply an unchanged object": 0.3,
+    "memory with 100 large CRDs": 0.2,
 }

@@ -31,7 +31,7 @@ from versus.masters import BACKLOG, USER, Master
 
 from wherry.api.times import parse_time
 
-_DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 _BINDINGS = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
 _WRITES_PER_S = 50
 _MARK = "seen-by-a-watcher"
@@ -54,10 +54,12 @@ class Size:
     nodes: int
     replicas: int
     idle_s: float
+    definitions: int
+    applied: int
 
 
-WHOLE = Size({1: 1000, 64: 2000}, {1000: 50, 5000: 10}, 200, 200, 100, 1000, 10)
-SMALL = Size({1: 20, 64: 64}, {20: 2, 60: 2}, 5, 10, 2, 20, 2)
+WHOLE = Size({1: 1000, 64: 2000}, {1000: 50, 5000: 10}, 200, 200, 100, 1000, 10, 100, 1000)
+SMALL = Size({1: 20, 64: 64}, {20: 2, 60: 2}, 5, 10, 2, 20, 2, 2, 30)
 
 
 async def admit_user(master: Master) -> None:
@@ -104,7 +106,7 @@ class Loads:
         }
         requests = list(map(make[verb], numbers)) * (3 if verb == "get" else 1)
         send = partial(send_all, requests=requests)
-        return await self._cost(clients, send, len(requests), writes=verb != "get")
+        return await self.cost(clients, send, len(requests), writes=verb != "get")
 
     async def watch(self, codec: Codec) -> tuple[list[float], list[float]]:
         """Return an event's cost for one watcher, with its share of the write, and its p99 delay."""
@@ -137,14 +139,14 @@ class Loads:
             delays.append(quantiles(waits, n=100, method="inclusive")[98])
 
         events = count * watchers
-        return await self._cost(1 + watchers, write, events, writes=True, prepare=prepare), delays
+        return await self.cost(1 + watchers, write, events, writes=True, prepare=prepare), delays
 
     async def add_pods(self, total: int) -> list[float]:
         """Create pods that no running scheduler takes, up to `total`; return the cost of one."""
         requests = [JSON.request("POST", PODS, _waiting(n)) for n in range(self._pods, total)]
         self._pods = total
         send = partial(send_all, requests=requests)
-        return await self._cost(max(self._size.requests), send, len(requests), writes=True)
+        return await self.cost(max(self._size.requests), send, len(requests), writes=True)
 
     async def list_pods(self, codec: Codec) -> list[float]:
         """Return the cost of a list of all pods."""
@@ -157,7 +159,7 @@ class Loads:
                 if listed != self._pods:
                     raise SystemExit(f"a list has {listed} of {self._pods} pods")
 
-        return await self._cost(1, ask, times, writes=False)
+        return await self.cost(1, ask, times, writes=False)
 
     async def backlog(self) -> list[float]:
         """Start a scheduler for the waiting pods; return the time from first binding to last."""
@@ -171,7 +173,7 @@ class Loads:
             with master.second_scheduler():
                 bound, resumed = await arrivals(master.port, master.user, path, version, self._pods)
             took.append(await _without_lag(master, bound[-1] - bound[0], resumed))
-            await self._until_quiet()
+            await self.until_quiet()
         return took
 
     async def deployment(self) -> list[float]:
@@ -184,17 +186,17 @@ class Loads:
         for master in self._masters:
             async with connected(master.port, master.user, 1) as (connection,):
                 version, began = await _version(connection, PODS), time.perf_counter()
-                await connection.ask(JSON.request("POST", _DEPLOYMENTS, body))
+                await connection.ask(JSON.request("POST", DEPLOYMENTS, body))
             path = f"{PODS}?labelSelector=app%3Dmany"
             replicas = self._size.replicas
             made, resumed = await arrivals(master.port, master.user, path, version, replicas)
             if resumed:
                 print(f"{master.name} ended the watch of the Deployment's pods {resumed} times")
             took.append(made[-1] - began)
-            await self._until_quiet()
+            await self.until_quiet()
         return took
 
-    async def _until_quiet(self) -> None:
+    async def until_quiet(self) -> None:
         """Wait at most 15 s for Events and bindings, which would slow the other master."""
         for _ in range(15):
             before = sum(master.cpu_s() for master in self._masters)
@@ -202,7 +204,7 @@ class Loads:
             if sum(master.cpu_s() for master in self._masters) - before < 0.25:
                 return
 
-    async def _cost(
+    async def cost(
         self,
         clients: int,
         work: Callable[[list[Connection]], Awaitable[None]],
@@ -211,6 +213,8 @@ class Loads:
         writes: bool,
         prepare: Callable[[list[Connection]], Awaitable[None]] | None = None,
     ) -> list[float]:
+        """Return the CPU time of one of the `operations` of `work`."""
+
         async def total(master: Master, used_s: float, began: float) -> float:
             await asyncio.sleep(master.defers_s if writes else 0)
             idle_s = self._idle[master] * (time.perf_counter() - began)
