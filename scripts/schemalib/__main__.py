@@ -13,6 +13,7 @@ from wherry.api.version import MINOR
 ROOT = Path(__file__).resolve().parents[2]
 DEFINITIONS = ROOT / "master/wherry/kinds/schema/data/definitions.json"
 ZEROS = DEFINITIONS.with_name("zeros.txt")
+ENUMS = DEFINITIONS.with_name("enums.json")
 NUMBERS = ROOT / "master/wherry/apiserver/bodies/protobuf/fields.txt"
 VERSION = ROOT / "proto/wherry/api/version.py"
 BASELINE_MINOR = "36"
@@ -35,6 +36,7 @@ def generate_all(minor: str) -> dict[Path, str]:
         VERSION: VERSION.read_text().replace(f'"{MINOR}"', f'"{minor}"'),
         DEFINITIONS: schemas,
         ZEROS: heading + go_tables.render_zeros(described["structs"], types),
+        ENUMS: go_tables.render_enums(described["structs"], types),
         NUMBERS: heading + go_tables.render_numbers(described["structs"], types),
         undecided.KINDS: heading + go_tables.render_kinds(kinds),
     }

@@ -23,7 +23,7 @@ class GoProgram:
     def run(self, *arguments: str, stdin: Iterable[Any] = ()) -> list[Any]:
         """Send values as lines of JSON, and return those of the answer."""
         lines = "\n".join(json.dumps(value) for value in stdin).encode()
-        output = subprocess.check_output([self.path, *arguments], input=lines)
+        output = subprocess.check_output([self.path, *arguments], input=lines, cwd=self.path.parent)
         return [json.loads(line) for line in output.splitlines()]
 
 

@@ -1,5 +1,6 @@
-"""Writes protobuf numbers, zero values and kinds from the answer of `apitypes describe`."""
+"""Writes protobuf numbers, zero values, enums and kinds from `apitypes describe`."""
 
+import json
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -58,6 +59,17 @@ def render_zeros(structs: Structs, definitions: dict[str, Any]) -> str:
         if words:
             lines.append(f"{name.removeprefix('io.k8s.')}: {' '.join(words)}\n")
     return "".join(lines)
+
+
+def render_enums(structs: Structs, definitions: dict[str, Any]) -> str:
+    """Return the text of enums.json, with one field on a line."""
+    lines = [
+        f'"{name}.{field["name"]}": {json.dumps(field["enum"])}'
+        for name, definition in definitions.items()
+        for field in _json_fields(structs, name)
+        if field["enum"] and field["name"] in definition.get("properties", {})
+    ]
+    return "{\n" + ",\n".join(lines) + "\n}\n"
 
 
 def _json_fields(structs: Structs, name: str) -> Iterator[dict[str, Any]]:

@@ -23,6 +23,8 @@ type field struct {
 	OmitEmpty bool   `json:"omitempty"`
 	// Inline names the struct whose fields JSON writes in the place of this one.
 	Inline string `json:"inline"`
+	// Enum has the allowed values of the field, or of its items.
+	Enum []string `json:"enum"`
 }
 
 func describe() description {
@@ -69,6 +71,7 @@ func describeField(member reflect.StructField) field {
 		Name:      name,
 		Pointer:   member.Type.Kind() == reflect.Pointer,
 		OmitEmpty: strings.Contains(options, "omitempty"),
+		Enum:      enumValues(member.Type),
 	}
 	if tag := strings.Split(member.Tag.Get("protobuf"), ","); len(tag) > 1 {
 		described.Number = must(strconv.Atoi(tag[1]))

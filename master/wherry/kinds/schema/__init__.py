@@ -6,6 +6,7 @@
     zero_values   which zero values Go leaves out, and which it always writes
     type_check    a definition compiled into a function that checks and normalises a value
     decisions     what Wherry does with new fields; `field_warnings` tells the client
+    enums         the allowed values of fields, for OpenAPI
     descriptions  descriptions for `kubectl explain`, where the optional extra is installed
 
 Every object is checked here before it is stored: one pod with `image: true` would make every Go

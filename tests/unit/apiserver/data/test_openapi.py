@@ -266,6 +266,8 @@ def schema_of(message: dict[int, list[Any]]) -> dict[str, Any]:
             out[key] = message[number][0].decode()
     if 19 in message:
         out["required"] = [name.decode() for name in message[19]]
+    if 20 in message:
+        out["enum"] = [orjson.loads(fields(each)[2][0]) for each in message[20]]
     if 21 in message:
         out["additionalProperties"] = schema_of(fields(fields(message[21][0])[1][0]))
     if 22 in message:

@@ -26,6 +26,7 @@ from wherry.kinds.catalogue import Catalogue, get_schema
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import Definitions
 from wherry.kinds.schema.descriptions import with_descriptions
+from wherry.kinds.schema.enums import with_enums
 
 Rows = Sequence[Resource]
 V2_PROTOBUF_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
@@ -100,8 +101,8 @@ class OpenApi:
         return kept[1]
 
     @cached_property
-    def _definitions_with_descriptions(self) -> Definitions:
-        return replace(self._definitions, types=with_descriptions(self._definitions))
+    def _published_definitions(self) -> Definitions:
+        return replace(self._definitions, types=with_enums(with_descriptions(self._definitions)))
 
     def _build_v3_index(self, rows: Rows) -> CachedDocument:
         hashes = {
@@ -112,15 +113,11 @@ class OpenApi:
         return CachedDocument(orjson.dumps({"paths": paths}))
 
     def _build_v2(self, rows: Rows) -> dict[str, Any]:
-        known = crd_definitions.with_custom_definitions(
-            self._definitions_with_descriptions, rows, v2=True
-        )
+        known = crd_definitions.with_custom_definitions(self._published_definitions, rows, v2=True)
         return v2.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)
 
     def _build_v3(self, rows: Rows) -> CachedDocument:
-        known = crd_definitions.with_custom_definitions(
-            self._definitions_with_descriptions, rows, v2=False
-        )
+        known = crd_definitions.with_custom_definitions(self._published_definitions, rows, v2=False)
         return CachedDocument(
             orjson.dumps(
                 v3.render_document(_all_operations(rows, known), known.types, version.KUBERNETES)

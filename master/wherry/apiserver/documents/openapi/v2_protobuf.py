@@ -141,6 +141,7 @@ def _encode_schema(schema: Mapping[str, Any]) -> bytes:
         string_field(2, schema.get("format")),
         string_field(4, schema.get("description")),
         repeated_string_field(19, schema.get("required", ())),
+        *(length_delimited_field(20, encode_any(value)) for value in schema.get("enum", ())),
     ]
     if isinstance(schema.get("additionalProperties"), dict):
         parts.append(
