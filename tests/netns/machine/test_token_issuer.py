@@ -54,6 +54,11 @@ def claims(token):
     return jwt.decode(token, options={"verify_signature": False})
 
 
+def status_problems(made):
+    report = json.loads(made.run("m1", "status", f"--data-dir={made.data('m1')}", "-ojson").stdout)
+    return [(row["topic"], row["status"]) for row in report["checks"] if row["status"] != "OK"]
+
+
 def wait_for_status_ok(made):
     until(lambda: not made.run("m1", "status", f"--data-dir={made.data('m1')}").returncode)
 
@@ -137,7 +142,7 @@ def test_a_released_master_shares_tokens_and_is_given_no_rsa_key(tmp_path):
     with machines(tmp_path, 2) as made:
         found_cluster(made, {}, python=python)
         made.become_master("m2", "m1")
-        wait_for_status_ok(made)
+        until(lambda: status_problems(made) == [("version", "WARNING")])
         refused = made.run("m2", *rotation.words(made, "m2", *ROTATE[3:], "--timeout=20s"))
         assert "m1 cannot use a key for RS256" in refused.stderr
         made.done("m2", *rotation.words(made, "m2", "abort"))
