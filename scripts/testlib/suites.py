@@ -60,6 +60,7 @@ SUITES: Final = (
     _tests("loopback-testing", "integration/testing/"),
     _tests("loopback-sweep", "integration/testing/test_testing_sweep"),
     _tests("loopback-faults", "integration/testing/test_testing_faults"),
+    _tests("kubebuilder", "integration/testing/test_kubebuilder"),
     _tests("hosts", "netns/"),
     _tests("hosts-store", "netns/store/"),
     _tests("hosts-masters", "netns/machine/"),

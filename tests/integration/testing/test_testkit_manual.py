@@ -199,7 +199,7 @@ with tempfile.TemporaryDirectory() as work:
 @pytest.mark.needs("make")
 def test_every_command_of_the_envtest_page_works(tmp_path):
     write(tmp_path / "bin/go", f"#!{sys.executable}{GO}")
-    first, with_gc, refused = blocks(ENVTEST)
+    first, with_gc, _, _, refused = blocks(ENVTEST)  # test_kubebuilder_project.py runs those two
     (makefile,) = blocks(ENVTEST, "make")
     write(tmp_path / "Makefile", makefile)
 
