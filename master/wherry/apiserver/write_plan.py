@@ -48,12 +48,13 @@ class TxnGuard(msgspec.Struct, frozen=True):
     """A further condition of a write's transaction, besides the object's own revision.
 
     If the condition fails, the writer raises `lost()`, or without `lost` makes a new plan. `put` is
-    written if all conditions hold.
+    written if all conditions hold. With `in_dry_run`, a dry run raises `lost()` too.
     """
 
     compare: Compare
     lost: Lost | None = None
     put: Put | None = None
+    in_dry_run: bool = False
 
 
 class WritePlan(msgspec.Struct, frozen=True):

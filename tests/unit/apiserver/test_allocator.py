@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from support.apiserver.registry_world import World, in_world
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InternalError, InvalidError, StatusError
 from wherry.apiserver.registry.allocator import (
@@ -20,6 +20,9 @@ from wherry.apiserver.registry.allocator import (
     static_band_size,
 )
 from wherry.apiserver.registry.config import RegistryConfig
+from wherry.apiserver.verbs import ApiRequest
+from wherry.client.api import PatchType
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.fields import IMMUTABLE
 from wherry.store.kv import Range, prefix_end
 
@@ -444,3 +447,27 @@ def test_concurrent_writers_never_share_a_cluster_ip_or_node_port(seed: int) -> 
         await check_invariant(w)
 
     in_world(run, config=SMALL, slow=True, seed=seed)
+
+
+def test_dry_run_refuses_a_node_port_that_is_taken() -> None:
+    def spec(node_port):
+        return {"type": "NodePort", "ports": [{"port": 80, "nodePort": node_port}]}
+
+    def dry_run(verb, name=""):
+        return ApiRequest(verb, BUILT_IN[kinds.SERVICE], "default", name, user=ADMIN, dry_run=True)
+
+    async def run(w: World) -> None:
+        await service(w, "holder", **spec(31234))
+        await service(w, "other")
+        new = {"metadata": {"name": "new"}, "spec": spec(31234)}
+        with pytest.raises(InvalidError, match=TAKEN):
+            await w.registry.create(dry_run("create"), new)
+        with pytest.raises(InvalidError, match=TAKEN):
+            await w.registry.patch(
+                dry_run("patch", "other"), {"spec": spec(31234)}, PatchType.MERGE
+            )
+        for name, port in (("holder", 31234), ("other", 31235)):
+            await w.registry.patch(dry_run("patch", name), {"spec": spec(port)}, PatchType.MERGE)
+        assert (await taken(w))[1] == {"31234"}
+
+    in_world(run)

@@ -351,7 +351,9 @@ class ServiceAllocator:
     ) -> None:
         meta = new["metadata"]
         owner = f"{meta.get('namespace', '')}/{meta['name']}".encode()
-        allocation.guards.append(TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), lost))
+        is_free = Compare(key, CompareTarget.CREATE, "=", 0)
+        # Kubernetes' dry run refuses a node port that is taken, but not a cluster IP.
+        allocation.guards.append(TxnGuard(is_free, lost, in_dry_run=self.ports.owns(key)))
         allocation.ops.append(Put(key, owner))
 
     def _invalid_service_error(self, new: Object, cause: Cause) -> StatusError:

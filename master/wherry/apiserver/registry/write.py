@@ -97,6 +97,7 @@ class StoreWriter:
             if request.dry_run:
                 if await self._reader.find(key) is not None:
                     raise status_errors.already_exists(resource, name)
+                await self._check_dry_run_guards(plan)
                 return WriteOutcome(plan.value or b"", 0)
             try:
                 outcome = await self._execute_plan(request, plan, [absent, *plan.guards])
@@ -131,6 +132,7 @@ class StoreWriter:
                 if not current.fresh:
                     current = await self._current_from_store(resource, key, name)
                     continue
+                await self._check_dry_run_guards(plan)
                 value = current.value if plan.value is None else plan.value
                 return WriteOutcome(value, current.revision, deleted=plan.value is None)
             mine = TxnGuard(Compare(key, CompareTarget.MOD, "=", current.revision))
@@ -143,6 +145,13 @@ class StoreWriter:
                 raise status_errors.not_found(resource, name)
             current = _current_from_kv(outcome)
         raise ConflictError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
+
+    async def _check_dry_run_guards(self, plan: WritePlan) -> None:
+        for guard in plan.guards:
+            if guard.in_dry_run and guard.lost is not None:
+                state = await self._reader.find(guard.compare.key)
+                if not _compare_holds(guard.compare, state):
+                    raise guard.lost()
 
     def _current_from_cache(self, resource: Resource, key: bytes) -> CurrentObject | None:
         entry = self._caches[resource].get(key)
