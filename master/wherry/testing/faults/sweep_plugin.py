@@ -177,7 +177,8 @@ class SweepPlugin:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
             session.shouldfail = EMPTY  # pytest prints it in red, above its "1 passed"
 
-    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+    # Quoted, because pytest exports that class only from 8.4 on.
+    def pytest_terminal_summary(self, terminalreporter: "pytest.TerminalReporter") -> None:
         """Print what the sweep tried for each test."""
         terminalreporter.section("wherry sweep")
         for line in self._summaries or [f"no test that uses {_FIXTURE} ran to completion"]:
