@@ -12,6 +12,7 @@ from support.systems.drill import ADMIN, BACKUP, PHOTOS, SPARE, Owner, recovery_
 from support.systems.installed import MARKS, NODE, Machines
 from support.systems.installed import machines as machines
 from support.systems.system import System
+from support.waiting import until
 
 pytestmark = MARKS
 FLAGS = (
@@ -80,7 +81,9 @@ def test_backup_location_of_an_old_release_still_works_and_restores(
     master.run("wherry", "recovery", "setup", "/srv/share/used", "/root/recovery.yaml")
     master.run("wherry", "volume", "backup", "--all", f"--kubeconfig={ADMIN}", timeout_s=900)
     recovery, files = master.run("cat", "/root/recovery.yaml"), owner.files()
-    master.run("cp", "-a", "/srv/share/used", "/srv/share/untouched")
+    # A prune or check follows the first backup, and a copy of its lock would last for 30 minutes.
+    copy = "cd /srv/share; rm -rf untouched; cp -a used untouched && ! ls untouched/*/locks/*"
+    until(lambda: not master.attempt("sh", "-c", copy).returncode, "a copy without a lock")
 
     def backups(system: System) -> set[str]:
         listed = system.run("wherry", "volume", "backups", "uploads", "-nphotos", timeout_s=900)
