@@ -20,6 +20,8 @@ DEFAULTS = translate([], KNOWN)
         ("--allow-privileged=true --authorization-mode=RBAC --etcd-servers=x --v=5", ""),
         ("--feature-gates=A=true --wherry-ignore-flag=feature-gates", ""),
         ("--feature-gates=WatchList=true,ImageVolume=true --endpoint-reconciler-type=none", ""),
+        ("--runtime-config=certificates.k8s.io/v1beta1=true,resource.k8s.io/v1", ""),
+        ("--feature-gates=DRADeviceTaints=true --shutdown-watch-termination-grace-period=1s", ""),
         ("--wherry-ignore-flag=secure-port --secure-port=1", ""),
         ("--allow-privileged --secure-port 1 --authorization-mode RBAC -v -1", "--secure-port=1"),
         ("--wherry-ignore-flag=feature-gates --feature-gates A=true", ""),
@@ -32,7 +34,8 @@ def test_flags_are_passed_on_after_the_defaults_or_dropped(given: str, added: st
 @pytest.mark.parametrize(
     "flag",
     [
-        "--feature-gates=WatchList=true,A=true",
+        "--runtime-config=api/all=true",
+        "--runtime-config=apps/v1=false",
         "--feature-gates=WatchList=false",
         "--allow-privileged=false",
         "--authorization-mode=AlwaysAllow",
@@ -42,6 +45,11 @@ def test_unimplemented_flag_is_rejected_with_an_ignore_flag_hint(flag: str) -> N
     name = flag[2:].partition("=")[0]
     with pytest.raises(ConfigError, match=f"not implement {flag}; .* --ignore-flag {name}\\)"):
         translate([flag], KNOWN)
+
+
+def test_refusal_names_only_the_missing_feature_gates() -> None:
+    with pytest.raises(ConfigError, match="not implement --feature-gates=A=true; "):
+        translate(["--feature-gates=WatchList=true,A=true"], KNOWN)
 
 
 def test_node_restriction_is_off_unless_the_suite_asks_for_it() -> None:

@@ -1,15 +1,17 @@
 """Turns the command line that envtest gives kube-apiserver into that of `wherry apiserver`. Pure."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.kinds.catalogue import BUILT_IN
 
 IGNORE: Final = "wherry-ignore-flag"
 _WITHOUT_MEANING: Final = (
     "etcd-servers",  # the store is in this process
     "insecure-port",
     "service-account-key-file",  # the public half of the signing key
+    "shutdown-watch-termination-grace-period",  # watches end with the process
     *("v", "vmodule", "logtostderr", "alsologtostderr", "profiling"),
 )
 _ALWAYS: Final = {
@@ -24,6 +26,7 @@ _ALWAYS: Final = {
 _ENABLED_GATES: Final = frozenset(
     (
         "AdmissionWebhookMatchConditions",
+        "AnyVolumeDataSource",
         "APIPriorityAndFairness",
         "ClusterTrustBundle",
         "ClusterTrustBundleProjection",
@@ -31,6 +34,7 @@ _ENABLED_GATES: Final = frozenset(
         "CustomResourceFieldSelectors",
         "CustomResourceValidationExpressions",
         "DRAConsumableCapacity",
+        "DRADeviceTaints",
         "DynamicResourceAllocation",
         "EphemeralContainers",
         "HostnameOverride",
@@ -52,6 +56,11 @@ _ENABLED_GATES: Final = frozenset(
     )
 )
 """Feature gates whose API Wherry always serves."""
+_SWITCHES: Final[Mapping[str, Collection[str]]] = {
+    "feature-gates": _ENABLED_GATES,
+    "runtime-config": {"api/ga", "api/v1", *(kind.api_version for kind in BUILT_IN)},
+}
+"""Flags that are lists of `NAME=true`, with the names that are always on."""
 
 
 def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
@@ -71,8 +80,9 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     flags = ["--store=memory://", "--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]
     flags += ["--tls-min-version=VersionTLS12", "--no-dns-service"]
     passed, enabled = list[str](), set[str]()
-    for name, equals, value in given:
-        if name in dropped or _holds_anyway(name, value):
+    for name, equals, sent in given:
+        value = _unmet_switches(name, sent) if name in _SWITCHES else sent
+        if name in dropped or value in _ALWAYS.get(name, ()) or (name in _SWITCHES and not value):
             continue
         if name == "cert-dir":
             flags += [f"--tls-cert-file={value}/apiserver.crt"]
@@ -90,12 +100,14 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     return flags + passed
 
 
-def _holds_anyway(name: str, value: str) -> bool:
-    """Tell whether a flag that Wherry lacks asks only for what it does without it."""
-    if name != "feature-gates":
-        return value in _ALWAYS.get(name, ())
-    gates = (each.partition("=") for each in value.replace(" ", "").split(",") if each)
-    return all(gate in _ENABLED_GATES and state.lower() == "true" for gate, _, state in gates)
+def _unmet_switches(flag: str, value: str) -> str:
+    """Return the items of the flag's list that ask for something that Wherry does not do."""
+    unmet = []
+    for item in filter(None, value.replace(" ", "").split(",")):
+        name, _, state = item.partition("=")
+        if name not in _SWITCHES[flag] or state.lower() not in ("true", ""):
+            unmet.append(item)
+    return ",".join(unmet)
 
 
 def _join_flag_values(arguments: Sequence[str]) -> list[str]:
