@@ -13,8 +13,7 @@ from typing import Annotated, Literal
 import click
 
 from wherry.process.flags import Flag, Group
-from wherry.testing.envtest.arguments import IGNORE
-from wherry.testing.envtest.launcher_scripts import envtest_variables, write_programs
+from wherry.testing.envtest.launcher_scripts import IGNORE, envtest_variables, write_programs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,8 +5,8 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.testing.envtest.launcher_scripts import IGNORE
 
-IGNORE: Final = "wherry-ignore-flag"
 _WITHOUT_MEANING: Final = (
     "etcd-servers",  # the store is in this process
     "insecure-port",
