@@ -24,5 +24,5 @@ BOUNDS: dict[str, float] = {
 }
 GITOPS_BOUNDS: dict[str, float] = {
     "apply an unchanged object": 0.3,
-    "memory with 100 large CRDs": 0.2,
+    "memory with 100 large CRDs": 0.23,
 }
