@@ -37,6 +37,7 @@ def test_flags_are_passed_on_after_the_defaults_or_dropped(given: str, added: st
         "--runtime-config=api/all=true",
         "--runtime-config=apps/v1=false",
         "--feature-gates=WatchList=false",
+        "--feature-gates=WatchList",
         "--allow-privileged=false",
         "--authorization-mode=AlwaysAllow",
     ],

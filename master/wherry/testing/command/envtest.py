@@ -13,7 +13,8 @@ from typing import Annotated, Literal
 import click
 
 from wherry.process.flags import Flag, Group
-from wherry.testing.envtest.launcher_scripts import IGNORE, envtest_variables, write_programs
+from wherry.testing.envtest import IGNORE
+from wherry.testing.envtest.launcher_scripts import envtest_variables, write_programs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

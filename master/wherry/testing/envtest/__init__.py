@@ -8,3 +8,8 @@
 envtest runs each program with `--help`, starts it, polls etcd's `/health` and the API server's
 `/healthz` every 0.1 s, and ends both with SIGTERM.
 """
+
+from typing import Final
+
+IGNORE: Final = "wherry-ignore-flag"
+"""The flag by which the launcher script names a flag of kube-apiserver to ignore."""

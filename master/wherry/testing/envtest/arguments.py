@@ -5,7 +5,7 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.testing.envtest.launcher_scripts import IGNORE
+from wherry.testing.envtest import IGNORE
 
 _WITHOUT_MEANING: Final = (
     "etcd-servers",  # the store is in this process
@@ -105,7 +105,8 @@ def _unmet_switches(flag: str, value: str) -> str:
     unmet = []
     for item in filter(None, value.replace(" ", "").split(",")):
         name, _, state = item.partition("=")
-        if name not in _SWITCHES[flag] or state.lower() not in ("true", ""):
+        is_on = state.lower() == "true" or (flag == "runtime-config" and not state)
+        if name not in _SWITCHES[flag] or not is_on:
             unmet.append(item)
     return ",".join(unmet)
 

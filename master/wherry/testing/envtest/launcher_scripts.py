@@ -8,12 +8,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from importlib.metadata import version
 from pathlib import Path
-from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.process.files import atomic_write
-
-IGNORE: Final = "wherry-ignore-flag"
 
 
 def write_programs(cache: Path, flags: Sequence[str]) -> Path:
