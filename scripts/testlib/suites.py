@@ -70,6 +70,7 @@ SUITES: Final = (
     _tests("hosts-aged", f"{_MACHINE}aged"),  # alone, or its leaders lose their Leases
     _tests("installed-upgrade", f"{_MACHINE}upgrade_installed", f"{_MACHINE}installed_reboot"),
     _tests("installed-releases", f"{_MACHINE}installed_releases"),
+    _tests("installed-backups", f"{_MACHINE}installed_backup_locations"),
     _tests("installed-settings", f"{_MACHINE}installed_"),
     _tests("installed-step-back", f"{_MACHINE}step_back_installed"),
     _tests("installed-host-changes", f"{_MACHINE}host_changes"),

@@ -1,18 +1,13 @@
-"""Installations of earlier releases keep their settings, and their backup locations open."""
+"""Installations of earlier releases keep their settings."""
 
 import json
-import re
-from pathlib import Path
 
 import pytest
 
 from support import released
-from support.clients.stack import write
-from support.systems.drill import ADMIN, BACKUP, PHOTOS, SPARE, Owner, recovery_file_for, typed
 from support.systems.installed import MARKS, NODE, Machines
 from support.systems.installed import machines as machines
 from support.systems.system import System
-from support.waiting import until
 
 pytestmark = MARKS
 FLAGS = (
@@ -64,45 +59,3 @@ def test_settings_survive_upgrade_and_rollback_on_masters_and_nodes(
     machines.install(master, revision=revision)
     # That release leaves the backup's flags in machine.yaml, and an upgrade moves them.
     there_and_back(machines, master, merges=revision == released.THIRD)
-
-
-@pytest.mark.needs("skopeo")
-@pytest.mark.parametrize("revision", released.ALL[released.ALL.index(released.FOURTH) :])
-def test_backup_location_of_an_old_release_still_works_and_restores(
-    machines: Machines, revision: str, tmp_path: Path
-) -> None:
-    machines.site.serve_backups()
-    owner, master = Owner(machines.site), machines.found("--enable=backup", revision=revision)
-    owner.use(master)
-    write(tmp_path, {"compose.yaml": PHOTOS})
-    owner.run("wherry", "stack", "deploy", "-c", tmp_path / "compose.yaml", "photos")
-    owner.in_photos("echo saved | tee /uploads/file")
-    master.run("mkdir", "/srv/share/used")
-    master.run("wherry", "recovery", "setup", "/srv/share/used", "/root/recovery.yaml")
-    master.run("wherry", "volume", "backup", "--all", f"--kubeconfig={ADMIN}", timeout_s=900)
-    recovery, files = master.run("cat", "/root/recovery.yaml"), owner.files()
-    # A prune or check follows the first backup, and a copy of its lock would last for 30 minutes.
-    copy = "cd /srv/share; rm -rf untouched; cp -a used untouched && ! ls untouched/*/locks/*"
-    until(lambda: not master.attempt("sh", "-c", copy).returncode, "a copy without a lock")
-
-    def backups(system: System) -> set[str]:
-        listed = system.run("wherry", "volume", "backups", "uploads", "-nphotos", timeout_s=900)
-        return set(re.findall(r"\b[0-9a-f]{8}\b", listed))
-
-    # The upgraded cluster adds to the location.
-    machines.install(master)
-    old = backups(master)
-    owner.in_photos("echo newer | tee /uploads/file")
-    typed(master, BACKUP)
-    assert old
-    assert old < backups(master)
-
-    # An empty machine restores what only that release has written.
-    master.destroy()
-    spare = machines.site.boot(SPARE)
-    recovery_file_for(spare, recovery.replace("/used", "/untouched"))
-    spare.install("--restore=/root/recovery.yaml")
-    owner.use(spare)
-    assert owner.files() == files
-    assert "is intact" in spare.run("wherry", "volume", "verify", "uploads", "-nphotos")
-    typed(spare, BACKUP)
