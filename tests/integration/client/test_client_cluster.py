@@ -73,6 +73,16 @@ def test_grpc_page_examples_run_as_documented(hollow, tmp_path):
 
 
 @pytest.mark.parametrize("protocol", ["grpc", "rest"])
+def test_api_warnings_are_logged_once_for_each_object(hollow, namespace, protocol, caplog):
+    with Client(hollow.kubeconfig, protocol=protocol) as cluster:
+        for name in ("a", "a", "b"):
+            cluster.create(config_map(name) | {"dätä": {}}, namespace=namespace, dry_run=True)
+    assert [message for message in caplog.messages if message.startswith("Warning")] == [
+        f'Warning: configmap/{name} in {namespace}: unknown field "dätä"' for name in "ab"
+    ]
+
+
+@pytest.mark.parametrize("protocol", ["grpc", "rest"])
 def test_rest_and_grpc_give_the_same_results(hollow, namespace, protocol):
     config = replace(kubeconfig.load(hollow.kubeconfig), namespace=namespace)
     with Client(config, protocol=protocol, field_manager="me") as cluster:

@@ -61,6 +61,7 @@ from wherry.client.cluster.target import (
     require_type,
 )
 from wherry.client.cluster.wait import WAIT_S, Until, Wait, WaitTimeoutError
+from wherry.client.cluster.warning_log import WarningLog
 from wherry.client.cluster.watch import TRANSIENT, Event, ResumingWatch
 from wherry.client.kubeconfig import ClientConfig, load
 
@@ -121,6 +122,7 @@ class AsyncClient:
         self._protocol = protocol
         self._locks: _Locks | None = None
         self._timeout_s = timeout
+        self._warning_log = WarningLog()
         self._rest = RestConnection(
             config, user_agent=field_manager, timeout_s=timeout, connect_s=timeout
         )
@@ -457,7 +459,7 @@ class AsyncClient:
             "Patch", target, encode(patch), subresource, dry_run, _PATCH_TYPES[type], force
         )
         try:
-            return decode(await self._api.write(write))
+            return decode(await self._send(write))
         except InvalidError as error:  # as in Kubernetes, it quotes the whole patched object
             error.args = (_QUOTED_PATCH.sub("invalid patch: ", error.message),)
             raise
@@ -724,9 +726,7 @@ class AsyncClient:
         self, what: What, obj: Object, namespace: str | None, subresource: str, *, dry_run: bool
     ) -> Object:
         target = await self._resolve(what, namespace, one=True)
-        return decode(
-            await self._api.write(Write("Update", target, encode(obj), subresource, dry_run))
-        )
+        return decode(await self._send(Write("Update", target, encode(obj), subresource, dry_run)))
 
     def _conflict_pauses(self) -> Iterator[float]:
         clock, backoff = SystemClock(), Backoff(Random(), first_s=0.005, most_s=0.2, jitter=2)  # noqa: S311
@@ -745,6 +745,10 @@ class AsyncClient:
             fields=format_fields(fields, target.name),
             slots=self._current_locks().watch_lists,
         )
+
+    async def _send(self, write: Write) -> bytes:
+        with self._warning_log.recording(write.target):
+            return await self._api.write(write)
 
     async def _open_log(
         self, pod: What, namespace: str | None, options: LogOptions, *, follow: bool
@@ -782,7 +786,7 @@ class AsyncClient:
                 obj, Write("Patch", target, body, subresource, dry_run, PatchType.APPLY, force)
             )
         else:
-            raw = await self._api.write(Write("Create", target, body, dry_run=dry_run))
+            raw = await self._send(Write("Create", target, body, dry_run=dry_run))
         stored = decode(raw)
         if target.kind.qualified == _DEFINITIONS and not dry_run:
             with suppress(ForbiddenError):  # it is stored, though this user may not read it
@@ -797,13 +801,13 @@ class AsyncClient:
         meta = obj["metadata"]
         if "managedFields" in meta and meta.get("uid") and meta.get("resourceVersion"):
             try:
-                return await self._api.write(
+                return await self._send(
                     as_copy._replace(body=objects.encode_without(obj, "managedFields"))
                 )
             except (ConflictError, InvalidError):  # another uid gives either
                 if not await self._is_gone(as_copy.target):
                     raise
-        return await self._api.write(as_copy)
+        return await self._send(as_copy)
 
     async def _is_gone(self, target: Target) -> bool:
         """Tell whether the name is known to be free, or to belong to an object with another uid."""

@@ -2,17 +2,20 @@
 
 import codecs
 import re
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
 from typing import Literal, NamedTuple, Protocol, TypedDict
 from urllib.parse import urlencode
 
 from wherry.api.discovery import AGGREGATED, PATHS, Served, parse_served
 from wherry.api.errors import ConfigError
+from wherry.client import warnings
 from wherry.client.api import Api, PatchType
 from wherry.client.cluster.objects import encode
 from wherry.client.cluster.target import Target
+from wherry.client.cluster.warning_log import parse_warnings
 from wherry.client.rest import RestApi
+from wherry.client.rest_transport import Response
 
 
 class GrpcNotServedError(ConfigError):
@@ -79,6 +82,20 @@ class Connection(Api, Protocol):
 
 class RestConnection(RestApi):
     """A `Connection` to the one server of a kubeconfig, which may be any Kubernetes cluster's."""
+
+    @asynccontextmanager
+    async def stream(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        *,
+        headers: Mapping[str, str] | None = None,
+        check: bool = True,
+    ) -> AsyncIterator[Response]:
+        async with super().stream(method, path, body, headers=headers, check=check) as response:
+            warnings.report(parse_warnings(response.headers))
+            yield response
 
     async def discover(self) -> Sequence[Served]:
         headers = {"Accept": AGGREGATED}
