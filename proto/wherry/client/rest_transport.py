@@ -258,7 +258,7 @@ def _set_tcp_options(connection: ClientConnection, options: dict[str, int]) -> N
     """Turn keep-alive probes on, and set those TCP options that this system has."""
     if (raw := connection.writer.get_extra_info("socket")) is None:
         return
-    with suppress(OSError):  # already closed: the next read says so
+    with suppress(OSError, ValueError):  # already closed (asyncio, uvloop): the next read says so
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in options.items():
             if hasattr(socket, name):

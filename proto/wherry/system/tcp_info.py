@@ -44,7 +44,7 @@ def read_tcp_info(connection: _Socket | None) -> TcpInfo | None:
     try:
         data = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAYOUT.size)
         state, silent_ms, rtt_us, variation_us, acked, received, unsent = _LAYOUT.unpack(data)
-    except (OSError, struct.error):
+    except (OSError, ValueError, struct.error):  # uvloop's closed socket raises ValueError
         return None
     if state != _ESTABLISHED:
         return None
