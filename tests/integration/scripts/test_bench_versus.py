@@ -6,8 +6,9 @@ import subprocess
 
 import pytest
 
+from comparelib import servers
 from support import ROOT
-from support.programs import CONDA_FORGE, missing
+from support.programs import missing
 
 pytestmark = [pytest.mark.release, pytest.mark.needs("etcd")]
 
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.release, pytest.mark.needs("etcd")]
     ("flags", "row"), [((), "memory after the load"), (("--gitops",), "apply an unchanged object")]
 )
 def test_versus_measures_both_masters(tmp_path, flags, row):
-    if not (CONDA_FORGE / "kube-apiserver").exists():
+    if servers.find("kube-apiserver") is None:
         missing("kube-apiserver", "run scripts/programs")
     report = tmp_path / "report.json"
     subprocess.run(
