@@ -47,11 +47,12 @@ def test_repeated_apply_of_a_list_with_defaults_writes_nothing():
     in_world(run)
 
 
-@pytest.mark.parametrize("field", ["id", "limits"])
+@pytest.mark.parametrize("field", ["id", "limits", "zones"])
 def test_applied_null_is_refused(field):
     async def run(w):
-        await define(w, spec_with(f"limits: {{{TEXTS}}}"))
-        spec = {"id": 1, "limits": {"memory": "1Gi"}}
+        zones = "{type: array, items: {type: string}, x-kubernetes-list-type: set}"
+        await define(w, spec_with(f"limits: {{{TEXTS}}}, zones: {zones}"))
+        spec = {"id": 1, "limits": {"memory": "1Gi"}, "zones": ["a"]}
         for _ in ("create", "update"):
             with pytest.raises(InvalidError, match=f'spec.{field}: Invalid value: "null"'):
                 await write(w, "git", spec=spec | {field: None})

@@ -101,7 +101,7 @@ def prune(
 
 
 def restore_nulls(pruned: Any, config: Any, typ: MergeType | None) -> Any:
-    """Put each null of `config` in the place of a map or list that pruning has emptied."""
+    """Put each null of `config` in the place of a map or list that pruning has emptied or removed."""
     if typ is None or not is_granular(pruned, typ):
         return pruned
     if config is None:
@@ -110,8 +110,9 @@ def restore_nulls(pruned: Any, config: Any, typ: MergeType | None) -> Any:
         return pruned
     if isinstance(pruned, dict):
         return pruned | {
-            name: restore_nulls(pruned[name], config[name], typ.child_type(name))
-            for name in config.keys() & pruned.keys()
+            name: restore_nulls(pruned.get(name), value, typ.child_type(name))
+            for name, value in config.items()
+            if name in pruned or value is None
         }
     applied = index_list(config, typ)
     return [
