@@ -305,6 +305,13 @@ def test_printer_column_cells_are_computed_from_json_paths(path: str, typ: str, 
     assert columns_of([{"name": "C", "type": typ, "jsonPath": path}]).cells(obj, 60) == ["a", cell]
 
 
+def test_string_column_tells_a_null_from_a_missing_field() -> None:
+    paths = [("string", ".null"), ("string", ".missing"), ("integer", ".null")]
+    columns = columns_of([{"name": "C", "type": typ, "jsonPath": path} for typ, path in paths])
+    obj = {"metadata": {"name": "a"}, "null": None}
+    assert columns.cells(obj, 60) == ["a", "<no value>", None, None]
+
+
 def test_failed_one_of_reports_the_alternative_that_describes_the_most() -> None:
     address = {
         "type": {"enum": ["IP"]},

@@ -8,6 +8,7 @@ from wherry.kinds.custom import jsonpath
 from wherry.kinds.custom.validation import canonical_json
 
 _AGE: Final = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}
+_MISSING: Final = object()
 
 
 def columns_of(described: Sequence[Obj]) -> Columns:
@@ -26,12 +27,14 @@ def _cell_function(column: Obj) -> Cell:
         find = jsonpath.parse(column["jsonPath"])
     except ValueError:  # upstream accepts such a definition too; its author got a warning
         return lambda _obj, _now: None
-    return lambda obj, now: _to_cell_value(column["type"], next(iter(find(obj)), None), now)
+    return lambda obj, now: _to_cell_value(column["type"], next(iter(find(obj)), _MISSING), now)
 
 
 def _to_cell_value(typ: str, value: Any, now: float) -> Any:
     """Convert `value` to a cell of the printer column type `typ`; None if it does not fit."""
-    if typ == "string" and value is not None:
+    if typ == "string" and value is None:
+        return "<no value>"  # as client-go's JSONPath prints a null
+    if typ == "string" and value is not _MISSING:
         return value if isinstance(value, str) else canonical_json(value).decode()
     if typ == "date" and isinstance(value, str):
         text = format_age(value, now)
