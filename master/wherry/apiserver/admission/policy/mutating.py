@@ -187,6 +187,13 @@ def _merge_apply_configuration(
             f"error applying patch: invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
         )
     merged: Object = merge(copy_json(admission_request["object"]), configuration, typ)
+    if custom is None and get_schema().has_definition(gvk):  # to a merge, 1.5 fits an integer
+        problem = "unable to convert unstructured object to {}/{}, Kind={}: ".format(*gvk)
+        normalize(
+            gvk,
+            merged,
+            refuse=lambda _, why: BadRequestError(problem + (why.converted or why.message)),
+        )
     return merged
 
 
