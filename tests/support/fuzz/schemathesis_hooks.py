@@ -25,6 +25,8 @@ _UPSTREAMS_500: Final = "failed to create typed patch object"
 """kube-apiserver answers an apply of unknown or repeated fields with 500, and so do we."""
 _UPSTREAMS_GAP: Final = '"eventTime" is a required property'
 """Of events.k8s.io: an event made by core/v1 has none; kube-apiserver shows null there."""
+_ROLES: Final = ("io.k8s.api.rbac.v1.Role", "io.k8s.api.rbac.v1.ClusterRole")
+"""kube-apiserver answers `"rules": null` for a role without rules, and Argo CD depends on it."""
 
 
 def _collection(case: Case) -> str:
@@ -33,8 +35,10 @@ def _collection(case: Case) -> str:
 
 @schemathesis.hook
 def before_load_schema(context: schemathesis.HookContext, raw_schema: dict[str, Any]) -> None:
-    """Allow numbers in what is a number or a string: OpenAPI 2.0 has no words for it."""
-    for definition in raw_schema.get("definitions", {}).values():
+    """Add what OpenAPI 2.0 has no words for: a number or a string, and a role's null `rules`."""
+    for name, definition in raw_schema.get("definitions", {}).items():
+        if name in _ROLES:
+            definition["properties"]["rules"]["x-nullable"] = True
         if definition.get("format") == "int-or-string":
             del definition["type"]
 
