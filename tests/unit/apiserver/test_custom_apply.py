@@ -54,9 +54,22 @@ def test_applied_null_is_refused(field):
         await define(w, spec_with(f"limits: {{{TEXTS}}}, zones: {zones}"))
         spec = {"id": 1, "limits": {"memory": "1Gi"}, "zones": ["a"]}
         for _ in ("create", "update"):
-            with pytest.raises(InvalidError, match=f'spec.{field}: Invalid value: "null"'):
-                await write(w, "git", spec=spec | {field: None})
+            for others in (spec, {}):
+                with pytest.raises(InvalidError, match=f'spec.{field}: Invalid value: "null"'):
+                    await write(w, "git", spec=others | {field: None})
             await write(w, "git", spec=spec)
+
+    in_world(run)
+
+
+def test_merge_patch_drops_null_fields_inside_a_list():
+    async def run(w):
+        item = "{type: object, properties: {weight: {type: integer, nullable: true, default: 1}}}"
+        await define(w, spec_with(f"backends: {{type: array, items: {item}}}"))
+        await write(w, "git", spec={"id": 1, "backends": [{"weight": None}]})
+        patch = {"id": None, "backends": [{"weight": None, "unknown": None}]}
+        patched = await write(w, "git", how=PatchType.MERGE, spec=patch)
+        assert patched["spec"] == {"backends": [{"weight": 1}]}
 
     in_world(run)
 

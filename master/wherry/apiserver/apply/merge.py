@@ -109,11 +109,14 @@ def restore_nulls(pruned: Any, config: Any, typ: MergeType | None) -> Any:
     if type(config) is not type(pruned):
         return pruned
     if isinstance(pruned, dict):
-        return pruned | {
-            name: restore_nulls(pruned.get(name), value, typ.child_type(name))
-            for name, value in config.items()
-            if name in pruned or value is None
-        }
+        restored = dict(pruned)
+        for name, value in config.items():
+            below = restore_nulls(pruned.get(name, {}), value, typ.child_type(name))
+            if name in pruned or below:
+                restored[name] = below
+            elif value is None:
+                restored[name] = None
+        return restored
     applied = index_list(config, typ)
     return [
         restore_nulls(item, applied.get(element_path_key(item, typ) or "", {}), typ.element)

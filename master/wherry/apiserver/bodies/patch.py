@@ -1,6 +1,6 @@
 """JSON patch (RFC 6902) and JSON merge patch (RFC 7386), on decoded JSON. Pure.
 
-Neither function changes its arguments. Operations behave as in the library that kube-apiserver
+No function changes its arguments. Operations behave as in the library that kube-apiserver
 uses: a missing `value` is null, an index below zero counts from the end. A patch that cannot be
 applied gets 422, and the answer does not say which operation failed; upstream's does not, either.
 """
@@ -44,6 +44,24 @@ def merge_patch(doc: Any, patch: Any) -> Any:
         else:
             out[key] = value
     return out
+
+
+def drop_nulls_in_lists(patch: Any, doc: Any) -> Any:
+    """Return a merge patch for `doc` without the null fields of the objects in its lists.
+
+    RFC 7386 keeps them. kube-apiserver's library does so only in a list that replaces an object.
+    """
+    if not isinstance(doc, dict):
+        return _without_null_fields(patch)
+    if not isinstance(patch, dict):
+        return patch
+    return {key: drop_nulls_in_lists(value, doc.get(key)) for key, value in patch.items()}
+
+
+def _without_null_fields(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _without_null_fields(item) for key, item in value.items() if item is not None}
+    return list(map(_without_null_fields, value)) if isinstance(value, list) else value
 
 
 def json_patch(doc: dict[str, Any], ops: Any) -> dict[str, Any]:

@@ -17,7 +17,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, Kind
 from wherry.apiserver import status_errors
 from wherry.apiserver.bodies.go_format import go_value
-from wherry.apiserver.bodies.patch import json_patch, merge_patch
+from wherry.apiserver.bodies.patch import drop_nulls_in_lists, json_patch, merge_patch
 from wherry.apiserver.bodies.strategic_merge import strategic_merge_patch
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, decode_delete_options
 from wherry.client.api import PatchType
@@ -131,9 +131,8 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
         case PatchType.MERGE | PatchType.STRATEGIC:
             if patch is None:
                 raise BadRequestError("Invalid JSON Patch")
-            merged: Object = merge_patch(
-                old, _require_object_patch(patch, "error decoding patch: ")
-            )
+            patch = _require_object_patch(patch, "error decoding patch: ")
+            merged: Object = merge_patch(old, drop_nulls_in_lists(patch, old))
             if patch_type is PatchType.STRATEGIC:
                 # Kubernetes reads the result as a Scale whatever it says; Ansible names the Deployment.
                 return merged | {name: old[name] for name in ("apiVersion", "kind")}
