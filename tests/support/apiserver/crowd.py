@@ -22,7 +22,7 @@ _EACH = 2_000
 _TIMEOUT_S = 120.0
 _AGAIN_S = 90.0
 """How long nobody asks again: half of what a server lets a client be idle who has asked."""
-_AT_ONCE = 10
+_AT_ONCE = 40
 """How many ask again before the next one connects: on a slow machine there is always somebody."""
 
 
@@ -73,14 +73,10 @@ def crowds(
 def _open(port: int, tls: ssl.SSLContext, address: str, request: bytes) -> ssl.SSLSocket:
     plain = socket.create_connection(("127.0.0.1", port), _TIMEOUT_S, (address, 0))
     stream = tls.wrap_socket(plain, server_hostname="127.0.0.1")
-    _ask(stream, request)
-    return stream
-
-
-def _ask(stream: ssl.SSLSocket, request: bytes) -> None:
     if request:
         stream.sendall(request)
         stream.recv(65536)
+    return stream
 
 
 class _Fresh:
@@ -94,13 +90,21 @@ class _Fresh:
         self._asked.append((time.perf_counter(), stream))
 
     def keep(self) -> None:
-        """Have some ask again who asked long ago; whoever was cut is left as he is."""
+        """Repeat the request on the connections that are due, and forget those that were cut.
+
+        All send before any reads: on a busy machine, each round trip waits for a core twice.
+        """
+        due_before, sent = time.perf_counter() - _AGAIN_S, []
         for _ in range(_AT_ONCE if self._request else 0):
-            if not self._asked or time.perf_counter() - self._asked[0][0] < _AGAIN_S:
-                return
+            if not self._asked or self._asked[0][0] > due_before:
+                break
             _, stream = self._asked.popleft()
             with contextlib.suppress(OSError):
-                _ask(stream, self._request)
+                stream.sendall(self._request)
+                sent.append(stream)
+        for stream in sent:
+            with contextlib.suppress(OSError):
+                stream.recv(65536)
                 self.add(stream)
 
 
