@@ -12,6 +12,7 @@ from typing import Any
 import orjson
 
 from wherry.api.errors import BadRequestError, InvalidError, TooLargeError
+from wherry.api.objects.view import null_free
 from wherry.api.yaml_text import MAX_DEPTH
 from wherry.apiserver.bodies.json_body import nesting_depth
 from wherry.kinds.schema.scalar import json_type
@@ -50,18 +51,14 @@ def drop_nulls_in_lists(patch: Any, doc: Any) -> Any:
     """Return a merge patch for `doc` without the null fields of the objects in its lists.
 
     RFC 7386 keeps them. kube-apiserver's library does so only in a list that replaces an object.
+
+    Source: evanphx/json-patch v4, `merge.go`.
     """
     if not isinstance(doc, dict):
-        return _without_null_fields(patch)
+        return null_free(patch)
     if not isinstance(patch, dict):
         return patch
     return {key: drop_nulls_in_lists(value, doc.get(key)) for key, value in patch.items()}
-
-
-def _without_null_fields(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: _without_null_fields(item) for key, item in value.items() if item is not None}
-    return list(map(_without_null_fields, value)) if isinstance(value, list) else value
 
 
 def json_patch(doc: dict[str, Any], ops: Any) -> dict[str, Any]:
