@@ -92,7 +92,7 @@ SUITES: Final = (
     _tests("lab-itself", "cluster/lab/"),
     _tests("lab-chaos", "cluster/lab/test_cluster_chaos"),
     _tests("lab-sabotage", "cluster/lab/test_cluster_sabotage"),
-    _tests("lab-lost-masters", "cluster/lab/test_cluster_lost_masters"),
+    _tests("lab-lost-masters", "cluster/lab/test_cluster_lost_masters"),  # alone too
     _tests("lab-agent", "cluster/agent/"),
     _tests("lab-machine", "cluster/machine/"),
     _tests("lab-rotation", "cluster/machine/test_cluster_rotation"),
