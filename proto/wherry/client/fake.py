@@ -22,6 +22,7 @@ from wherry.api.errors import (
     UnsupportedMediaError,
 )
 from wherry.api.kinds import Kind
+from wherry.api.objects.view import null_free
 from wherry.api.selectors import parse_fields, parse_labels
 from wherry.api.times import format_time
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
@@ -323,9 +324,9 @@ def _conflict_error(kind: Kind, name: str) -> ConflictError:
 
 
 def _merge_patch(old: Any, patch: Any) -> Any:
-    """Apply a JSON merge patch (RFC 7386)."""
+    """Apply a JSON merge patch (RFC 7386). As in Kubernetes, a list's objects lose null fields."""
     if not isinstance(patch, dict):
-        return patch
+        return null_free(patch)
     merged = dict(old) if isinstance(old, dict) else {}
     for key, value in patch.items():
         if value is None:

@@ -227,6 +227,18 @@ def test_a_merge_patch_changes_what_it_names(run: Callable[[Test], None]) -> Non
     run(test)
 
 
+def test_a_merge_patch_drops_null_fields_inside_a_list(run: Callable[[Test], None]) -> None:
+    async def test(api: Api) -> None:
+        uid = (await config_map(api, "owner"))["metadata"]["uid"]
+        await config_map(api, "a")
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid}
+        patch = {"metadata": {"ownerReferences": [{**owner, "controller": None}]}}
+        raw = await api.patch(kinds.CONFIG_MAP, "a", orjson.dumps(patch), "default")
+        assert orjson.loads(raw)["metadata"]["ownerReferences"] == [owner]
+
+    run(test)
+
+
 def test_no_op_update_keeps_the_resource_version(run: Callable[[Test], None]) -> None:
     async def test(api: Api) -> None:
         old = await config_map(api, "a")
