@@ -92,7 +92,8 @@ SUITES: Final = (
     _tests("lab-itself", "cluster/lab/"),
     _tests("lab-chaos", "cluster/lab/test_cluster_chaos"),
     _tests("lab-sabotage", "cluster/lab/test_cluster_sabotage"),
-    _tests("lab-lost-masters", "cluster/lab/test_cluster_lost_masters"),  # alone too
+    # Alone, or its watchers miss their time limits.
+    _tests("lab-lost-masters", "cluster/lab/test_cluster_lost_masters"),
     _tests("lab-agent", "cluster/agent/"),
     _tests("lab-machine", "cluster/machine/"),
     _tests("lab-rotation", "cluster/machine/test_cluster_rotation"),
