@@ -14,7 +14,9 @@ def nfs_is_mounted_and_outlives_its_pod(on: Cluster, machine: Machine) -> None:
     """A pod writes to an export of its own machine; the file is there after the pod is deleted."""
     export = f"{_EXPORT} 127.0.0.1(rw,no_root_squash,no_subtree_check)"
     machine.run("sh", "-ec", f"mkdir -p {_EXPORT}; echo '{export}' > /etc/exports")
-    machine.run("systemctl", "restart", "nfs-server")
+    # After a restart of nfs-server, nfsdcld can log "Broken pipe" in a loop that starves the node.
+    machine.run("systemctl", "start", "nfs-server")
+    machine.run("exportfs", "-ra")
     made = pod("nfs", machine.guest.name, "ClusterFirst")
     made["metadata"]["labels"] = {}
     made["spec"]["volumes"] = [{"name": "data", "nfs": {"server": "127.0.0.1", "path": _EXPORT}}]
