@@ -130,6 +130,9 @@ SUITES: Final = (
     _soak("lives", packages=("machine", "cli")),
     _tests("vm-node", "vm/"),
     _tests("vm-install", "vm/machine/"),
+    _tests("vm-join", "vm/machine/test_vm_join"),
+    _tests("vm-upgrade", "vm/machine/test_vm_upgrade"),
+    _tests("vm-docker", "vm/machine/test_vm_docker"),
     _tests("vm-local", "vm/local/"),
 )
 
