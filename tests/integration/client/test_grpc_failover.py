@@ -207,7 +207,6 @@ def test_client_tolerates_pauses_of_the_only_server_after_a_missed_ping(
             with pytest.raises(UnavailableError):
                 await anext(first)
             process.send_signal(signal.SIGCONT)
-            await api.list(CONFIG_MAP)  # reconnects, so the watch cannot get the closed connection
             second = asyncio.ensure_future(anext(aiter(api.watch(CONFIG_MAP, revision=1))))
             await api.list(CONFIG_MAP)
             await api.list(CONFIG_MAP)  # sent after the watch, on its connection

@@ -12,8 +12,6 @@ def test_debian_12_serves_an_ingress_reboots_and_uninstalls_cleanly(layout: Layo
     cluster.add_image(layout, ingress.RECIPE)
     before = traces.snapshot(machine)
     install(machine, *MIRROR, "--enable", "ingress", *cluster.SLOW_MASTER)
-    # The add-on's start occupies the one processor, and kubectl gives discovery only 32 s.
-    fetch(layout, f"http://{MASTER.address}/", "--no-fail", "--include")
     layout.kubeconfig.write_text(machine.run("cat", f"{cluster.STATE}/admin.kubeconfig"))
     on = Cluster(layout, [machine])
     checks.pods_run_on_every_node(on)
