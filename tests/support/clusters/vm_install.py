@@ -11,22 +11,22 @@ from vmlib.layout import OUTSIDE, REGISTRY, Layout, nodes
 from vmlib.machine import PROVISION_S, Machine
 
 [NODE] = nodes(1)
-PATIENT = ("--timeout", str(cluster.READY_S))
+TIMEOUT = ("--timeout", str(cluster.READY_S))
 MIRROR = ("--registry-mirror", REGISTRY)
 TOKEN = f"{bare.HOME}/join.token"
 
 
-def shown(machine: Machine, *command: str) -> str:
+def run_and_print(machine: Machine, *command: str) -> str:
     """Run a long command, and print what it printed."""
     done = machine.attempt(*command, timeout_s=PROVISION_S)
     print(f"$ {' '.join(command)}\n{done.stdout}{done.stderr}")
-    assert done.returncode == 0
+    assert done.returncode == 0, f"exit code {done.returncode}"
     return done.stdout + done.stderr
 
 
 def install(machine: Machine, *flags: str) -> None:
     """Install, and delete the wheel and its environment: the machine must not need them."""
-    shown(machine, bare.INSTALLER, "install", *PATIENT, *flags)
+    run_and_print(machine, bare.INSTALLER, "install", *TIMEOUT, *flags)
     machine.run("rm", "-r", bare.HOME)
 
 
@@ -49,11 +49,12 @@ def fetch(layout: Layout, url: str, *options: str) -> str:
 
 
 def purge_leaves_no_trace(machine: Machine, before: traces.Snapshot) -> None:
-    said = shown(machine, "wherry", "uninstall", "--purge")
+    output = run_and_print(machine, "wherry", "uninstall", "--purge")
     after = traces.snapshot(machine)
     new = traces.new_packages(before, after)
     dependencies = set(machine.run("apt-mark", "showauto").split())
-    assert new - dependencies <= set(re.split(r"[\s,]+", said))
+    unnamed = new - dependencies - set(re.split(r"[\s,]+", output))
+    assert not unnamed, f"packages that stay without being named: {sorted(unnamed)}"
     left = traces.differences(before, after, traces.files_of(machine, new))
     assert not left, "\n".join(left)
 

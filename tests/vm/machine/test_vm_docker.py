@@ -1,6 +1,6 @@
 """`wherry install` and `wherry uninstall --purge` on a machine that runs Docker."""
 
-from support.clusters.vm_install import NODE, fetch, join, purge_leaves_no_trace, shown
+from support.clusters.vm_install import NODE, fetch, join, purge_leaves_no_trace, run_and_print
 from vmlib import bare, checks, traces
 from vmlib.checks import NAMESPACE
 from vmlib.layout import REGISTRY, Layout
@@ -16,7 +16,9 @@ def test_docker_and_the_owners_containerd_are_left_alone(layout: Layout) -> None
         echo "a key of the owner" > /etc/containerd/certs.d/registry.example/client.key
     """
     machine = bare.start(layout, NODE, "bookworm", owner)
-    shown(machine, "docker", "run", "-d", "--name=own", "-p8080:80", f"{REGISTRY}/library/nginx")
+    run_and_print(
+        machine, "docker", "run", "-d", "--name=own", "-p8080:80", f"{REGISTRY}/library/nginx"
+    )
 
     def docker() -> str:
         """Check both directions of the container's network; return all that must stay the same."""

@@ -1,6 +1,6 @@
 """`wherry install --join` and `wherry uninstall` of a node on Debian 13."""
 
-from support.clusters.vm_install import NODE, join, run_database, shown
+from support.clusters.vm_install import NODE, join, run_and_print, run_database
 from vmlib import bare, checks, cluster, traces
 from vmlib.layout import Layout
 
@@ -19,8 +19,8 @@ def test_debian_13_joins_runs_a_pod_and_reboots(layout: Layout) -> None:
     assert "noswap" in checks.inside(on, "db", "grep", " /secret ", "/proc/mounts")
 
     # Without --purge the volumes stay, and the command says where.
-    said = shown(machine, "wherry", "uninstall")
+    output = run_and_print(machine, "wherry", "uninstall")
     storage = f"{cluster.STATE}/agent/storage"
-    assert storage in said
+    assert storage in output
     assert machine.run("sh", "-c", f"cat {storage}/*/file") == "rows\n"
     assert not traces.snapshot(machine)["processes"]
