@@ -269,7 +269,9 @@ class Server:
         if _INHERITED_LINKS:
             raise ConfigError(_FORKED)
         credentials = self._files.credentials()
-        monitor = SocketMonitor(self._ping_s, self._pong_limit_s, self._on_alive, self._on_silent)
+        monitor = SocketMonitor(
+            self._ping_s, self._pong_limit_s, self._on_alive, lambda: self._on_silent(link)
+        )
         connect_s = self._connect_limit_s()
         options = (
             *_OPTIONS,
@@ -280,7 +282,8 @@ class Server:
             ("grpc.http2.ping_timeout_ms", int(_GRPC_PONG_S * 1000)),
         )
         channel = grpc.aio.secure_channel(self.address, credentials, options=options)
-        return Link(channel, monitor, connect_s)
+        link = Link(channel, monitor, connect_s)
+        return link
 
     def _connect_limit_s(self) -> float:
         return min(MAX_CONNECT_S, CONNECT_S * self.quality.factor + self.quality.travel_s)
@@ -292,10 +295,18 @@ class Server:
         self.was_silent = False
         self.quality.record_alive(round_trip_s, asyncio.get_running_loop().time())
 
-    def _on_silent(self) -> None:
+    def _on_silent(self, link: Link) -> None:
+        """Keep new calls off `link`: grpcio may still send them on the socket that is shut down.
+
+        Its calls are not cancelled: their errors make the client fail over, and the last closes it.
+        """
         log.info("API server %s does not answer pings: closing the connection", self.address)
         self.was_silent = True
         self.quality.record_timeout()
+        if link in self._links:
+            link.given_up = True
+            self._links.remove(link)
+            self._given_up = [one for one in (*self._given_up, link) if one.busy]
 
     async def look(self) -> None:
         """Retire the channel if the certificate files were renewed; check at most once a second."""

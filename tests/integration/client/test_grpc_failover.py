@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
+import grpc
 import orjson
 import pytest
 
@@ -213,6 +214,25 @@ def test_client_tolerates_pauses_of_the_only_server_after_a_missed_ping(
             process.send_signal(signal.SIGSTOP)
             await asyncio.wait([second], timeout=3 * PONG_S)
             assert second.cancel(), second.exception()
+
+    in_loop(main)
+
+
+def test_new_calls_avoid_the_channel_that_missed_a_ping(pki: TestPki, tmp_path: Path) -> None:
+    async def main() -> None:
+        async with child(pki, tmp_path) as (process, address), client(pki, [address]) as api:
+            watch = aiter(api.watch(CONFIG_MAP, revision=1))
+            await anext(watch)
+            server = api._servers.current
+            old = await server.acquire()
+            await old.release()
+            process.send_signal(signal.SIGSTOP)
+            with pytest.raises(UnavailableError):
+                await anext(watch)
+            new = await server.acquire()
+            await new.release()
+            assert new is not old
+            assert old._channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN
 
     in_loop(main)
 
