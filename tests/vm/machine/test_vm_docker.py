@@ -29,7 +29,8 @@ def test_docker_and_the_owners_containerd_are_left_alone(layout: Layout) -> None
             systemctl show -p MainPID,UnitFileState docker containerd
             find /etc/docker /etc/containerd -type f | sort | xargs sha256sum
             dpkg --verify docker.io containerd runc
-            iptables-save | grep -i 'docker\\|^:FORWARD' | sed 's/ \\[.*//'
+            iptables-save | grep -i docker | sed 's/ \\[.*//'
+            for table in filter mangle security; do iptables -t $table -S | grep '^-P FORWARD'; done
         """
         return machine.run("sh", "-ec", same)
 
