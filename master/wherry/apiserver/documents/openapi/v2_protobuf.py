@@ -5,6 +5,7 @@ OpenAPIv2.proto; a map is a list of `Named...{1 name, 2 value}`.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
 from typing import Any
 
 import orjson
@@ -41,7 +42,12 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 def length_delimited_field(number: int, body: bytes) -> bytes:
     """Encode `body` as the length-delimited protobuf field `number`."""
-    return encode_varint(number << 3 | 2) + encode_varint(len(body)) + body
+    return _field_header(number, len(body)) + body
+
+
+@lru_cache(maxsize=1024)
+def _field_header(number: int, length: int) -> bytes:
+    return encode_varint(number << 3 | 2) + encode_varint(length)
 
 
 def string_field(number: int, value: str | None) -> bytes:
@@ -78,9 +84,8 @@ def encode_any(value: Any) -> bytes:
 
 def encode_extensions(number: int, item: Mapping[str, Any]) -> bytes:
     """Encode the `x-` keys of an OpenAPI object as the vendor extension field `number`."""
-    return named_entries_field(
-        number, {k: v for k, v in item.items() if k.startswith("x-")}, encode_any
-    )
+    extensions = {k: v for k, v in item.items() if k.startswith("x-")}
+    return named_entries_field(number, extensions, encode_any) if extensions else b""
 
 
 def _encode_path_item(item: Mapping[str, Any]) -> bytes:
@@ -96,14 +101,18 @@ def _encode_operation(op: Mapping[str, Any]) -> bytes:
             string_field(5, op["operationId"]),
             repeated_string_field(6, op["produces"]),
             repeated_string_field(7, op["consumes"]),
-            b"".join(
-                length_delimited_field(8, length_delimited_field(1, _encode_parameter(p)))
-                for p in op["parameters"]
-            ),
+            *map(_parameter_field, map(orjson.dumps, op["parameters"])),
             length_delimited_field(9, named_entries_field(1, op["responses"], _encode_response)),
             encode_extensions(13, op),
         )
     )
+
+
+@lru_cache(maxsize=64)
+def _parameter_field(parameter: bytes) -> bytes:
+    """Encode a parameter, given as JSON. The same few occur in thousands of operations."""
+    encoded = _encode_parameter(orjson.loads(parameter))
+    return length_delimited_field(8, length_delimited_field(1, encoded))
 
 
 def _encode_parameter(parameter: Mapping[str, Any]) -> bytes:
@@ -140,9 +149,11 @@ def _encode_schema(schema: Mapping[str, Any]) -> bytes:
         string_field(1, schema.get("$ref")),
         string_field(2, schema.get("format")),
         string_field(4, schema.get("description")),
-        repeated_string_field(19, schema.get("required", ())),
-        *(length_delimited_field(20, encode_any(value)) for value in schema.get("enum", ())),
     ]
+    if "required" in schema:
+        parts.append(repeated_string_field(19, schema["required"]))
+    if "enum" in schema:
+        parts += (length_delimited_field(20, encode_any(value)) for value in schema["enum"])
     if isinstance(schema.get("additionalProperties"), dict):
         parts.append(
             length_delimited_field(
