@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import weakref
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -233,6 +234,17 @@ def test_new_calls_avoid_the_channel_that_missed_a_ping(pki: TestPki, tmp_path: 
             await new.release()
             assert new is not old
             assert old._channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN
+
+    in_loop(main)
+
+
+def test_a_closed_channel_is_freed_without_garbage_collection(pki: TestPki) -> None:
+    async def main() -> None:
+        async with doors(pki, 1) as (door,), client(pki, [door.address]) as api:
+            server = api._servers.current
+            link = weakref.ref(await server.acquire())
+            await server.close()
+            assert link() is None
 
     in_loop(main)
 

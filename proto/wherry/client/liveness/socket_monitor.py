@@ -72,6 +72,8 @@ class SocketMonitor:
         if self._timer is not None:
             self._timer.cancel()
         self._descriptor, self._searched_at = -1, float("inf")
+        # It refers to the channel, whose gRPC threads would live on and break a later fork.
+        self._on_silent = lambda: None
 
     def moved_bytes(self) -> int:
         """Return the bytes that have passed in both directions; 0 if that is not known."""
