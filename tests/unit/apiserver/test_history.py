@@ -422,6 +422,40 @@ async def test_objects_exceeding_history_max_bytes_are_reported(tmp_path: Path) 
             assert (tmp_path / FILE_NAME).stat().st_size < 100_000
 
 
+@pytest.mark.parametrize(
+    ("attempt_s", "expected_s"), [(0, [20, 80]), (30, [600, 2400]), (600, [3600, 3600])]
+)
+@in_a_loop
+async def test_backoff_of_too_small_history_grows_with_attempt_duration(
+    tmp_path, monkeypatch, attempt_s, expected_s
+):
+    pauses, resumed, sleep = asyncio.Queue(), asyncio.Semaphore(0), asyncio.sleep
+    record = HistoryRecorder._record_by_resync
+
+    async def slow_attempt(recorder, state):
+        nonlocal recording
+        recording = asyncio.current_task()
+        m.clock.wait(attempt_s)
+        await record(recorder, state)
+
+    async def held_sleep(seconds):
+        if seconds and asyncio.current_task() is recording:
+            pauses.put_nowait(seconds)
+            await resumed.acquire()
+        else:
+            await sleep(seconds)
+
+    recording = None
+    monkeypatch.setattr(HistoryRecorder, "_record_by_resync", slow_attempt)
+    monkeypatch.setattr(asyncio, "sleep", held_sleep)
+    async with master() as m:
+        await m.put("large", noise(random.Random(1), 400_000))
+        async with m.recording(tmp_path, most_bytes=100_000):
+            first_s = await pauses.get()
+            resumed.release()
+            assert [first_s, await pauses.get()] == expected_s
+
+
 @in_a_loop
 async def test_clock_jump_does_not_lose_history(tmp_path: Path) -> None:
     async with master() as m:

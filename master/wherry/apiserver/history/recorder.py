@@ -75,6 +75,8 @@ log = logging.getLogger(__name__)
 
 ROUND_S: Final = 5.0
 _LONGEST_PAUSE_S: Final = 3600.0
+_PAUSE_PER_ATTEMPT: Final = 20
+"""If the objects do not fit, the recorder pauses this many times as long as its attempt took."""
 _SILENT_S: Final = 30.0
 """The recorder gives up a watch after this long without events: it would wait for ever for a
 store that is down."""
@@ -231,6 +233,7 @@ class HistoryRecorder:
                 asked = self._wanted.is_set()
                 self._wanted.clear()
                 done, self._next_round = self._next_round, asyncio.Event()
+                began_s = self._clock.monotonic()
                 fits = await self._try_round(on_demand=asked)
                 done.set()
                 if fits:
@@ -240,7 +243,8 @@ class HistoryRecorder:
                             await self._wanted.wait()
                 else:  # each attempt reads the whole store
                     self._next_round.set()
-                    pause_s = min(4 * pause_s, _LONGEST_PAUSE_S)
+                    least_s = _PAUSE_PER_ATTEMPT * (self._clock.monotonic() - began_s)
+                    pause_s = min(max(4 * pause_s, least_s), _LONGEST_PAUSE_S)
                     await asyncio.sleep(pause_s)
                     self._next_round = asyncio.Event()
         finally:
