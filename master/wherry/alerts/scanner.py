@@ -26,11 +26,12 @@ from wherry.alerts.settings import AlertSettings
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.kinds import ENDPOINT_SLICE, NODE
-from wherry.api.objects import Meta
+from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.interactive.failover import SERVER_NAME, servers_of
 from wherry.client.kubeconfig import ClientConfig
 from wherry.control.explanation import BROKEN, HINT
+from wherry.explain.cluster.node import is_ready_without_pressure
 from wherry.explain.dispatch import explain_state
 from wherry.explain.problem_scan import SurveyProblem, root_cause_key, run_survey
 from wherry.explain.reader import CachedReader, Source
@@ -228,7 +229,9 @@ def scan_objects(reader: CachedReader, settings: AlertSettings) -> ScanResult:
 def scan_nodes(reader: CachedReader) -> ScanResult:
     """Find the broken nodes, under the keys that `scan_objects` gives them."""
     found = {}
-    for node in reader.list_objects(NODE, Meta):
+    for node in reader.list_objects(NODE, Node):
+        if is_ready_without_pressure(node):
+            continue  # an explanation would make the API server search the Events
         answer = explain_state(NODE, node.metadata.name, "", reader)
         if answer.state == BROKEN and answer.reason in _OF_NODES:
             problem = SurveyProblem(answer, (), root_cause_key(answer, reader))

@@ -14,7 +14,10 @@ from wherry.api.kinds import Kind
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
-_BUILT_IN_GROUPS: Final = {kind.group for kind in k.KINDS if not kind.group.endswith("wherry.io")}
+_BUILT_IN_GROUPS: Final = {
+    *(kind.group for kind in k.KINDS if not kind.group.endswith("wherry.io")),
+    "events.k8s.io",  # the core group's Events once more
+}
 
 
 def custom_kinds(reader: CachedReader) -> Sequence[Kind]:

@@ -2,6 +2,7 @@
 
 import base64
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -116,3 +117,25 @@ def test_alert_message_omits_url_query_and_credentials(url):
     assert "k3y" not in text
     assert "/up" in text
     assert text.endswith('": refused.')
+
+
+@pytest.mark.parametrize(
+    ("conditions", "reason"),
+    [
+        ({}, "NodeNotReady"),
+        ({"Ready": "False"}, "NodeNotReady"),
+        ({"Ready": "True", "DiskPressure": "True"}, "NodePressure"),
+        ({"Ready": "True", "NetworkUnavailable": "True"}, "NodePressure"),
+    ],
+)
+def test_node_scan_makes_no_requests_for_healthy_nodes(conditions, reason):
+    status = {"conditions": [{"type": key, "status": value} for key, value in conditions.items()]}
+
+    def requests(healthy):
+        nodes = [node(f"n{number}", "True") for number in range(healthy)]
+        server = MemoryReader([obj("Node", "bad", "", status=status), *nodes])
+        server.list = Mock(wraps=server.list)
+        assert list(scan_nodes(CachedReader(server)).found) == [f"node/bad/{reason}"]
+        return server.list.call_count
+
+    assert requests(20) == requests(0)

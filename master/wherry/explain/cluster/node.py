@@ -26,7 +26,7 @@ _KEPT: Final = re.compile(r"Blocked|Unconsolidatable|ScaleDownFailed")
 def explain_node(node: Node, reader: CachedReader) -> Answer:
     """Explain whether a node takes new pods, or is not ready, cordoned or under pressure."""
     about, conditions = Ref.of(NODE, node.metadata), node.status.conditions
-    ready = next((c for c in conditions if c.type == "Ready"), None)
+    ready = _ready_condition(node)
     if ready is None or ready.status != "True":
         answer = _explain_not_ready(about, ready, reader)
     else:
@@ -38,6 +38,21 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
         )
     details = (*condition_table(conditions), *event_table(reader.events_for(node.metadata)))
     return apply_evidence_rules(replace(answer, details=details), reader)
+
+
+def is_ready_without_pressure(node: Node) -> bool:
+    """Tell whether the conditions rule out the reasons NodeNotReady and NodePressure."""
+    ready = _ready_condition(node)
+    return ready is not None and ready.status == "True" and not _pressure_conditions(node)
+
+
+def _ready_condition(node: Node) -> Condition | None:
+    return next((c for c in node.status.conditions if c.type == "Ready"), None)
+
+
+def _pressure_conditions(node: Node) -> list[Condition]:
+    true = (c for c in node.status.conditions if c.status == "True")
+    return [c for c in true if c.type.endswith(("Pressure", "Unavailable"))]
 
 
 def _explain_not_ready(about: Ref, ready: Condition | None, reader: CachedReader) -> Answer:
@@ -63,8 +78,7 @@ def _explain_not_ready(about: Ref, ready: Condition | None, reader: CachedReader
 
 
 def _explain_pressure(node: Node, reader: CachedReader) -> Answer | None:
-    true = (c for c in node.status.conditions if c.status == "True")
-    if not (found := [c for c in true if c.type.endswith(("Pressure", "Unavailable"))]):
+    if not (found := _pressure_conditions(node)):
         return None
     told, name = "; ".join(f"{c.type}: {c.message or c.reason}" for c in found), node.metadata.name
     helps = f"free disk space or memory on {name}"
