@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import gc
 import importlib.util
 import os
 import platform
@@ -19,6 +20,8 @@ from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.process.flags import Command
 
 DEFAULT_PORT: Final = 6480
+_GC_THRESHOLDS: Final = (10_000, 3, 3)
+"""The CLI's own thresholds suit short commands, and would keep closed views in memory."""
 
 
 @click.command("dashboard", cls=Command)
@@ -43,6 +46,9 @@ def command(
         raise ConfigError(f"the dashboard needs the extra 'dashboard'; run: {remedy}")
     access.load_config()  # a mistake is reported before the slow import
     from wherry.dashboard.server import serve
+
+    gc.freeze()
+    gc.set_threshold(*_GC_THRESHOLDS)
 
     def announce_url(url: str, once: str) -> None:
         click.echo(
