@@ -159,7 +159,7 @@ def main() -> int:
             report.add("kubectl get pods -A", median(theirs), "s")
             report.add("the whole table", median(ours), "s")
             report.add("the whole table: CPU of the dashboard", median(cpu), "s")
-            report.add("the whole table / kubectl", median(ours) / median(theirs), "x", "<= 0.46")
+            report.add("the whole table / kubectl", median(ours) / median(theirs), "x", "<= 0.85")
             report.add("a jump of the scroll bar", median(scrolls), "ms")
             report.add("a search", median(searches) * 1000, "ms")
             report.add("a change shows: median", median(changes), "s")

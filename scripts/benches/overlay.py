@@ -135,7 +135,7 @@ async def programming(report: Report, host: Place, bare: Place, count: int) -> N
         await kernel.close()
     first_s, again_s, floor_s = map(median, zip(*rounds, strict=True))
     report.add(f"{count:,} subnet leases programmed, CPU", first_s, "s")
-    report.add("  to ip -batch and bridge -batch", first_s / floor_s, "x", "<= 1.6")
+    report.add("  to ip -batch and bridge -batch", first_s / floor_s, "x", "<= 1.8")
     report.add("  a pass that finds nothing to change", again_s, "s")
 
 

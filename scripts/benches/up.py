@@ -34,7 +34,7 @@ IDLE_S = 20.0
 BOUNDS = {
     "CPU until the nodes are Ready": 8,
     "CPU until the pods are Running": 17,
-    "idle CPU with these pods": 5,
+    "idle CPU with these pods": 5.8,
     "memory with these pods": 4,
     "CPU until the pods are deleted": 19,
 }

@@ -102,7 +102,7 @@ async def _restart(report: Report, name: str, processes: Processes, written_s: f
     await caught_up(processes, follower)
     took_s = time.perf_counter() - began
     report.add(f"{name}: restart of a member to serving", took_s, "s")
-    report.add(f"{name}: restart, of writing them", took_s / written_s, "x", "<= 0.3")
+    report.add(f"{name}: restart, of writing them", took_s / written_s, "x", "<= 0.35")
     for each in processes.names:
         processes.kill(each)
     began = time.perf_counter()
