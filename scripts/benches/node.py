@@ -30,8 +30,8 @@ from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 LAB = "nodebench"
 SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
-BOUNDS = {1: 1.5, 10: 1.5, 30: 1.55}
-"""The accepted ratios, and the 0.2 by which they vary between runs."""
+BOUNDS = {1: 1.39, 10: 1.5, 30: 1.55}
+"""The accepted ratios, and the 0.1 to 0.2 by which they vary between runs."""
 CPU_BOUND, IDLE_BOUND, MEMORY_BOUND = "<= 0.95", "<= 8", "<= 1.3"
 IDLE_S = 20.0
 EVENTS_S = 0.8

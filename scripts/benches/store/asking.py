@@ -53,7 +53,7 @@ async def puts(
         name = f"put 1 KB C={workers}"
         report.add(name, mine.per_second, "/s")
         report.add(f"{name}, etcd", etcds.per_second, "/s")
-        wanted = 0.9 if workers == 1 else 2.3
+        wanted = 0.95 if workers == 1 else 2.3
         report.add(f"{name}, of etcd's", mine.per_second / etcds.per_second, "x", f">= {wanted}")
         report.add(f"{name} p50", mine.p50_ms, "ms")
         report.add(f"{name} p99", mine.p99_ms, "ms")
