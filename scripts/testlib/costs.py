@@ -71,15 +71,32 @@ class _Meter:
 
 def _used_s(ancestor: int) -> float:
     """Return the CPU time of a process and of its descendants, the ended ones included."""
-    family, ticks = [str(ancestor)], 0
-    for pid in family:
-        with suppress(OSError):  # it has ended
-            fields = _read(f"/proc/{pid}/stat").rpartition(")")[2].split()  # `man 5 proc`
-            ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
-            for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208
-                with suppress(OSError):
-                    family += _read(f"/proc/{pid}/task/{thread}/children").split()
-    return ticks / _TICKS_PER_S
+    return _tree_ticks(str(ancestor)) / _TICKS_PER_S
+
+
+def _tree_ticks(pid: str) -> int:
+    """Count again if a child was reaped meanwhile: that moves its time to the parent."""
+    with suppress(OSError):  # it has ended
+        while True:
+            own, reaped = _own_and_reaped_ticks(pid)
+            living = sum(map(_tree_ticks, _children(pid)))
+            if _own_and_reaped_ticks(pid)[1] == reaped:
+                return own + reaped + living
+    return 0
+
+
+def _own_and_reaped_ticks(pid: str) -> tuple[int, int]:
+    fields = _read(f"/proc/{pid}/stat").rpartition(")")[2].split()  # `man 5 proc`
+    utime, stime, cutime, cstime = map(int, fields[11:15])
+    return utime + stime, cutime + cstime
+
+
+def _children(pid: str) -> list[str]:
+    children = []
+    for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208
+        with suppress(OSError):  # the thread has ended
+            children += _read(f"/proc/{pid}/task/{thread}/children").split()
+    return children
 
 
 def _read(path: str) -> str:
