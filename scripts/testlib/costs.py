@@ -19,6 +19,7 @@ import pytest
 from testlib import reaper
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+_MAX_COUNTS: Final = 3  # what the last count misses is charged to a later test
 _QUICK_S: Final = 0.1
 """After a test that was quicker, only this process is counted: to read `/proc` would cost more."""
 
@@ -75,13 +76,18 @@ def _used_s(ancestor: int) -> float:
 
 
 def _tree_ticks(pid: str) -> int:
-    """Count again if a child was reaped meanwhile: that moves its time to the parent."""
-    with suppress(OSError):  # it has ended
-        while True:
+    """Return the clock ticks of a process tree, or 0 if the process has ended.
+
+    A child that is reaped meanwhile moves its time to the parent, so the count is repeated.
+    """
+    with suppress(OSError):
+        ticks = 0
+        for _ in range(_MAX_COUNTS):
             own, reaped = _own_and_reaped_ticks(pid)
-            living = sum(map(_tree_ticks, _children(pid)))
+            ticks = own + reaped + sum(map(_tree_ticks, _children(pid)))
             if _own_and_reaped_ticks(pid)[1] == reaped:
-                return own + reaped + living
+                break
+        return ticks
     return 0
 
 

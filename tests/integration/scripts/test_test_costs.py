@@ -41,3 +41,10 @@ def test_child_that_is_reaped_during_the_measurement_counts_once(monkeypatch, re
         assert len(contents) >= reads_before
         assert during_s > 0.15
         assert during_s == pytest.approx(costs._used_s(parent.pid), abs=0.05)
+
+
+def test_measurement_ends_although_children_are_reaped_all_the_time(monkeypatch):
+    reaped = iter(range(100))
+    monkeypatch.setattr(costs, "_own_and_reaped_ticks", lambda _pid: (1000, next(reaped)))
+    monkeypatch.setattr(costs, "_children", lambda _pid: [])
+    assert 1000 <= costs._tree_ticks("1") < 1100
