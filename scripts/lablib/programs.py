@@ -23,5 +23,5 @@ def ensure(folder: str, name: str, *flags: str) -> Path:
     """
     path = installed(folder, name)
     if not path.exists():
-        run(["env", "CI=1", str(_SCRIPT), *flags], timeout_s=900, advice="install micromamba")
+        run([str(_SCRIPT), *flags], timeout_s=900, advice="install micromamba")
     return path

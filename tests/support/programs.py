@@ -32,6 +32,14 @@ def missing(program: str, remedy: str) -> NoReturn:
     pytest.skip(reason)
 
 
+def restic_program(name: str = "restic") -> Path:
+    """Return conda-forge's `restic` or `rclone`."""
+    path = CONDA_FORGE.parents[1] / "restic" / "bin" / name
+    if not path.exists():
+        missing(name, "put micromamba on PATH and run scripts/programs")
+    return path
+
+
 def later_program(name: str) -> Path:
     """Return a program of `LATER`."""
     if not (LATER / name).exists():

@@ -12,10 +12,10 @@ from base64 import b64decode
 import pytest
 import yaml
 
-from lablib.images import restic
 from support import forks
 from support.clusters.hollow import hollow_cluster
 from support.ports import claim
+from support.programs import restic_program
 from support.waiting import until
 from wherry.addons.backup.restic import Restic, ResticError
 
@@ -39,7 +39,7 @@ def cluster(running):
 
 @pytest.fixture
 def wherry(cluster, tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", f"{restic.program().parent}:{os.environ['PATH']}")
+    monkeypatch.setenv("PATH", f"{restic_program().parent}:{os.environ['PATH']}")
 
     def run(*arguments, code=0, **more):
         env = {"PATH": os.environ["PATH"], "KUBECONFIG": str(cluster.kubeconfig), **more}
@@ -61,7 +61,7 @@ def serving(protocol, folder, *flags):
     """Yield HOST:PORT of rclone, which serves `folder`."""
     (port,) = claim(1)
     (folder / "backups").mkdir(parents=True)
-    command = [restic.program("rclone"), "serve", protocol, "--config=", f"--addr=127.0.0.1:{port}"]
+    command = [restic_program("rclone"), "serve", protocol, "--config=", f"--addr=127.0.0.1:{port}"]
 
     def listens():
         with socket.socket() as attempt:

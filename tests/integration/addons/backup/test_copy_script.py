@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from lablib.images import restic
+from support.programs import restic_program
 from wherry.addons.backup import copy_pods
 
 SCRIPT = Path(copy_pods.__file__).with_name("copy.sh")
@@ -28,7 +28,7 @@ class Pod:
         for name in ("data", "password", "dev"):
             (root / name).mkdir()
         self.environment = {
-            "PATH": f"{restic.program().parent}:{os.environ['PATH']}",
+            "PATH": f"{restic_program().parent}:{os.environ['PATH']}",
             "RESTIC_REPOSITORY": str(self.repository),
         }
         self.snapshot = ""

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from lablib.images import restic as image
 from support import forks
 from support.clusters.hollow import READY, HollowCluster, command, first_port
+from support.programs import restic_program
 from support.waiting import until
 from wherry.addons.backup.restic import Restic, ResticError
 from wherry.addons.backup.views import TaskError
@@ -27,7 +27,7 @@ CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
 @pytest.fixture(autouse=True)
 def _path(monkeypatch: pytest.MonkeyPatch) -> None:
     """A restic that is installed goes first, such as Debian's 0.14."""
-    monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{image.program().parent}")
+    monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{restic_program().parent}")
 
 
 def test_restic_saves_no_snapshot_when_its_input_stream_fails(tmp_path: Path) -> None:
