@@ -11,7 +11,7 @@ import pytest
 
 from lablib import demo
 from lablib.kubectl import debian_build
-from support.clusters.lab import Kubectl
+from support.clusters.lab import Kubectl, new_lab_name
 from support.clusters.lab_hosts import containers, lab_hosts
 from support.clusters.master_hosts import Load, Machines
 from support.store.real.etcd_of_page import PAGE, Etcd, etcd_of_page
@@ -45,7 +45,7 @@ def written(made: Machines, name: str) -> set[str]:
 def test_cluster_migrates_to_etcd_survives_member_loss_and_is_restored(tmp_path: Path) -> None:
     seed = int.from_bytes(os.urandom(2))
     print("seed", seed)
-    with lab_hosts(f"etcd{os.getpid() % 10_000}", 2) as made:
+    with lab_hosts(new_lab_name(), 2) as made:
         hosts = (made.hosts.hosts[name] for name in (FIRST, "node-1", "node-2"))
         with etcd_of_page(tmp_path, dict(zip(("e1", "e2", "e3"), hosts, strict=True))) as etcd:
             story(made, etcd, Random(seed))

@@ -16,18 +16,17 @@ from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime
 from lablib.processes import Processes
 from support import ROOT
-from support.clusters.lab import Kubectl
+from support.clusters.lab import Kubectl, new_lab_name
 from support.clusters.lab_machine import Machine, running_machine
 from support.search import RELEASE
 from support.waiting import until
 
-LAB = "provision"
+LAB = new_lab_name()
 
 
 @pytest.fixture(scope="module")
 def layout() -> Iterator[Layout]:
     """The cables and the registry of a lab, and nothing else of it."""
-    teardown.destroy(LAB)
     with state.exclusive("ranges"):
         made = Layout(LAB, ranges.choose(LAB, network.routed_networks()), 1, 1, Runtime.CRI)
         state.write(made, state.Phase.STARTING)

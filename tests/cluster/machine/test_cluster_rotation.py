@@ -6,7 +6,6 @@ The machines are hosts of a lab, with its registry and containerd, but they run 
 
 import base64
 import json
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -14,7 +13,7 @@ import pytest
 from lablib import demo
 from lablib.chaos import clients
 from lablib.kubectl import debian_build
-from support.clusters.lab import Kubectl
+from support.clusters.lab import Kubectl, new_lab_name
 from support.clusters.lab_hosts import containers, lab_hosts
 from support.clusters.master_hosts import Load, Machines
 from support.clusters.rotation import (
@@ -31,7 +30,7 @@ from support.clusters.rotation import (
 from support.waiting import until
 
 pytestmark = [pytest.mark.release, pytest.mark.needs("kubectl", "etcdctl")]
-LAB = f"rotate{os.getpid() % 10_000}"
+LAB = new_lab_name()
 MASTERS, NODES = ("master-1", "master-2", "master-3"), ("node-1", "node-2")
 GRACE = "--grace=30s"
 OPERATOR = """

@@ -101,10 +101,15 @@ class Lab:
         return self("kubeconfig").strip()
 
 
+def new_lab_name() -> str:
+    """Return a name that no other run of the tests has, and no lab of a user."""
+    return f"t{secrets.token_hex(3)}"
+
+
 @contextlib.contextmanager
 def running_lab(*arguments: str) -> Iterator[tuple[Lab, str]]:
     """A lab of its own name with what `up` printed; removed at the end, whatever happened."""
-    lab = Lab(f"t{secrets.token_hex(3)}")
+    lab = Lab(new_lab_name())
     try:
         printed = lab("up", *arguments, timeout_s=UP_S)
         yield lab, printed

@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import os
 import socket
 import ssl
 import threading
@@ -16,7 +15,7 @@ from lablib import state
 from lablib.images import ingress, on_demand
 from lablib.kubectl import debian_build
 from support import released
-from support.clusters.lab import Kubectl
+from support.clusters.lab import Kubectl, new_lab_name
 from support.clusters.lab_hosts import lab_hosts
 from support.waiting import until
 from wherry.addons.ingress.foreign_annotations import PREFIX
@@ -25,7 +24,8 @@ from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 
 pytestmark = pytest.mark.release
-LAB, MASTER = f"gw{os.getpid() % 10_000}", "master-1"
+LAB = new_lab_name()
+MASTER = "master-1"
 NAMES = ("external", "internal")
 THUMBPRINT = "t" * 43
 

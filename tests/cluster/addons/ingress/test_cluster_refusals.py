@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import os
 import re
 import sys
 import threading
@@ -17,14 +16,15 @@ from lablib import state
 from lablib.images import ingress, on_demand
 from lablib.kubectl import debian_build
 from support import ROOT
-from support.clusters.lab import Kubectl, call
+from support.clusters.lab import Kubectl, call, new_lab_name
 from support.clusters.lab_hosts import lab_hosts
 from support.waiting import until
 from wherry.addons.ingress.foreign_annotations import PREFIX
 
 pytestmark = pytest.mark.release
 WHERRY = Path(sys.executable).with_name("wherry")
-LAB, MASTER = f"ing{os.getpid() % 10_000}", "master-1"
+LAB = new_lab_name()
+MASTER = "master-1"
 HAPROXY = "daemonset/wherry-ingress"
 
 
