@@ -1,41 +1,49 @@
 """`python -m testlib`: what scripts/test runs."""
 
 import argparse
+import os
 import signal
 import sys
-import time
 from collections import defaultdict
 from collections.abc import Sequence
 
-from testlib import changes, imports, layout, release, stages
+from testlib import changes, default_run, imports, layout, long_runs, stages, suites, summary
+from testlib.default_run import Part
 from testlib.layout import ROOT, UsageError, package_of, tier_of
-from testlib.suites import suite_of
+from testlib.suites import Suite
 
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        "scripts/test", description="Run the tests. tests/README.md says which ones to run when."
+        "scripts/test",
+        description="Run the tests in one process, the main paths with real processes, and a lab. "
+        "tests/README.md says which tests to run when.",
+        allow_abbrev=False,  # scripts/test reads the flags too, to install what they need
     )
+    size = parser.add_mutually_exclusive_group().add_argument
+    size("--all", action="store_true", help="every test that CI runs; needs micromamba")
+    size("--rest", action="store_true", help="the tests of --all that the default run leaves out")
+    size("--release", action="store_true", help="the gate of a release; continues where it stopped")
+    size("--weekly", action="store_true", help="the other long suites; continues likewise")
     add = parser.add_argument
     add("words", nargs="*", metavar="NAME", help="a package, tier, path below tests/, or suite")
     add("--changed", action="store_true", help="the tests that the uncommitted changes touch")
     add("--since", metavar="REVISION", help="like --changed, with the commits after REVISION")
-    add("--release", action="store_true", help="the release suites that are due, at full size")
-    add("--again", action="store_true", help="with --release: also the suites in state 'older'")
     add("--list", action="store_true", help="run nothing; print the files, or the suites' states")
     add("-x", "--exitfirst", action="store_true", help="stop all stages at the first failure")
     options = parser.parse_intermixed_args()
-    if options.release and (options.changed or options.since or options.exitfirst):
-        parser.error("--release finds the changes itself, and runs each suite to its end")
-    if options.again and not options.release:
-        parser.error("--again needs --release")
+    is_long = options.release or options.weekly
+    if is_long and (options.changed or options.since or options.exitfirst):
+        parser.error("--release and --weekly run whole suites: drop --changed, --since and -x")
     return options
 
 
-def placed_files() -> list[str]:
+def placed_files(long_suites: Sequence[Suite]) -> list[str]:
     """Return all test files, each of which belongs to a run."""
-    files, packages = layout.collectable(ROOT), layout.packages(ROOT)
-    strays = {*layout.strays(files, packages), *(file for file in files if not suite_of(file))}
+    files = layout.collectable(ROOT)
+    packages = layout.packages(ROOT)
+    strays = set(layout.strays(files, packages))
+    strays.update(file for file in files if not suites.suite_of(file, long_suites))
     if strays:
         raise UsageError(
             f"these tests belong to no run: {', '.join(sorted(strays))}. Move each to "
@@ -71,29 +79,39 @@ def _by_folder(files: Sequence[str]) -> list[str]:
     ]
 
 
+def chosen_part(options: argparse.Namespace) -> Part:
+    """A package or a change gets all its tests, also those that the default run leaves out."""
+    if options.rest:
+        return Part.REST
+    if options.all or options.words or options.changed or options.since:
+        return Part.ALL
+    return Part.DEFAULT
+
+
 def main() -> bool:
-    options, files = parse(), placed_files()
-    if not options.list:
-        stages.COSTS.parent.mkdir(exist_ok=True)
-        stages.COSTS.write_text("")
-    if options.release:
-        return release.main(options.words, files, again=options.again, only_list=options.list)
+    options = parse()
+    long_suites = suites.load(ROOT)
+    files = placed_files(long_suites)
+    if options.release or options.weekly:
+        schedule: suites.Schedule = "release" if options.release else "weekly"
+        return long_runs.main(schedule, options.words, long_suites, files, only_list=options.list)
     if options.words:
+        if names := [suite.name for suite in long_suites if suite.name in options.words]:
+            raise UsageError(f"{names[0]} is a long suite. Run scripts/test --weekly {names[0]}")
         files = layout.named(options.words, files)
-    if all(tier_of(file) == "vm" for file in files):
-        raise UsageError("the tests on virtual machines need --release")
-    files = [file for file in files if tier_of(file) != "vm"]
+    files = stages.without_vms(files)
+    if not files:
+        raise UsageError("the tests on virtual machines need --release or --weekly")
     if options.changed or options.since:
         files = touched_since(options.since or "HEAD", files)
+    part = chosen_part(options)
     if options.list:
-        print(*files, sep="\n")
+        print(*default_run.files_with(part, files, default_run.load(ROOT)), sep="\n")
         return True
-    sys.stdout.flush()
-    began_s = time.perf_counter()
-    results = stages.run_files(files, release=False, exit_first=options.exitfirst)
-    print(stages.most_expensive(10), stages.summary(results), sep="\n")
-    wall_s, cpu_s = time.perf_counter() - began_s, sum(result.cpu_s for result in results)
-    print(f"{wall_s:5.0f} s {cpu_s:5.0f} s  in all")
+    results = stages.run_files(files, part, exit_first=options.exitfirst)
+    if os.environ.get("CI") and not summary.is_complete(results):
+        print("scripts/test: CI is set, so a test that is left out fails the run", file=sys.stderr)
+        return False
     return all(result.passed for result in results)
 
 

@@ -11,7 +11,6 @@ A changed file of `tests` touches all that import it. A file that is no module s
 modules that name it, and in a package also for the modules beside it. `arch` reads everything.
 """
 
-import hashlib
 import re
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
@@ -83,21 +82,6 @@ def since(root: Path, revision: str) -> list[str]:
     )
     new = git(root, "ls-files", "-z", "--others", "--exclude-standard")
     return sorted((tracked + new).split("\0")[:-1])
-
-
-def snapshot(root: Path) -> dict[str, str]:
-    """Return a digest of each file of the checkout, committed or not."""
-    paths = git(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
-    return {
-        path: hashlib.sha256((root / path).read_bytes()).hexdigest()[:16]
-        for path in paths
-        if (root / path).is_file()
-    }
-
-
-def between(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
-    """Return the paths that differ between two snapshots."""
-    return sorted({path for path, _ in old.items() ^ new.items()})
 
 
 def git(root: Path, *arguments: str) -> str:

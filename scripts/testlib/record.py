@@ -1,90 +1,64 @@
-"""Which release suite has passed on which code. The record lies outside the repository.
+"""Which long suite has passed on which code. The record lies outside the repository.
 
-Each suite has a file of its own, which is replaced in one step, so a run may be killed at any time.
+A result counts only for the exact code that it ran on: nearly every suite starts a cluster, so
+any change can break it. Each result is a file of its own, which is replaced in one step. A run
+may therefore be killed at any time, and runs of other revisions overwrite nothing.
 """
 
-import enum
-import functools
+import hashlib
 import json
 import os
-from collections.abc import Mapping, Sequence
+import shutil
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Final
 
 from testlib import changes
-from testlib.imports import Graph
-from testlib.layout import package_of
-from testlib.suites import SUITES, Suite, files_of, suite_of
+
+_KEPT_REVISIONS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A suite's last run. `snapshot` has the digest of each file when the run began."""
+    """A suite's last run on a revision."""
 
-    revision: str
-    snapshot: dict[str, str]
     passed: bool
     wall_s: float
     verdict: str
 
 
-class State(enum.Enum):
-    PASSED = "passed"
-    OLDER = "older"  # the code has changed since, but no change touches the suite
-    TOUCHED = "touched"
-    FAILED = "failed"
-    MISSING = "missing"
+def revision_of(root: Path) -> str:
+    """Return the commit's name, followed by a digest of the uncommitted changes if there are any."""
+    commit = changes.git(root, "rev-parse", "--short=8", "HEAD")
+    changed = changes.since(root, "HEAD")
+    if not changed:
+        return commit
+    digest = hashlib.sha256()
+    for path in changed:
+        digest.update(os.fsencode(path) + b"\0")
+        if (root / path).is_file():
+            digest.update(hashlib.sha256((root / path).read_bytes()).digest())
+    return f"{commit}-dirty-{digest.hexdigest()[:8]}"
 
 
-def folder() -> Path:
+def folder(revision: str) -> Path:
     state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
-    return Path(state, "wherry", "release")
+    return Path(state, "wherry", "suites", revision)
 
 
-def save(suite: Suite, run: Run) -> None:
-    folder().mkdir(parents=True, exist_ok=True)
-    new = folder() / f"{suite.name}.{os.getpid()}.new"
+def save(revision: str, suite: str, run: Run) -> None:
+    folder(revision).mkdir(parents=True, exist_ok=True)
+    new = folder(revision) / f"{suite}.{os.getpid()}.new"
     new.write_text(json.dumps(asdict(run)))
-    new.replace(folder() / f"{suite.name}.json")
+    new.replace(folder(revision) / f"{suite}.json")
+    by_age = sorted(folder(revision).parent.iterdir(), key=lambda each: each.stat().st_mtime)
+    for old in by_age[:-_KEPT_REVISIONS]:
+        shutil.rmtree(old, ignore_errors=True)
 
 
-def load(suite: Suite) -> Run | None:
+def load(revision: str, suite: str) -> Run | None:
     """Return the suite's last run, or None if there is no readable record of one."""
     try:
-        return Run(**json.loads((folder() / f"{suite.name}.json").read_text()))
+        return Run(**json.loads((folder(revision) / f"{suite}.json").read_text()))
     except (OSError, ValueError, TypeError):
         return None
-
-
-class Judge:
-    """Compares recorded runs with the checkout: its `snapshot`, test `files` and modules' `texts`."""
-
-    def __init__(
-        self, snapshot: Mapping[str, str], files: Sequence[str], texts: Mapping[str, str]
-    ) -> None:
-        self._snapshot, self._files, self._texts = snapshot, files, texts
-        self._touched = functools.cache(self._suites_touched)  # most runs share their changes
-
-    def state(self, suite: Suite, run: Run | None) -> State:
-        if run is None:
-            return State.MISSING
-        if not run.passed:
-            return State.FAILED
-        changed = tuple(changes.between(run.snapshot, self._snapshot))
-        if not changed:
-            return State.PASSED
-        return State.TOUCHED if suite in self._touched(changed) else State.OLDER
-
-    def _suites_touched(self, changed: Sequence[str]) -> set[Suite | None]:
-        soaks = {
-            f"tests/support/soak/{suite.command[1]}.py": suite for suite in SUITES if suite.command
-        }
-        files = changes.touched(changed, [*self._files, *soaks], self._texts)
-        touched = {soaks.get(file) or suite_of(file) for file in files}
-        touched |= {suite for suite in SUITES if suite.repeats and files_of(suite, list(files))}
-        reached = Graph(self._texts).reaching(changed)
-        packages = {package_of(path) for path in changed if not path.startswith("tests/")}
-        for module, soak in soaks.items():
-            if module in reached or not packages.isdisjoint(soak.packages):
-                touched.add(soak)
-        return touched

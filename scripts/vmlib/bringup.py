@@ -27,8 +27,8 @@ def accelerator() -> qemu.Accelerator:
 
 
 def machine(layout: Layout, guest: Guest) -> Machine:
-    """One machine of the set. Two processors as in the Vagrantfile, if this one has as many."""
-    return Machine(layout, guest, accelerator(), min(2, os.cpu_count() or 1))
+    """One machine of the set. Two processors as in the Vagrantfile, if this process may use as many."""
+    return Machine(layout, guest, accelerator(), min(2, len(os.sched_getaffinity(0))))
 
 
 def up(layout: Layout, count: int, steps: Steps, *, outside: bool, proof: bool) -> None:

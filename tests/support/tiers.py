@@ -4,12 +4,15 @@ pytest            the tests that need no second process
 pytest FOLDER     its tests, without those that are marked `release` or `vm`
 pytest FILE       all its tests
 pytest -m ...     what the expression says
+
+A test that needs root is skipped where it cannot have it.
 """
 
 import pytest
 
 from support import ROOT
 from support.search import RELEASE
+from testlib import privileges
 from testlib.layout import markers_of
 
 
@@ -17,6 +20,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if item.path.is_relative_to(ROOT / "tests"):
         for name in markers_of(item.path.relative_to(ROOT).as_posix()):
             item.add_marker(name)
+    needs_root = any(marker.name in privileges.MARKERS for marker in item.iter_markers())
+    if needs_root and privileges.obstacle():
+        item.add_marker(pytest.mark.skip(reason=privileges.obstacle()))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -52,7 +52,6 @@ def test_lesson_commands_print_the_documented_output(lab, shell, section, tmp_pa
     type_in_new_namespace(lab, shell, text_of(section), tmp_path)
 
 
-@pytest.mark.release
 def test_readme_grpc_client_example_deploys_three_ready_pods(shell):
     command = re.search(r"`sudo (.*grpc_client.*)`", (ROOT / "README.md").read_text())[1]
     shell.type(Step(f"{command} --delete", ("...", "hello-grpc: 3 pods are ready")))

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 import signal
 import sys
 from collections.abc import Iterator
@@ -36,7 +35,7 @@ from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools.inspection import inspect
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
-mounts = pytest.mark.skipif(os.geteuid() != 0, reason="a tmpfs needs root")
+mounts = pytest.mark.root
 MAPS = "/api/v1/namespaces/default/configmaps"
 
 

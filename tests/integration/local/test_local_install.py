@@ -19,7 +19,7 @@ from support.dashboard import chromium, dashboard, tab
 pytestmark = [
     pytest.mark.release,
     pytest.mark.needs("chromium-headless-shell", "pipx"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user"),
+    pytest.mark.root,  # to become another user
 ]
 UID = 54321
 PAGE = (ROOT / "docs/local.md").read_text()

@@ -13,7 +13,7 @@ import pytest
 
 from support import ROOT
 from support.programs import CONDA_FORGE, missing
-from testlib.suites import SUITES
+from testlib import suites
 
 MODULE = "proto/wherry/system/release.py"
 
@@ -128,9 +128,9 @@ def test_actionlint_accepts_the_workflow() -> None:
     assert run(ROOT, actionlint, *ROOT.glob(".github/workflows/*")) == ""
 
 
-def test_scheduled_workflow_gets_every_release_suite(tmp_path: Path) -> None:
-    workflow = (ROOT / ".github/workflows/release-suites.yml").read_text()
+def test_scheduled_workflow_gets_every_long_suite(tmp_path: Path) -> None:
+    workflow = (ROOT / ".github/workflows/long-suites.yml").read_text()
     step = re.search("run: (echo .*)", workflow)[1]
     run(ROOT, "env", f"GITHUB_OUTPUT={tmp_path}/out", "bash", "-c", step)
     names = json.loads((tmp_path / "out").read_text().removeprefix("suites="))
-    assert names == [suite.name for suite in SUITES]
+    assert names == [suite.name for suite in suites.load(ROOT)]

@@ -1,9 +1,10 @@
-"""Which tests `scripts/test` chooses: by name, by a change, for a stage and for a release suite."""
+"""Which tests `scripts/test` chooses: by name, by a change, for a stage and for a long suite."""
 
 import pytest
 
 from support import ROOT
-from testlib import changes, layout, stages, suites
+from testlib import changes, layout, long_runs, stages, suites
+from testlib.default_run import Part
 from testlib.layout import UsageError
 
 TEXTS = {
@@ -29,6 +30,8 @@ TEXTS = {
 }
 FILES = sorted(path for path in TEXTS if "/test_" in path)
 CHECKOUT = layout.collectable(ROOT)
+SUITES = suites.load(ROOT)
+SUITE_FILES = suites.files_by_suite(CHECKOUT, SUITES)
 
 
 def short(files):
@@ -107,28 +110,66 @@ def test_file_outside_known_tiers_and_packages_is_reported(file):
     assert layout.strays([*FILES, f"tests/{file}"], known) == [f"tests/{file}"]
 
 
-def test_each_file_of_the_checkout_has_one_stage_and_one_suite():
-    files = CHECKOUT
-    words = [
-        word
-        for stage in stages.plan(files, 2, release=False, exit_first=False)
-        for word in stage.command
-    ]
+@pytest.mark.parametrize("part", Part)
+def test_each_file_of_the_checkout_has_one_stage(part):
+    files = stages.without_vms(CHECKOUT)
+    planned = stages.plan(files, 2, part, exit_first=False)
+    words = [word for stage in planned for word in stage.command]
     assert sorted(word for word in words if word.startswith("tests/")) == files
-    assert (
-        sorted(
-            file
-            for suite in suites.SUITES
-            if not suite.repeats
-            for file in suites.files_of(suite, files)
-        )
-        == files
-    )
 
 
-@pytest.mark.parametrize("suite", suites.SUITES, ids=lambda suite: suite.name)
+def test_each_file_of_the_checkout_has_one_long_suite():
+    owned = [file for suite in SUITES if not suite.repeats for file in SUITE_FILES[suite.name]]
+    assert sorted(owned) == CHECKOUT
+
+
+@pytest.mark.parametrize("suite", SUITES, ids=lambda suite: suite.name)
 def test_suite_prefixes_match_files_and_suite_names_do_not_shadow_others(suite):
-    for prefix in (*suite.prefixes, *suite.repeats):
-        assert any(file.startswith(f"tests/{prefix}") for file in suites.files_of(suite, CHECKOUT))
-    assert not suite.command or (ROOT / f"tests/support/soak/{suite.command[1]}.py").exists()
+    for prefix in (*suite.files, *suite.repeats):
+        assert any(file.startswith(f"tests/{prefix}") for file in SUITE_FILES[suite.name])
+    assert suite.files or suite.repeats or suite.command or suite.name == long_runs.ALL
+    assert not suite.command or (ROOT / suite.command[0]).exists()
+    if suite.command and suite.command[0] == "scripts/soak":
+        assert (ROOT / f"tests/support/soak/{suite.command[1]}.py").exists()
     assert suite.name not in {*layout.TIERS, *layout.packages(ROOT)}
+    assert [each.name for each in SUITES].count(suite.name) == 1
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        "cluster/lab/test_cluster_chaos.py",
+        "cluster/lab/test_cluster_lost_masters.py",
+        "netns/machine/test_masters.py",
+        "netns/machine/test_upgrade_installed.py",
+        "netns/machine/test_recovery_drill.py",
+        "integration/machine/test_released_data.py",
+    ],
+)
+def test_release_gate_has_failover_upgrades_and_recovery(file):
+    assert suites.suite_of(f"tests/{file}", SUITES).schedule == "release"
+
+
+def test_release_gate_fits_two_and_a_half_hours_on_two_cores():
+    gate = [suite for suite in SUITES if suite.schedule == "release"]
+    lanes = [0, 0]
+    for suite in sorted(gate, key=lambda suite: -suite.minutes):
+        if suite.name == long_runs.ALL:
+            lanes = [minutes + suite.minutes for minutes in lanes]
+        else:
+            lanes[lanes.index(min(lanes))] += suite.minutes
+    assert max(lanes) <= 150
+
+
+@pytest.mark.parametrize(
+    ("cores", "suite_count", "lanes"),
+    [
+        ([0], 5, [[0]]),
+        ([0, 1], 5, [[0], [1]]),
+        ([0, 1], 1, [[0, 1]]),
+        ([2, 3, 4, 5, 6], 9, [[2, 6], [3], [4], [5]]),
+        ([0, 1], 0, []),
+    ],
+)
+def test_suites_that_run_together_share_no_core(cores, suite_count, lanes):
+    assert long_runs.lanes(cores, suite_count) == lanes

@@ -17,7 +17,6 @@ from wherry.addons.backup import copy_pods
 SCRIPT = Path(copy_pods.__file__).with_name("copy.sh")
 OPTIONAL = ("LOOK", "ALLOW_EMPTY", "BELOW", "IF_MISSING", "ACCEPT")
 pytestmark = pytest.mark.needs("jq")
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 
 class Pod:
@@ -119,7 +118,7 @@ def test_sqlite_is_detected_by_file_content(pod: Pod) -> None:
     assert (report.database, report.oldest, report.bytes) == ("SQLite", 1000, 8192)
 
 
-@as_root
+@pytest.mark.root
 def test_unwritable_xattr_is_reported_and_the_rest_is_restored(pod: Pod) -> None:
     with (pod.data / "disk").open("wb") as disk:
         disk.seek(50 << 20)
@@ -169,7 +168,7 @@ def test_verification_passes_a_good_backup_finds_each_fault_and_leaves_nothing(p
     assert (outcome.code, outcome.report.damaged_files, pod.files()) == (copy_pods.DAMAGED, 3, [])
 
 
-@as_root
+@pytest.mark.root
 @pytest.mark.release
 def test_on_a_full_disk_verify_only_reads_and_restore_leaves_nothing(pod: Pod) -> None:
     pack = pod.photos()

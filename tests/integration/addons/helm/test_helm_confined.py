@@ -79,7 +79,7 @@ def test_a_schema_cannot_read_a_file(public):
     assert "no such file" in jailed
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="the other tests then run without root")
+@pytest.mark.root  # without root, the other tests show the same
 def test_helm_cannot_read_host_files_when_run_without_root(public):
     shutil.copy(helm.program("helm"), public)
     (public / "helm").chmod(0o755)

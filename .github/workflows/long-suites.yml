@@ -1,6 +1,6 @@
-# Runs every release suite once a week, each in a job of its own. The suites are those of scripts/testlib/suites.py.
+# Runs every suite of tests/suites.toml once a week, each in a job of its own.
 # Not tried on GitHub: actionlint checks this file. ci.yml explains the container.
-name: Release suites
+name: Long suites
 on:
   schedule:
     - cron: "17 2 * * 0"
@@ -36,8 +36,6 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - run: ./scripts/packages vm
-        if: startsWith(matrix.suite, 'vm')
-      - run: ./scripts/test --release "$SUITE"
+      - run: ./scripts/test --weekly "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
