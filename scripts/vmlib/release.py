@@ -1,4 +1,4 @@
-"""`scripts/vm check`: everything that must hold on real machines, in one run before a release."""
+"""`scripts/vm check`: everything that must hold on real machines, in one run."""
 
 from lablib.steps import Steps
 from vmlib import bringup, checks, cluster

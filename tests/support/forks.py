@@ -9,7 +9,7 @@ forked too, and any other command line goes to `subprocess`.
          <-------------- pid, and later the exit code ---'
 
 The lab and the tests that type the manual start new interpreters. So do benchmarks, soaks and
-release runs, which look at the memory and the start of processes.
+the long suites, which look at the memory and the start of processes.
 """
 
 import atexit

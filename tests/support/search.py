@@ -1,4 +1,4 @@
-"""The size of random searches: small in every run, full in `scripts/test --release`."""
+"""The size of random searches: small in CI, full in the long suites."""
 
 import os
 from typing import Final, TypeVar

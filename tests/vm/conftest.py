@@ -1,4 +1,8 @@
-"""One emulated node, and a master on the machine itself: a whole emulated master takes too long."""
+"""One emulated node, and a master on the machine itself: a whole emulated master takes too long.
+
+Debian 12's containerd has no user namespaces. For their test, `WHERRY_VM_RUNTIME=FILE.tar` names an
+archive with containerd 2 and its shim in `usr/bin`, and runc 1.2 in `usr/sbin`.
+"""
 
 import os
 import secrets

@@ -41,7 +41,7 @@ LONG = (
     "secrets",
     "set",
 )
-"""Stories that only `scripts/test --release` plays: they have three quarters of all commands."""
+"""Stories that only `scripts/test --weekly` plays: they have three quarters of all commands."""
 
 
 @pytest.mark.parametrize(

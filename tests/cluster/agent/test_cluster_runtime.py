@@ -1,4 +1,4 @@
-"""The suite `containerd-2-lab` would prove nothing if the lab's nodes ran Debian's containerd."""
+"""The suite `containerd-2` would prove nothing if the lab's nodes ran Debian's containerd."""
 
 from support.clusters.lab import Lab
 from support.programs import containerd_version

@@ -1,6 +1,6 @@
 """schemathesis against our own OpenAPI documents: no 500, and answers as they are documented.
 
-Every run tries a few operations of each document. `scripts/test --release` tries all reads of the
+Every run tries a few operations of each document. `scripts/test --weekly` tries all reads of the
 v2 document and some of every form of write, and `scripts/soak openapi` everything. Our own
 generator (`test_apiserver_openapi.py`) asks every operation, with objects that are nearly right.
 """

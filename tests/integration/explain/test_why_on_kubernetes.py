@@ -21,7 +21,7 @@ from support.why.play import World, play
 from support.why.proxy import forward_proxy
 
 SMALL_SET = ("selector", "config-name", "config-of-pod", "cpu", "quota", "custom", "ingress-port")
-"""With `--release`, `test_why_situations.py` plays all."""
+"""With `--weekly`, `test_why_situations.py` plays all."""
 
 
 @pytest.fixture(scope="module")

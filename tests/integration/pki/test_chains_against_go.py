@@ -1,4 +1,7 @@
-"""Go's TLS client and ours shake hands with the same generated servers; `-s` prints the counts."""
+"""Go's TLS client and ours shake hands with the same generated servers; `-s` prints the counts.
+
+`WHERRY_CHAINS=20000` tries more chains.
+"""
 
 import base64
 import json

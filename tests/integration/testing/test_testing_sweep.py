@@ -75,7 +75,7 @@ def swept(template, tmp_path, monkeypatch):
     [bug if bug in BY_DEFAULT else pytest.param(bug, marks=pytest.mark.release) for bug in BUGS],
 )
 def test_each_fault_type_exposes_its_planted_operator_bug(swept, bug):
-    """With `--release`, the sweep must also choose that fault by itself."""
+    """With `--weekly`, the sweep must also choose that fault by itself."""
     fault, line = BUGS[bug]
     only = {"only": fault.split()[0]}
     chosen = sized({"replay": fault}, release=only) if bug in BY_DEFAULT else only

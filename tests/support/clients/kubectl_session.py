@@ -60,7 +60,7 @@ BETWEEN: Final = VERSIONS[1:-1] if _ALL else ()
 
 
 def with_builds(*always: Version, release: Sequence[Version] = ()) -> pytest.MarkDecorator:
-    """Run a test once for each build; those of `release` run with `scripts/test --release`.
+    """Run a test once for each build; those of `release` run with `scripts/test --weekly`.
 
     Each call of kubectl takes 0.2 s of CPU, so most tests use only the newest build by default.
     On a machine without that one, Debian's build takes its place.

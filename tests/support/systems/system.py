@@ -68,7 +68,7 @@ class System:
             if not (path := self._disk / "upper" / name).exists():
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(text)
-        if shutil.which("containerd") == str(LATER / "containerd"):  # the suites containerd-2-*
+        if shutil.which("containerd") == str(LATER / "containerd"):  # the suite containerd-2
             (folder := self._disk / "upper/usr/local/bin").mkdir(parents=True, exist_ok=True)
             for program in CONTAINERD_PROGRAMS:
                 shutil.copy(LATER / program, folder)

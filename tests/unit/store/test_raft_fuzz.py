@@ -1,6 +1,6 @@
 """Many histories of a whole store, each from one seed; see `tests/support/store/fuzz.py`.
 
-`scripts/test` runs eleven seeds, with `--release` a hundred, and `scripts/soak store` has no end.
+`scripts/test --all` runs eleven seeds, `--weekly` a hundred, and `scripts/soak store` has no end.
 """
 
 import pytest

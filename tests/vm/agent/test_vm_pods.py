@@ -48,7 +48,7 @@ def test_an_apparmor_profile_is_enforced(cluster: Cluster) -> None:
 
 def test_user_namespace_root_maps_to_an_unprivileged_host_uid(cluster: Cluster) -> None:
     if re.search(r" v?1\.", cluster.machines[0].run("containerd", "--version")):
-        pytest.skip("needs containerd 2: see WHERRY_VM_RUNTIME in CONTRIBUTING.md")
+        pytest.skip("needs containerd 2: see WHERRY_VM_RUNTIME in tests/vm/conftest.py")
     # The token is on a tmpfs, whose ids Linux maps from 6.3 on.
     kernel = tuple(map(int, cluster.machines[0].run("uname", "-r").split(".")[:2]))
     run(cluster, "mapped", "true", hostUsers=False, automountServiceAccountToken=kernel >= (6, 3))
