@@ -1,9 +1,11 @@
 """The command that adds an extra; `integration/local/test_local_install.py` runs them."""
 
+import sys
 from pathlib import Path
 
 import pytest
 
+from support import ROOT
 from wherry.system.pip_extras import (
     Installation,
     Tool,
@@ -28,7 +30,8 @@ def test_install_command_for_an_extra_depends_on_the_install_tool(tool: Tool, en
     assert install_command(found, "dashboard").endswith(end)
 
 
-def test_a_checkout_is_recognised() -> None:
+def test_a_checkout_is_recognised(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "prefix", str(ROOT / ".venv"))  # the tests may run in another
     assert install_command(detect_installation(), "dashboard").endswith("/scripts/env lab")
 
 
