@@ -23,6 +23,7 @@ from wherry.apiserver.rest.health import (
     render_sli_metrics,
     single_check_response,
 )
+from wherry.apiserver.rest.render import wants_pretty_json
 from wherry.http.message import NO_CACHE, QueryParameters, Request, Response
 from wherry.process.metrics_proxy import with_neighbour_metrics
 
@@ -175,7 +176,11 @@ class NonResourceHandler:
                 found = None
         if found is None:
             raise _not_found_error()
-        return self._document_response(found, request, immutable=False)
+        # The handler indents the document for people, which it cannot do once it is compressed.
+        pretty = wants_pretty_json(
+            request.target.partition("?")[2], request.headers.get("user-agent", "")
+        )
+        return self._document_response(found, request, immutable=False, may_gzip=not pretty)
 
     async def _openapi_document(
         self, rest: Sequence[str], request: Request, query: QueryParameters
@@ -222,7 +227,7 @@ class NonResourceHandler:
             return await asyncio.to_thread(make)
 
     def _document_response(
-        self, document: CachedDocument, request: Request, *, immutable: bool
+        self, document: CachedDocument, request: Request, *, immutable: bool, may_gzip: bool = True
     ) -> Response:
         headers = [("ETag", document.etag), ("Vary", "Accept, Accept-Encoding")]
         if immutable:  # the hash is in the URL: kubectl keeps it on disk for ever
@@ -232,7 +237,7 @@ class NonResourceHandler:
             headers.append(NO_CACHE)
         if request.headers.get("if-none-match") == document.etag:
             return Response(304, b"", "", headers)
-        if "gzip" in request.headers.get("accept-encoding", ""):
+        if may_gzip and "gzip" in request.headers.get("accept-encoding", ""):
             headers.append(("Content-Encoding", "gzip"))
             return Response(200, document.gzipped_body, document.content_type, headers)
         return Response(200, document.body, document.content_type, headers)

@@ -340,7 +340,7 @@ def wants_pretty_json(query: str, user_agent: str) -> bool:
 
 def with_newline(reply: Reply) -> Reply:
     """End compact JSON with a newline, as Go's encoder does; indented JSON has none."""
-    if isinstance(reply, Response) and reply.content_type == JSON:
+    if isinstance(reply, Response) and _is_plain_json(reply):
         if isinstance(reply.body, PiecewiseBody):
             reply.body = reply.body.with_piece(b"\n")
         elif reply.body.endswith(b"}"):
@@ -352,7 +352,13 @@ def with_indented_json(reply: Reply) -> Reply:
     """Return a JSON response indented; other replies, and those over 1 MiB, stay as they are."""
     if not isinstance(reply, Response) or len(reply.body) > _MAX_BYTES:
         return reply
-    if reply.content_type == JSON:
+    if _is_plain_json(reply):
         value = orjson.loads(bytes(reply.body))
         reply.body = orjson.dumps(value, option=orjson.OPT_INDENT_2)
     return reply
+
+
+def _is_plain_json(response: Response) -> bool:
+    return response.content_type == JSON and not any(
+        name.lower() == "content-encoding" for name, _ in response.headers
+    )

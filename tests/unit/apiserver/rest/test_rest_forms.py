@@ -1,12 +1,14 @@
 """In which form answers come: objects, tables, metadata alone, YAML, and lines for people."""
 
+import gzip
+
 import orjson
 import pytest
 import yaml
 
 from support.apiserver.rest_world import POD, World, content, in_world
 from support.apiserver.verbs_stub import event
-from wherry.apiserver.rest.render import with_indented_json
+from wherry.apiserver.rest.render import with_indented_json, with_newline
 from wherry.client.api import EventType
 from wherry.http.message import Response, StreamingResponse
 
@@ -141,6 +143,43 @@ def test_compact_json_ends_with_a_newline(path: str) -> None:
         assert bytes((await world.get(path)).body).endswith(b"}\n")
 
     in_world(story)
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+@pytest.mark.parametrize(
+    ("query", "agent", "pretty"),
+    [
+        ("", "kubectl/v1.33.1", False),
+        ("", "curl/8.9.1", True),
+        ("", "Mozilla/5.0 (X11)", True),
+        ("pretty=true", "kubectl/v1.33.1", True),
+        ("pretty=false", "curl/8.9.1", False),
+    ],
+)
+def test_every_kind_of_path_answers_with_any_layout_and_encoding(
+    query: str, agent: str, encoding: str, *, pretty: bool
+) -> None:
+    discovery = ("/api/", "/api/v1", "/apis", "/apis/apps", "/apis/apps/v1")
+
+    async def story(world: World) -> None:
+        for url in (*discovery, "/api/v1/namespaces/a/pods", "/version", "/openapi/v3"):
+            reply = await world.get(f"{url}?{query}", user_agent=agent, accept_encoding=encoding)
+            body = bytes(reply.body)
+            if ("Content-Encoding", "gzip") in reply.headers:
+                body = gzip.decompress(body)
+            assert reply.status == 200
+            assert orjson.loads(body)
+            if url.startswith("/api"):
+                assert (b"\n  " in body) is pretty
+
+    in_world(story)
+
+
+def test_encoded_response_is_left_alone() -> None:
+    for lay_out in (with_indented_json, with_newline):
+        reply = Response(200, b"\x1b}", headers=[("content-encoding", "br")])
+        lay_out(reply)
+        assert reply.body == b"\x1b}"
 
 
 def test_very_large_response_is_not_pretty_printed() -> None:
