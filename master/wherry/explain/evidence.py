@@ -177,10 +177,10 @@ def _with_clue(
         return _with_clue_as_cause(answer, "connection" if call else "output", known)
     if answer.reason == "ContainerExited" and (odd := find_suspicious_setting(manifest)):
         return _with_clue_as_cause(answer, "output", replace(odd, is_guess=True))
-    if answer.reason in ("ContainerExited", "Initializing") and container_log.last_error_lines(
-        answer.output
+    if answer.reason in ("ContainerExited", "Initializing") and (
+        error := container_log.main_error(answer.output)
     ):
-        answer = replace(answer, error=container_log.last_error_lines(answer.output)[-1].strip())
+        answer = replace(answer, error=error.strip())
     if not answer.logs or not read:
         return answer
     if container_log.last_error_lines(lines):

@@ -367,6 +367,29 @@ def test_log_excerpt_keeps_error_lines_and_the_last_lines() -> None:
     )
 
 
+FATAL = "FATAL: the index is corrupt"
+
+
+@pytest.mark.parametrize(
+    ("lines", "error"),
+    [
+        ([FATAL, "Stopping the engine", "Flushing events", "a", "b", "Telemetry is enabled"], FATAL),
+        ([FATAL, "flush failed", "cannot close", "lock is missing", "unknown state", "bye"], FATAL),
+        (["CRITICAL the index is corrupt", *"abcde"], "CRITICAL the index is corrupt"),
+        (["ERROR no cache", "panic: no index", "cleanup failed"], "panic: no index"),
+        (["ERROR start failed", "Caused by: no index", "cleanup failed"], "Caused by: no index"),
+        (["open index: ENOENT", "Telemetry is ENABLED"], "open index: ENOENT"),
+        (["write EPIPE", "ENGINE Bus EXITED"], "write EPIPE"),
+        (["context deadline exceeded", "Exiting"], "context deadline exceeded"),
+        (['The default text search configuration will be set to "english"'], ""),
+    ],
+)  # fmt: skip
+def test_the_quoted_error_is_the_line_that_the_program_marks(lines: list[str], error: str) -> None:
+    answer = why(POD, "app", o.stuck(app(), CRASHED), log="\n".join(lines))
+    assert answer.error == error
+    assert not error or error in answer.output
+
+
 def test_termination_message_is_shown_as_container_output() -> None:
     ended = o.stuck(app(), {"terminated": {"exitCode": 1, "message": "last words"}})
     answer = why(POD, "app", ended, log=ForbiddenError("no"))

@@ -18,7 +18,12 @@ _COLOR: Final = re.compile(r"\x1b\[[0-9;]{0,20}m")
 _ERROR: Final = re.compile(
     r"error|exception|fatal|panic|emerg|fail|denied|refused|forbidden|unauthori|not found|no such|"
     r"cannot|can't|could not|couldn't|unable to|invalid|missing|not set|required|timed? ?out|"
-    r"expired|read-only|bad address|not permitted|unknown|unreachable|caused by|\bE[A-Z]{5,}\b",
+    r"expired|read-only|bad address|not permitted|unknown|unreachable|caused by|"
+    r"exceeded|exhausted|unexpected|already exists|"
+    # Error codes as Node.js prints them. Other words in capitals, such as ENABLED, are no errors.
+    r"(?-i:\bE(ACCES|ADDR[A-Z]+|AGAIN|AI_[A-Z]+|BADF|BUSY|CONN[A-Z]+|DQUOT|EXIST|HOST[A-Z]+|INVAL|"
+    r"ISDIR|LIFECYCLE|[MN]FILE|NET[A-Z]+|NO(BUFS|DEV|ENT|EXEC|MEM|SPC|SYS|T[A-Z]+)|PERM|PIPE|"
+    r"PROTO|RESOLVE|ROFS|XDEV)\b)",
     re.IGNORECASE,
 )
 _NO_ERROR: Final = re.compile(
@@ -29,6 +34,8 @@ _SOURCE_LINE: Final = re.compile(r'(?m)^( +File ".*\n) {4}.*')
 _ALARM: Final = re.compile(
     r'\b(ERROR|FATAL|CRITICAL|PANIC)\b|\[(error|crit|emerg)\]|level"?[=:] ?"?(error|fatal)|^\S*(Error|Exception):|^E\d{4} '
 )
+_LABEL: Final = re.compile(r"\b(error|fatal|panic|caused by):", re.IGNORECASE)
+"""How programs without log levels mark an error."""
 _FRAME: Final = re.compile(
     r'\s+(at |File "|from |\.\.\. \d+ |/\S+\.go:\d)|goroutine \d+ |[\s^~{}\[\]()*=-]*$'
 )
@@ -93,10 +100,36 @@ def error_level_lines(lines: Sequence[str]) -> list[str]:
 
 
 def last_error_lines(lines: Sequence[str]) -> list[str]:
-    """Return the last few distinct log lines that look like error messages."""
-    return [line for line in _deduplicate_lines(lines) if _ERROR.search(_NO_ERROR.sub("", line))][
-        -_MAX_ERRORS:
+    """Return the last few distinct log lines that look like errors; `main_error` is among them."""
+    errors = _error_lines(lines)
+    last = errors[-_MAX_ERRORS:]
+    if errors and (main := main_error(errors)) not in last:
+        return [main, *last[1:]]
+    return last
+
+
+def main_error(lines: Sequence[str]) -> str:
+    """Return the last line that the program marks as an error, else the last that looks like one.
+
+    What follows a fatal error is often about the shutdown, as in "flush failed". Without any error,
+    the result is "".
+    """
+    errors = _error_lines(lines)
+    marked = [line for line in errors if _is_marked_as_error(line)]
+    return (marked or errors or [""])[-1]
+
+
+def _error_lines(lines: Sequence[str]) -> list[str]:
+    return [
+        line
+        for line in _deduplicate_lines(lines)
+        if _ERROR.search(_NO_ERROR.sub("", line)) or _is_marked_as_error(line)
     ]
+
+
+def _is_marked_as_error(line: str) -> bool:
+    text = _NO_ERROR.sub("", line)
+    return bool(_ALARM.search(text) or _LABEL.search(text)) and "favicon" not in line
 
 
 def pick_informative_lines(lines: Sequence[str]) -> tuple[str, ...]:
