@@ -1,4 +1,4 @@
-"""No pod starts on an empty volume that has a backup."""
+"""No pod starts on an empty volume that has a backup, or whose disk is not mounted."""
 
 import asyncio
 from pathlib import Path
@@ -128,6 +128,22 @@ def test_unmounted_disk_fails_the_mount_and_triggers_no_restore(tmp_path: Path) 
     with pytest.raises(MountError, match=f"mount the disk at {tmp_path}/storage"):
         node.mount()
     assert not node.asks
+
+
+@pytest.mark.parametrize("source", ["local-path", "local", "hostPath"])
+def test_unmounted_disk_fails_the_mount_without_a_backup_too(tmp_path: Path, source: str) -> None:
+    node = Node(tmp_path, source)
+    (tmp_path / "storage").mkdir()
+    (tmp_path / "volume-disks").write_text(f"{tmp_path}/storage")
+    with pytest.raises(MountError, match=f"mount the disk at {tmp_path}/storage.*allow-empty=true"):
+        node.mount()
+    assert not node.path.exists()
+    node.path.mkdir()
+    with pytest.raises(MountError, match="is empty"):
+        node.mount()
+    assert not node.asks
+    node.annotate(kinds.PERSISTENT_VOLUME_CLAIM, "db", backup.ALLOW_EMPTY, "true")
+    node.mount()
 
 
 def test_disks_are_known_from_earlier_mounts_and_from_fstab(tmp_path: Path) -> None:

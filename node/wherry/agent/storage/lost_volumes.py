@@ -1,9 +1,10 @@
-"""Keeps pods off a volume that has a backup and has lost its files (`wherry.api.volumes.backup`).
+"""Keeps pods off a volume without files, if it has a backup or its disk is not mounted.
 
 A database that finds an empty directory initialises itself, and the next backup would save that.
 
-A missing local-path directory is refilled from its backup, unless its disk is only not mounted. The
-agent knows the disks from /etc/fstab, and from the mount points on which it has seen volumes.
+A missing local-path directory is refilled from its backup (`wherry.api.volumes.backup`), unless its
+disk is only not mounted. The agent knows the disks from /etc/fstab, and from the mount points on
+which it has seen volumes.
 """
 
 import asyncio
@@ -76,7 +77,7 @@ def _ancestors(path: Path) -> list[Path]:
 async def refuse_lost_volume(
     api: Api, threads: VolumeThreads, disks: KnownMountPoints, request: VolumeRequest
 ) -> None:
-    """Raise `MountError` if a node-local volume has lost its files and has a backup.
+    """Raise `MountError` if a node-local volume has no files, and has a backup or lacks its disk.
 
     If there is good reason to think the files gone, also tell the add-on by a Node annotation.
     """
@@ -103,19 +104,26 @@ async def refuse_lost_volume(
             raise MountError(
                 f"{path} is missing, and no master reports whether it has a backup"
             ) from error
-    if volume.metadata.annotations.get(backup.SAVED) != ref.uid:
+    saved = volume.metadata.annotations.get(backup.SAVED) == ref.uid
+    disk = await threads.call(path, disks.find_unmounted_disk, path)
+    if not saved and not disk:
         return
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
     claim = msgspec.json.decode(raw, type=Meta).metadata
     allowed = backup.is_true(claim.annotations, backup.ALLOW_EMPTY)
+    without = f"kubectl annotate pvc {named} {backup.ALLOW_EMPTY}=true"
+    if not saved:
+        if allowed:
+            return
+        raise MountError(
+            f"{path} is {state}: mount the disk at {disk}. To start without the files: {without}"
+        )
     only_dumps, others = backup.has_only_dumps(claim), backup.own_annotations(claim).get(backup.SET)
-    disk = await threads.call(path, disks.find_unmounted_disk, path)
     if (allowed or not disk) if only_dumps else (gone and not disk and not allowed):
         patch = {"metadata": {"annotations": {backup.MISSING + volume.metadata.name: ref.uid}}}
         await api.patch(NODE, node, orjson.dumps(patch))
     if allowed:
         return
-    without = f"kubectl annotate pvc {named} {backup.ALLOW_EMPTY}=true"
     tasks = f"(kubectl get backuptasks -n {ref.namespace})"
     restore += " --whole-set" if others else ""
     if only_dumps:
