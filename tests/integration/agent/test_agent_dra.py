@@ -154,3 +154,29 @@ def test_dra_claims_are_prepared_and_unprepared_for_pods_on_containerd(play: Pla
             await eventually(lambda: driver.calls == ["prepare", "unprepare"])
 
     play(story)
+
+
+def test_a_claim_from_a_template_is_found_after_the_first_status_report(play: Play) -> None:
+    async def story(world: World) -> None:
+        async with serving(world.agent.storage.kubelet_dir / "plugins_registry/d") as driver:
+            name = await world.run(
+                resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": "gpus"}],
+                # A request without CDI devices, which this containerd would not know.
+                container={"resources": {"claims": [{"name": "gpu", "request": "z"}]}},
+            )
+            uid = (await world.until(name, waiting))["metadata"]["uid"]
+            await allocate(world.api, "default", uid)
+            owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid}
+            owned = {"metadata": {"ownerReferences": [owner | {"controller": True}]}}
+            await world.api.patch(RESOURCE_CLAIM, "gpu", orjson.dumps(owned), "default")
+            made = {"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "gpu"}]}
+            await world.api.patch(
+                POD, name, orjson.dumps({"status": made}), "default", subresource="status"
+            )
+            started = await world.until(name, lambda it: ready(it) or waiting(it).endswith("Error"))
+            assert ready(started), container(started)
+            assert started["status"].items() >= made.items()
+            await world.api.delete(POD, name, "default", grace_s=0)
+            await eventually(lambda: driver.calls == ["prepare", "unprepare"])
+
+    play(story)

@@ -240,7 +240,10 @@ class ContainerStatus(View, frozen=True, kw_only=True):
 
 
 class PodStatus(View, frozen=True, kw_only=True):
-    """The fields of a Pod's `.status` that the agent needs to compute the next status."""
+    """The fields of a Pod's `.status` that the agent needs to compute the next status.
+
+    `PodReporter.with_reported_status` must pass on each field that another component writes.
+    """
 
     phase: str = ""
     reason: str = ""

@@ -50,12 +50,20 @@ class PodReporter:
         self._node.statuses.repair_conditions(self._ref.uid, revision, ours)
 
     def with_reported_status(self, pod: Pod) -> Pod:
-        """Return `pod` with the status reported last and the conditions of other writers."""
+        """Return `pod` with the status reported last, and with what other writers own in it.
+
+        Those are their conditions, and the ResourceClaims that the controller has made from
+        templates. The agent reads no other field that it does not write itself.
+        """
         if self._own is None:
             return pod
         foreign = [c for c in pod.status.conditions if c.type not in OURS]
         ours = [c for c in self._own.conditions if c.type in OURS]
-        status = msgspec.structs.replace(self._own, conditions=[*ours, *foreign])
+        status = msgspec.structs.replace(
+            self._own,
+            conditions=[*ours, *foreign],
+            resource_claim_statuses=pod.status.resource_claim_statuses,
+        )
         return msgspec.structs.replace(pod, status=status)
 
     async def report(self, snapshot: PodSnapshot, pod: Pod, plan: SyncPlan) -> None:
