@@ -27,6 +27,8 @@ from wherry.addons.ingress.routing_table import (
 
 AUTH_BACKEND: Final = "x-wherry-auth"
 """The header by which `actions.lua` chooses a backend of the frontend `auth`."""
+MERGE_LEADING_SLASHES: Final = "http-request replace-path ^//+(.*) /\\1 if { path -m beg // }"
+"""A parser that follows the URL Standard reads //x/admin as the path /admin of the host x."""
 _HOPS: Final = "x-wherry-hops"
 _MAX_HOPS: Final = 3
 _BURST: Final = 5
@@ -256,6 +258,7 @@ def _rewrite_lines(rewrite: UrlRewrite) -> Iterator[str]:
     if not rewrite.target.startswith("/"):
         yield r"http-request replace-path ^/(/.*) \1"
     yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
+    yield MERGE_LEADING_SLASHES  # the target /$1 makes //x/admin of /app//x/admin
     # A pattern such as /a(.*) makes a dot segment of /a../secret.
     yield "http-request deny status 400 if { path,concat(/) -m sub -i /../ /..%2f }"
     if rewrite.query == "":

@@ -17,7 +17,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from wherry.addons.ingress.haproxy.backend import AUTH_BACKEND, ca_file_name, render_backend
+from wherry.addons.ingress.haproxy.backend import (
+    AUTH_BACKEND,
+    MERGE_LEADING_SLASHES,
+    ca_file_name,
+    render_backend,
+)
 from wherry.addons.ingress.haproxy.blocks import Block, config_files, join_lines
 from wherry.addons.ingress.haproxy.escaping import escape_argument, short_hash
 from wherry.addons.ingress.haproxy.object_config import (
@@ -81,17 +86,22 @@ backend undecided
 """
 # Rules see a path as a backend may understand it, or /a/../admin, //admin and /%61dmin would get past
 # the rule that protects /admin.
-_FRONTEND: Final = r"""
+# The backend must not see another path than the rules did. The URL Standard reads /a/..\admin and
+# //a/admin as /admin, so a backslash is escaped, and leading slashes are merged. Other slashes and
+# escapes stay as they are: S3 signs them, and %2F may be part of a name.
+_FRONTEND: Final = rf"""
   http-request set-var(txn.late) stopping
-  http-request allow if { var(txn.late) -m bool }
-  http-request return status 414 if { pathq -m len gt 16384 }
-  http-request deny status 400 if { path -m reg -i '%(00|(?![0-9a-f]{2}))' }
-  http-request normalize-uri percent-decode-unreserved strict if { path -m reg -i %(2[de]|[3-7]) }
+  http-request allow if {{ var(txn.late) -m bool }}
+  http-request return status 414 if {{ pathq -m len gt 16384 }}
+  http-request deny status 400 if {{ path -m reg -i '%(00|(?![0-9a-f]{{2}}))' }}
+  http-request normalize-uri percent-decode-unreserved strict if {{ path -m reg -i %(2[de]|[3-7]) }}
   http-request normalize-uri path-strip-dot
   http-request normalize-uri path-strip-dotdot full
+  {MERGE_LEADING_SLASHES}
+  http-request set-path '%[path,regsub("\x5c",%5C,g)]' if {{ path -m reg '\x5c' }}
   http-request set-var(txn.path) 'path,url_dec,regsub("//+",/,g)'
   http-request set-var(txn.directory) var(txn.path),concat(/)
-  http-request deny status 400 if { var(txn.directory) -m sub /./ /../ }
+  http-request deny status 400 if {{ var(txn.directory) -m sub /./ /../ }}
   http-request set-var(txn.host) 'req.fhdr(host),lower,regsub("[.]?(:[0-9]*)?$",)'
   http-request set-var(txn.domain) 'var(txn.host),regsub("^[^.]+",*)'
 """

@@ -94,6 +94,25 @@ admin:
   paths: [root/admin Prefix a]
   ask: {root/admin: 403, root//admin: 403, root/x/../admin: 403, root/%61dmin: 403,
         root/x/%2e%2e/admin: 403, root/admin%2Fx: 403, root/x/..%2fadmin: 400, root/%%361dmin: 400}
+sent-path:
+  paths: [/ Prefix a]
+  ask:
+    "'/x/..\\admin\\?q=\\//'": {path: '/x/..%5Cadmin%5C?q=\//'}
+    "'/\\x/admin'": {path: /%5Cx/admin}
+    //x/admin?q=//: {path: "/x/admin?q=//"}
+    ///x//y//: {path: /x//y//}
+    /.//x/admin: {path: /x/admin}
+    /y/..//x/admin: {path: /x/admin}
+    //: {path: /}
+    /%2Fx/a%2fb//c%5c%20+;d: {path: /%2Fx/a%2fb//c%5c%20+;d}
+sent-rewritten:
+  with: {rewrite-target: /$1}
+  paths: [/app/(.*) ImplementationSpecific a]
+  ask:
+    /app//x/admin?q: {path: "/x/admin?q"}
+    /app/x//y: {path: /x//y}
+    "'/app/x/..\\admin'": {path: /x/..%5Cadmin}
+    "'/app%2Fx/..\\admin'": {path: /x/..%5Cadmin}
 basic:
   with: {auth-type: basic, auth-secret: users, auth-realm: 'The "shop"'}
   paths: [/ Prefix a]
