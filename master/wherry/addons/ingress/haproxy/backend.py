@@ -140,6 +140,10 @@ def _access_control_lines(owner: str, action: RoutingAction) -> Iterator[str]:
         yield from _basic_auth_lines(action.auth, exempt)
     if action.forward:
         yield from _forward_auth_lines(owner, action.forward, exempt)
+    if action.auth and not (action.forward and "authorization" in action.forward.response_headers):
+        # Also for exempt requests: a browser sends the password that it remembers. If the auth
+        # server sets this header, the client's is gone already.
+        yield "http-request del-header authorization if { req.fhdr(authorization) -m beg -i basic }"
     if action.thumbprint:
         answer = f"%[path,field(4,/)].{escape_log_format(action.thumbprint)}"
         yield _ACME_TOKEN

@@ -118,9 +118,10 @@ basic:
   paths: [/ Prefix a]
   ask:
     /: {status: 401, www-authenticate: 'Basic realm="The \"shop\""'}
-    / authorization='Basic YW5uOnNlY3JldA==': a
+    / authorization='Basic YW5uOnNlY3JldA==': {to: a, ">authorization": null}
+    / authorization='basic YW5uOnNlY3JldA==': {to: a, ">authorization": null}
     / authorization='Basic YW5uOndyb25n': 401
-    / authorization='Basic Ym9iOnNlY3JldA==': a
+    / authorization='Basic Ym9iOnNlY3JldA==': {to: a, ">authorization": null}
     / authorization='Basic Ym9iOndyb25n': 401
     / authorization='Basic Ym9iOg==': 401
     / authorization='Basic ZXZlOmEgbG9uZ2VyIG9uZTogd2l0aCDDvCBhbmQgMTYrIGJ5dGVz': a
@@ -236,6 +237,21 @@ far-or-login:
   with: {satisfy: any, allowlist-source-range: 192.0.2.1, auth-type: basic, auth-secret: shop/users}
   paths: [/ Prefix a]
   ask: {/: 401, / authorization='Basic Ym9iOnNlY3JldA==': a}
+lan-or-password:
+  with: {satisfy: any, allowlist-source-range: 127.0.0.1, auth-type: basic, auth-secret: users}
+  paths: [/ Prefix a]
+  ask:
+    / authorization='Basic Ym9iOnNlY3JldA==': {to: a, ">authorization": null}
+    / authorization='Bearer own': {to: a, ">authorization": Bearer own}
+password-and-forward:
+  with: {auth-type: basic, auth-secret: users, auth-url: "http://b/verify"}
+  paths: [/ Prefix a]
+  ask: {/ cookie=200 authorization='Basic Ym9iOnNlY3JldA==': {to: a, ">authorization": null}}
+password-and-forwarded-header:
+  with: {auth-type: basic, auth-secret: users, auth-url: "http://b/verify", auth-response-headers: Authorization}
+  paths: [/ Prefix a]
+  ask: {/ cookie=200 authorization='Basic Ym9iOnNlY3JldA==': {to: a, ">authorization": null}}
+own-password: {paths: [/ Prefix a], ask: {/ authorization='Basic eDp5': {">authorization": Basic eDp5}}}
 acme:
   with: {auth-type: basic, auth-secret: users}
   paths: [/ Prefix a, /.well-known/acme-challenge Prefix b, /.well-known/acme-challenges Prefix b]
