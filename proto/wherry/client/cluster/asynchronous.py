@@ -47,6 +47,7 @@ from wherry.client.cluster.connection import (
     RestConnection,
     Write,
 )
+from wherry.client.cluster.field_manager import CONTROLLER_NAME, apply_as_controller
 from wherry.client.cluster.manifests import Source
 from wherry.client.cluster.objects import decode, decode_as, encode
 from wherry.client.cluster.observer import Observer
@@ -94,7 +95,8 @@ class AsyncClient:
         context: Default: the current one.
         protocol: "rest" works with any Kubernetes cluster, but only with the kubeconfig's server.
             "auto" is gRPC where that is served, and else REST.
-        field_manager: The owner of the fields that this client writes.
+        field_manager: The owner of the fields that this client writes. Default: in the functions
+            of `run_controller` the controller's name, and elsewhere `wherry-client`.
         timeout: How many seconds a request may take, with its attempts at other masters.
 
     Raises:
@@ -107,7 +109,7 @@ class AsyncClient:
         *,
         context: str = "",
         protocol: ProtocolName = "grpc",
-        field_manager: str = FIELD_MANAGER,
+        field_manager: str | None = None,
         timeout: float = TIMEOUT_S,
     ) -> None:
         if protocol not in ("grpc", "rest", "auto"):
@@ -119,6 +121,10 @@ class AsyncClient:
         self.namespace = config.namespace
         self.discovered: list[Served] = []
         """The cache of API discovery; an unknown name refreshes it."""
+        self.is_manager_shared = field_manager is None
+        """Other programs have the same field manager, so a controller writes under its own name."""
+        field_manager = FIELD_MANAGER if field_manager is None else field_manager
+        self._field_manager = field_manager
         self._protocol = protocol
         self._locks: _Locks | None = None
         self._timeout_s = timeout
@@ -176,6 +182,8 @@ class AsyncClient:
         served when the call returns. `namespace` is for objects that name none. An object with
         only a `generateName` is created. `owner` becomes the objects' controller, and its
         namespace their default.
+
+        A field that the same field manager has applied before is removed if the object lacks it.
 
         Raises:
             ConflictError: an object from `get` has changed in the cluster since. Get it again.
@@ -636,7 +644,8 @@ class AsyncClient:
             kind: A type, such as `deployments`.
             reconcile: Is retried with back-off if it raises. If it returns a number, it is called
                 again after that many seconds at the latest.
-            name: Names the Lease and the finalizer; the same for all replicas.
+            name: Names the Lease, the finalizer, and the field manager of the functions' writes;
+                the same for all replicas.
             owns: The types that `reconcile` writes with `owner=`.
             finalize: Is called instead for a deleted object, which stays until a call has
                 neither raised nor returned a number.
@@ -747,7 +756,11 @@ class AsyncClient:
         )
 
     async def _send(self, write: Write) -> bytes:
+        if self.is_manager_shared:
+            write = write._replace(manager=CONTROLLER_NAME.get())
         with self._warning_log.recording(write.target):
+            if write.manager and write.patch_type is PatchType.APPLY:
+                return await apply_as_controller(self._api.write, write, self._field_manager)
             return await self._api.write(write)
 
     async def _open_log(

@@ -22,7 +22,6 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.client.cluster.asynchronous import (
-    FIELD_MANAGER,
     TIMEOUT_S,
     AsyncClient,
     Kubeconfig,
@@ -70,7 +69,7 @@ class Client:
         *,
         context: str = "",
         protocol: ProtocolName = "grpc",
-        field_manager: str = FIELD_MANAGER,
+        field_manager: str | None = None,
         timeout: float = TIMEOUT_S,
     ) -> None:
         self._kubeconfig = kubeconfig

@@ -32,6 +32,8 @@ class Write(NamedTuple):
     dry_run: bool = False
     patch_type: PatchType = PatchType.MERGE
     force: bool = False
+    manager: str = ""
+    """The field manager; "" for that of the connection."""
 
     @property
     def field_validation(self) -> str:
@@ -104,7 +106,7 @@ class RestConnection(RestApi):
 
     async def write(self, write: Write) -> bytes:
         options = {
-            "fieldManager": self._user_agent,
+            "fieldManager": write.manager or self._user_agent,
             "fieldValidation": write.field_validation,
             "dryRun": "All" if write.dry_run else "",
             "force": "true" if write.force else "",

@@ -29,6 +29,7 @@ from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.client.cluster.background import background_tasks
+from wherry.client.cluster.field_manager import CONTROLLER_NAME
 from wherry.client.cluster.objects import decode, encode
 from wherry.client.cluster.watch import RENEW_S
 from wherry.client.election import LeaderElector
@@ -219,6 +220,7 @@ class Controller:
             self._is_working = False
 
     async def _work(self) -> None:
+        CONTROLLER_NAME.set(self._settings.name)  # in this task's context only
         while (key := await self._queue.get()) and not self._stopping:
             self._running += 1
             self._idle.clear()

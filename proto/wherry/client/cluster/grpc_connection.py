@@ -61,7 +61,10 @@ class GrpcConnection(GrpcApi):
 
     async def write(self, write: Write) -> bytes:
         options = pb.WriteOptions(
-            dry_run=write.dry_run, field_validation=write.field_validation, force=write.force
+            dry_run=write.dry_run,
+            field_validation=write.field_validation,
+            force=write.force,
+            field_manager=write.manager,
         )
         fields = _address_fields(write.target) | {
             "subresource": write.subresource,
@@ -160,7 +163,7 @@ class GrpcConnection(GrpcApi):
     async def _call(self, method: str, request: Any, *, again: bool) -> Any:
         if asyncio.get_running_loop().time() - self._discovered_s > _DISCOVER_S:
             await self._discover()
-        if method in ("Create", "Update", "Patch"):
+        if method in ("Create", "Update", "Patch") and not request.options.field_manager:
             request.options.field_manager = self._field_manager
         applies = method == "Patch" and _is_repeatable_apply(request)
         return await self._authorized_call(method, request, again=again or applies)

@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from wherry.api import Object
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.cluster.asynchronous import AsyncClient
+from wherry.client.cluster.field_manager import CONTROLLER_NAME
 
 T = TypeVar("T")
 _ABANDONED: Final = ContextVar[threading.Event | None]("abandoned", default=None)
@@ -104,8 +105,10 @@ class FunctionThreads:
             key = f"{obj['metadata'].get('namespace')}/{obj['metadata']['name']}"
             lock = self._locks.setdefault(key, threading.Lock())
             result, abandoned = Future[object](), threading.Event()
+            controller_name = CONTROLLER_NAME.get()
 
             def work() -> None:
+                CONTROLLER_NAME.set(controller_name)
                 _ABANDONED.set(abandoned)
                 with lock:
                     _complete(result, lambda: function(obj))
