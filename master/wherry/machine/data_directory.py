@@ -22,6 +22,8 @@ CREDENTIALS: Final = {
 """The files of each credential of `wherry rotate`, which are the same on all masters."""
 MOVE: Final = "move.json"
 """The order of a `wherry datastore move` in which this master takes part."""
+START_EMPTY: Final = "start-empty"
+"""Allows a lone master to start without a store, once (`up/lost_store.py`)."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -104,6 +106,12 @@ ENTRIES: Final = (
     DataDirectoryEntry(
         "store",
         "the store's log and snapshots: [format](store.md#on-disk-byte-by-byte)",
+        reserved=True,
+    ),
+    DataDirectoryEntry(
+        START_EMPTY,
+        "lets a lone master that has [lost its store](emergencies.md#one-disk-is-lost-or-damaged) "
+        "start empty, once",
         reserved=True,
     ),
     DataDirectoryEntry(

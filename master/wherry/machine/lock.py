@@ -19,7 +19,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -122,7 +122,12 @@ def lock_data_directory(
             time.sleep(_LOOK_S)
         if _is_store_listening(directory):
             raise ConfigError(in_use_message(directory, LockHolder()))
-        lock.write_holder(LockHolder(command, os.getpid()))
+        own, last = LockHolder(command, os.getpid()), last_holder(directory)
+        if (last.command, last.ended) == (command, "refused"):
+            # systemd repeats a refused start every few seconds. The reason holds for `wherry status`
+            # until an attempt has passed its checks.
+            own = replace(last, pid=own.pid)
+        lock.write_holder(own)
         yield lock
     finally:
         lock.close()

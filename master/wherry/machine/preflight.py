@@ -18,6 +18,7 @@ from wherry.machine.process_plan import MachineConfig, required_listen_ports
 from wherry.machine.ranges import CLUSTER_CIDR, ClusterRanges
 from wherry.machine.remedy_messages import SetFlags
 from wherry.machine.up.address_detection import has_address
+from wherry.machine.up.lost_store import refuse_lost_store
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
@@ -56,9 +57,9 @@ def run_preflight(machine: MachineConfig) -> None:
 
 
 def check_master_files(machine: MachineConfig) -> None:
-    """Refuse to start a master that has lost `ca.crt`, `sa.key` or its list of masters.
+    """Refuse to start a master that has lost `ca.crt`, `sa.key`, its list of masters or the only store.
 
-    Creating these shared files anew would begin another cluster.
+    Creating these anew would begin another cluster.
 
     Raises:
         ConfigError: names the file and where to get it.
@@ -77,6 +78,7 @@ def check_master_files(machine: MachineConfig) -> None:
             f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "
             "file from another master; a machine that joined as a node is started with --role node"
         )
+    refuse_lost_store(machine)
     if len(masters) == 1 and not has_store and not machine.datastore:
         log.warning(
             "%s holds no store, so the cluster starts empty; if it had objects, stop it and "

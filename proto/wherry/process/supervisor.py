@@ -83,6 +83,8 @@ class ChildSpec:
     outdates_users: Callable[[], bool] | None = None
     """Tells after a refusal that what other children have read from it is void. They are killed
     and started again, and so are their users; its own end is then no failure."""
+    before_start: Callable[[], None] | None = None
+    """Is called before each start. Its `ConfigError` ends the supervisor."""
 
 
 @dataclass(slots=True)
@@ -240,6 +242,13 @@ class Supervisor:
                 began_s = loop.time()
                 life.restart.clear()
                 life.outdated = False
+                try:
+                    if child.before_start:
+                        child.before_start()
+                except ConfigError as error:
+                    if not misconfigured.done():
+                        misconfigured.set_exception(error)
+                    break
                 code = await self._run_once(child, life)
                 life.ended.set()
                 if self._stopping.is_set():

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 from support import forks
+from wherry.machine.lock import lock_data_directory
 
 
 def run(*words: object) -> "subprocess.CompletedProcess[str]":
@@ -19,6 +20,9 @@ def test_status_reports_why_wherry_up_refused_to_start(tmp_path: Path) -> None:
     assert (text.returncode, "is no node of a cluster yet" in text.stdout) == (2, True), text.stdout
     report = json.loads(run("status", "--data-dir", tmp_path, "-o", "json").stdout)
     assert (report["status"], report["lastExit"]["reason"]) == ("CRITICAL", "refused")
+    with lock_data_directory(tmp_path, "wherry up"):  # systemd's next attempt has begun
+        text = run("status", "--data-dir", tmp_path)
+    assert (text.returncode, "is no node of a cluster yet" in text.stdout) == (2, True), text.stdout
 
 
 def test_status_of_a_missing_directory_is_unknown_in_json(tmp_path: Path) -> None:

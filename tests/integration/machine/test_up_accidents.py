@@ -1,9 +1,15 @@
-"""`wherry up` with real processes: a second start, a kill, a new name and address, a taken port."""
+"""`wherry up` with real processes: a second start, a kill, a new name and address, a lost store."""
 
 import asyncio
 import contextlib
+import os
+import re
+import shlex
 import shutil
+import signal
 import socket
+import struct
+import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -18,6 +24,7 @@ from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port
 from support.ports import claim_row
 from support.waiting import until
 from wherry.api.errors import ConfigError
+from wherry.client import Client
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.validity_watch import PeerClockChecker
 from wherry.machine.lock import current_holder, lock_data_directory
@@ -86,6 +93,60 @@ def test_data_directory_rejects_a_second_wherry_up_and_a_new_name(tmp_path: Path
         until(lambda: peer in forks.run(members).stdout, "the member's new address")
         assert (directory / "apiservers").read_text() == f"127.0.0.2:{port + 1}\n"
         assert [path.name for path in directory.glob("pki/agent-*.crt")] == ["agent-first.crt"]
+
+
+def wherry(*words: object) -> str:
+    done = forks.run([sys.executable, "-m", "wherry.cli", *map(str, words)])
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def listening_pid(path: Path) -> int:
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(str(path))
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+    return int(struct.unpack("3i", credentials)[0])
+
+
+def test_lone_master_without_its_store_starts_only_after_a_remedy(tmp_path: Path) -> None:
+    directory, port, flags = tmp_path / "d", first_port(), ("--role=master", "--name=m1")
+    store, backup, snapshot = directory / "store", tmp_path / "b.tar", tmp_path / "s.snap"
+
+    def lose_store() -> list[str]:
+        """Return the commands that the refusal names."""
+        shutil.rmtree(store)
+        return re.findall(r" '(\w+ [^']+)'", refusal(directory, port, *flags))
+
+    def has_the_object() -> bool:
+        with Client(directory / "admin.kubeconfig") as client:
+            return bool(client.list("namespace/precious"))
+
+    with started(directory, port, *flags), Client(directory / "admin.kubeconfig") as client:
+        client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "precious"}})
+        wherry("backup", backup, "--data-dir", directory)
+        wherry("store", "snapshot", "save", snapshot, "--socket", directory / "store.sock")
+
+    restore, _, _ = lose_store()
+    wherry(*shlex.split(restore.replace("FILE", str(backup)))[1:])
+    with started(directory, port, *flags):
+        assert has_the_object()
+
+    _, docs, allow = lose_store()
+    [line] = re.findall(r"(?m)^wherry (store snapshot restore .*)", wherry(*docs.split()[1:]))
+    line = line.replace("SNAPSHOT", str(snapshot)).replace("/var/lib/wherry", str(directory))
+    wherry(*line.replace("192.168.56.11:2380", f"127.0.0.1:{ports_from(port)['peer']}").split())
+    with started(directory, port, *flags):
+        assert has_the_object()
+
+    lose_store()
+    subprocess.run(shlex.split(allow), check=True)
+    with started(directory, port, *flags) as process:
+        assert not has_the_object()
+        # That was allowed once, and a store that is started again while `wherry up` runs counts.
+        store.rename(tmp_path / "moved")
+        os.kill(listening_pid(directory / "store.sock"), signal.SIGKILL)
+        assert process.wait(DOWN_S) == 2
+    assert "store is missing or empty" in directory.with_suffix(".log").read_text()
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.cli import join
 from wherry.machine.certificates.validity_watch import keep_certificates_issued, why_not_valid
+from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.lock import LockHolder, current_holder, lock_data_directory
 from wherry.machine.machine_file import JoinedMachine, format_machine
@@ -29,6 +31,7 @@ from wherry.machine.process_plan import PORTS, MachineConfig, plan_processes
 from wherry.machine.settings.flags import build_settings, parse_up_arguments
 from wherry.machine.settings.machine_config import machine_of
 from wherry.machine.unwritable_disk import RetriedWrite, retry_until_writable
+from wherry.machine.up.supervise import to_supervisor_child
 from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0
@@ -173,6 +176,59 @@ def test_joined_master_with_lost_data_does_not_bootstrap_a_new_cluster(tmp_path:
     write_masters(tmp_path, ClusterFile((M1, M2)))
     with pytest.raises(ConfigError, match=r"ca\.crt is missing: copy it from another master"):
         check_master_files(master(tmp_path))
+
+
+ETCD = Datastore.from_flags({ENDPOINT: "https://10.0.0.9:2379"})
+
+
+@pytest.mark.parametrize(
+    ("files", "masters", "change", "refused"),
+    [
+        pytest.param("", (), {}, False, id="new"),
+        pytest.param("logs/store.log store/lock", (M1,), {}, False, id="interrupted"),
+        pytest.param("store.sock.cluster store/1.wal", (M1,), {}, False, id="whole"),
+        pytest.param("store.sock.cluster", (M1,), {}, True, id="lost"),
+        pytest.param("store.sock.cluster store/lock", (M1,), {}, True, id="emptied"),
+        pytest.param("store.sock.cluster", (), {}, True, id="lost with cluster.yaml"),
+        pytest.param("snapshots/m1.snap", (M1,), {}, True, id="early release"),
+        pytest.param("store.sock.cluster start-empty", (M1,), {}, False, id="allowed"),
+        pytest.param("store.sock.cluster", (M1, M2), {}, False, id="one of two"),
+        pytest.param("store.sock.cluster", (), {"masters": (M1, M2)}, False, id="two by flags"),
+        pytest.param("store.sock.cluster", (M1,), {"datastore": ETCD}, False, id="etcd"),
+        pytest.param("store.sock.cluster", (M1,), {"ephemeral": True}, False, id="ephemeral"),
+    ],
+)
+def test_lone_master_that_had_a_store_does_not_start_without_one(
+    tmp_path: Path, files: str, masters: tuple[ClusterHost, ...], change: dict, *, refused: bool
+) -> None:
+    for name in ("pki/ca.crt", "pki/sa.key", *files.split()):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    if masters:
+        write_masters(tmp_path, ClusterFile(masters))
+    with pytest.raises(ConfigError, match="store is missing") if refused else nullcontext():
+        check_master_files(replace(master(tmp_path), **change))
+
+
+def test_store_in_another_directory_is_not_taken_for_lost(tmp_path: Path) -> None:
+    given = parse_up_arguments([f"--store-arg=data-dir={tmp_path}"])
+    machine = machine_of(build_settings(given), tmp_path, "127.0.0.1")
+    (tmp_path / "store.sock.cluster").touch()
+    with pytest.raises(ConfigError, match=f"{tmp_path} is missing or empty"):
+        check_master_files(machine)
+    (tmp_path / "1.wal").touch()
+    check_master_files(machine)
+
+
+def test_first_start_continues_if_it_ended_before_the_store_made_its_log(tmp_path: Path) -> None:
+    machine = master(tmp_path)
+    with lock_data_directory(tmp_path, "wherry up") as lock:
+        store = to_supervisor_child(machine, plan_processes(machine)[0], lock)
+    assert store.before_start is not None
+    store.before_start()
+    (tmp_path / "store.sock.cluster").write_text("ab")
+    check_master_files(machine)
+    store.before_start()
 
 
 def test_the_quota_is_passed_only_if_given(tmp_path: Path) -> None:

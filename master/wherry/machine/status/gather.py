@@ -72,6 +72,8 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         last_settings(directory),
         stage_of(directory),
     )
+    if holder and holder.ended == "refused":  # it is ending, or checks again what it has refused
+        holder = None
     name, unfinished = (holder and holder.name) or settings.name, not STAGES[stage].usable
     pki, last_exit = directory / "pki", None if holder else _last_exit(directory)
     never_ran = last_exit is not None and not pki.exists()

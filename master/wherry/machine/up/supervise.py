@@ -40,6 +40,7 @@ from wherry.machine.settings.last_start import write_last_start
 from wherry.machine.unwritable_disk import RetriedWrite, is_disk_full_or_read_only, why_unwritable
 from wherry.machine.up.address_detection import raise_on_address_change
 from wherry.machine.up.floating_api_address import FloatingApiAddress
+from wherry.machine.up.lost_store import end_empty_start, prepare_store_start
 from wherry.machine.up.node_upkeep import (
     connect_as_node,
     maintain_node,
@@ -187,6 +188,7 @@ async def supervise(
             if store is not None and machine.has_store:
                 follower = MoveFollower(machine, store, partial(supervisor.stop_child, "apiserver"))
                 group.create_task(_restart_after_move(follower))
+                group.create_task(end_empty_start(machine))
             await ready()
             if member is not None:
                 await member.wait_until_listed()
@@ -281,6 +283,7 @@ def to_supervisor_child(
         retried=partial(_is_failure_transient, planned),
         inherits=(lock.descriptor,),
         outdates_users=_diverged_store_check(machine) if planned.name == "store" else None,
+        before_start=partial(prepare_store_start, machine) if planned.name == "store" else None,
     )
 
 
