@@ -15,7 +15,8 @@ THIRD = "1dd1378a15473c8f295bc0693d5a90e5c2c28b46"
 FOURTH = "e0bfec774d152e68e56a2f963753045b105d40ae"
 FIFTH = "89f01e14060553d5b66eeae10760d2f1826a8d65"
 SIXTH = "3d4346293066597424c4da9848c1829f9381d4b8"
-ALL = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)
+SEVENTH = "f50833e17df5d5d077e9dd6e41d9cc45936c22b4"
+ALL = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)
 """The releases whose programs and data must keep working, oldest first."""
 LAST = ALL[-1]
 """Moves with each release. A test that needs what one release did or lacked names that release."""
