@@ -20,6 +20,7 @@ PROGRESS_INTERVAL_S: Final = 20.0
 _POLL_S: Final = 0.25
 _NO_TESTS: Final = 5
 """pytest's exit code if every test of the files belongs to another size of run."""
+_PYTEST_DOTS: Final = re.compile(r"^[.sFEx]+ +\[ *\d+%\]\n", re.MULTILINE)
 _NOTABLE: Final = re.compile(r"^(?:FAILED|ERROR|REPEATED|MISSING) .*", re.MULTILINE)
 
 
@@ -90,7 +91,8 @@ class Runner:
                 if result is not None:
                     self._running.remove(each)
                     if not result.passed:
-                        print(f"\n== {result.name}\n{each.output()}\n", flush=True)
+                        output = _PYTEST_DOTS.sub("", each.output())
+                        print(f"\n== {result.name}\n{output}\n", flush=True)
                     each.close()
                     self._say(f"{result.name}: {result.verdict}")
                     return result
