@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from support.caller_environment import isolate_process
 from support.event_loops import real_loop as real_loop
 from support.leaks import report_unclosed_connections as report_unclosed_connections
+from support.programs import CACHE
 from support.programs import pytest_configure as pytest_configure
 from support.programs import pytest_runtest_setup as pytest_runtest_setup
 from support.programs import pytest_terminal_summary as pytest_terminal_summary
@@ -20,6 +21,8 @@ from support.search import sized
 
 isolate_process()
 
+# In the checkout, a run with sudo would leave a folder that its user cannot write.
+os.environ.setdefault("HYPOTHESIS_STORAGE_DIRECTORY", str(CACHE / "hypothesis"))
 settings.register_profile(
     "wherry",
     max_examples=sized(25, release=100),

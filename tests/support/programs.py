@@ -15,10 +15,10 @@ from typing import Final, NoReturn
 
 import pytest
 
-_CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-CONDA_FORGE: Final = _CACHE / "wherry" / "conda-forge" / "bin"
+CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "wherry")
+CONDA_FORGE: Final = CACHE / "conda-forge" / "bin"
 """Where `scripts/programs` installs."""
-LATER: Final = _CACHE / "wherry" / "later" / "bin"
+LATER: Final = CACHE / "later" / "bin"
 """containerd 2, runc 1.4 and etcd 3.5, which Debian 12 lacks."""
 _MISSING: Final = " is missing: "
 
@@ -34,7 +34,7 @@ def missing(program: str, remedy: str) -> NoReturn:
 
 def restic_program(name: str = "restic") -> Path:
     """Return conda-forge's `restic` or `rclone`."""
-    path = CONDA_FORGE.parents[1] / "restic" / "bin" / name
+    path = CACHE / "restic" / "bin" / name
     if not path.exists():
         missing(name, "put micromamba on PATH and run scripts/programs")
     return path

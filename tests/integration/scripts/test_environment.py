@@ -83,6 +83,15 @@ def test_a_missing_program_is_named_before_anything_is_installed(tmp_path):
     assert (made.returncode, made.stderr) == (1, "scripts/env: cksum is not in PATH; install it\n")
 
 
+def test_env_script_explains_a_venv_that_sudo_has_made(tmp_path):
+    tree = checkout(tmp_path / "tree")
+    (tree / ".venv").mkdir(mode=0o555)
+    as_user = ["setpriv", "--bounding-set=-dac_override"] if os.geteuid() == 0 else []
+    made = subprocess.run([*as_user, tree / "scripts/env"], capture_output=True, text=True)
+    assert made.returncode == 1
+    assert "belongs to another user. Run this with sudo" in made.stderr
+
+
 def test_env_script_and_pyproject_allow_the_same_python_versions():
     assert 'requires-python = ">=3.11,<3.15"' in (ROOT / "pyproject.toml").read_text()
     assert "(3, 11) <= sys.version_info < (3, 15)" in (ROOT / "scripts/env").read_text()
