@@ -1,5 +1,7 @@
 """What `wherry install` and `wherry uninstall` decide, for machines that are values."""
 
+import errno
+import os
 import tomllib
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network
@@ -38,6 +40,7 @@ from wherry.machine.install.facts import (
     SoftwareEnvironment,
 )
 from wherry.machine.install.install_plan import plan_install
+from wherry.machine.install.machine_inspection import observe_installed
 from wherry.machine.install.record import InstalledNode, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.system_commands import run
@@ -434,3 +437,15 @@ def test_commands_take_the_data_directory_from_the_record(tmp_path):
     assert installed_directory(file) is None
     file.write_bytes(format_record(Record(data_dir="/srv/disk")))
     assert installed_directory(file) == Path("/srv/disk")
+
+
+def test_inspection_passes_over_a_directory_that_only_root_may_enter(monkeypatch, tmp_path):
+    stat = os.stat
+
+    def stat_as_user(path, **options):
+        if str(path).startswith("/var/lib/cni/"):
+            raise PermissionError(errno.EACCES, "Permission denied", str(path))
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", stat_as_user)
+    assert tmp_path in observe_installed(tmp_path).present

@@ -65,7 +65,8 @@ def observe_installed(data_dir: Path) -> Installed:
     return Installed(
         record=record,
         files={path: found for path in files if (found := digest_of(path))},
-        present=frozenset(path for path in (*paths.DIRECTORIES, data_dir) if path.exists()),
+        # `Path.exists` raises for a user who may not look into /var/lib/cni.
+        present=frozenset(filter(os.path.exists, (*paths.DIRECTORIES, data_dir))),
         data=frozenset(path.name for path in data_dir.glob("*")),
         on_etcd=bool(read_masters(data_dir).datastore),
         environments=environments,
