@@ -11,7 +11,12 @@ from support.compose_model import LOCAL, bind, named, pod, stack_of
 from support.search import sized
 from wherry.stack.model import LocalFile, LocalFolder, MissingPath
 from wherry.stack.node_checks import split_claim_errors
-from wherry.stack.storage_changes import find_storage_changes
+from wherry.stack.storage_changes import (
+    REQUIRED,
+    find_storage_changes,
+    has_data_on_node,
+    pinned_node,
+)
 
 
 def problems(old, new, *allowed, removed=False):
@@ -215,3 +220,72 @@ def test_a_mount_that_was_not_edited_keeps_its_storage(first, rounds):
                     assert storage_of(stack, name, target) == storage_of(running, name, target)
         file, running = draft, stack
         claims |= {*named(stack, "PersistentVolumeClaim")}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lost"),
+    [
+        (["/p/data:/t"], ["/srv:/u"], ["/t"]),
+        (["/p/data:/t", "/srv:/u"], ["/srv:/u"], ["/t"]),
+        (["/p/data:/t", "/p/data:/u"], ["/p/data:/u"], ["/t"]),
+        (["/p/conf:/t:ro"], ["/p/conf:/t:ro", "/srv:/t/sub"], []),
+    ],
+)
+def test_only_a_new_mount_of_the_same_storage_makes_up_for_a_removed_one(before, after, lost):
+    old, new = (stack_of({"a": mounts(*it)}) for it in (before, after))
+    assert [line.split()[2] for line in problems(old, new)] == lost
+
+
+def test_refusal_names_a_temporary_folder_and_a_host_path_without_a_node():
+    old = stack_of({"a": mounts("/p/data:/t")})
+    new = copy.deepcopy(old)
+    [volume] = pod(new)["volumes"]
+    del volume["persistentVolumeClaim"]
+    volume["emptyDir"] = {}
+    assert problems(old, new)[0].endswith("would be a temporary folder")
+    volume["hostPath"] = {"path": "/mnt"}
+    assert problems(old, new)[0].endswith("would be /mnt in its node")
+
+
+def test_redeploy_after_removal_reports_only_mounts_of_a_new_pvc_whose_data_is_abandoned():
+    small = stack_of({"db": bind("/p/data/db")})
+    large = stack_of(
+        {"db": bind("/p/data/db"), "backup": bind("/p/data", read_only=True), "web": bind("/srv")}
+    )
+    old, new = (set(named(it, "PersistentVolumeClaim")) for it in (small, large))
+
+    assert [line.split()[1] for line in find_storage_changes(large, [], old, ())] == [
+        "db:",
+        "backup:",
+    ]
+    assert find_storage_changes(large, [], old | new, ()) == []
+    large.objects.update(small.objects)
+    assert find_storage_changes(large, [], old, ()) == []
+
+
+@pytest.mark.parametrize(
+    ("volume", "expected"),
+    [
+        ({"hostPath": {"path": "/mnt"}}, True),
+        ({"hostPath": {"path": "/dev"}}, False),
+        ({"emptyDir": {}}, False),
+    ],
+)
+def test_host_path_outside_the_system_is_data_on_the_node(volume, expected):
+    assert has_data_on_node({"volumes": [volume]}) == expected
+
+
+@pytest.mark.parametrize(
+    ("key", "operator", "node"),
+    [
+        ("kubernetes.io/hostname", "In", "n1"),
+        ("kubernetes.io/hostname", "NotIn", ""),
+        ("zone", "In", ""),
+    ],
+)
+def test_pod_is_pinned_only_by_an_affinity_for_a_node_name(key, operator, node):
+    term = {"matchExpressions": [{"key": key, "operator": operator, "values": ["n1"]}]}
+    assert (
+        pinned_node({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}})
+        == node
+    )
