@@ -78,3 +78,16 @@ def test_snapshot_names_sort_by_time_and_foreign_files_are_ignored() -> None:
     assert format_name(SavedSnapshot("m1", 0, 4711)) == "m1-19700101T000000Z-4711.snap"
     for name in ("backup.snap", "m1-20261399T000000Z-1.snap", ".m1-19700101T000000Z-1.snap.7.part"):
         assert parse_name(name) is None
+
+
+def test_first_snapshot_of_an_emptied_store_prunes_no_earlier_one() -> None:
+    earlier = [SavedSnapshot("m1", NOON - 2, 5), SavedSnapshot("m1", NOON - 1, 900)]
+    assert snapshots_to_delete([*earlier, *at(NOON)], 1, *at(NOON)) == []
+
+
+def test_snapshot_from_the_future_is_no_sign_of_an_emptied_store() -> None:
+    future = SavedSnapshot("m1", NOON + HOUR, 1)
+    assert snapshots_to_delete([*at(NOON - 1, NOON), future], 1, *at(NOON)) == [
+        *at(NOON - 1),
+        future,
+    ]
