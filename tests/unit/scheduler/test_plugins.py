@@ -345,6 +345,17 @@ def test_soft_taints_are_scored_not_filtered() -> None:
     assert scores(TAINTS, pod("p"), {"a": {}}) is None
 
 
+@pytest.mark.parametrize(
+    ("effect", "score"), [("", 100), ("PreferNoSchedule", 100), ("NoSchedule", 0)]
+)
+def test_toleration_without_an_effect_tolerates_a_soft_taint(effect: str, score: int) -> None:
+    tolerant = pod("p", tolerations=[{"key": "x", "operator": "Exists", "effect": effect}])
+    got = scores(
+        TAINTS, tolerant, {"a": {"taints": [{"key": "x", "effect": "PreferNoSchedule"}]}, "b": {}}
+    )
+    assert got == {"a": score, "b": 100}
+
+
 def test_preferred_terms_add_up() -> None:
     wishes = [
         {"weight": 30, "preference": expression("disk", "In", "ssd")},
