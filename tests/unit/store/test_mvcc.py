@@ -146,6 +146,16 @@ def test_invalid_transactions_are_rejected_before_proposal(ops: list[Op], why: s
         transaction_command(NOBODY, [], ops, [])
 
 
+def test_lease_revocation_spares_a_key_that_was_deleted_and_created_without_it() -> None:
+    state = MvccState()
+    granted = do(state, Grant(NOBODY, 10))
+    txn(state, [Put(b"a", b"leased", lease=granted.lease)])
+    txn(state, [DeleteRange(b"a")])
+    txn(state, [Put(b"a", b"lasting")])
+    do(state, Revoke(NOBODY, granted.lease))
+    assert keys(state) == {b"a": b"lasting"}
+
+
 def test_lease_revocation_deletes_its_keys_in_one_revision() -> None:
     state = MvccState()
     granted = do(state, Grant(NOBODY, 10))
