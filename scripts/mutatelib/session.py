@@ -24,7 +24,6 @@ import pytest
 from mutatelib.mutants import Mutant
 from mutatelib.switch import Switch, install_switch
 
-_COLLECTION_LIMIT_S: Final = 600
 _MAX_MEMORY_BYTES: Final = 4 << 30
 """A mutant may make a loop append for ever."""
 
@@ -55,10 +54,12 @@ class Session:
     Attributes:
         tests: The ids of the collected tests.
         differed_at_import: The mutants that a fork cannot switch on in time.
+        collection_s: How long the imports and the collection took.
     """
 
     tests: list[str]
     differed_at_import: frozenset[int]
+    collection_s: float
     connection: Connection
 
     def run(self, limits_s: Mapping[str, float], active: int | None) -> Iterator[Result]:
@@ -69,12 +70,17 @@ class Session:
 
 @contextlib.contextmanager
 def start_session(
-    root: Path, paths: Sequence[str], mutants: Sequence[Mutant], active: int | None = None
+    root: Path,
+    paths: Sequence[str],
+    mutants: Sequence[Mutant],
+    *,
+    active: int | None = None,
+    limit_s: float = 600,
 ) -> Iterator[Session]:
     """Collect the tests below `paths`, with the mutant `active` switched on.
 
     Raises:
-        CollectionError: the collection failed, hung or found no test.
+        CollectionError: the collection failed, took more than `limit_s` or found no test.
     """
     with tempfile.TemporaryDirectory(prefix="mutate-") as folder:
         log = Path(folder, "log")
@@ -82,20 +88,22 @@ def start_session(
         def serve(connection: Connection) -> None:
             _redirect_output(log)
             os.chdir(root)
+            resource.setrlimit(resource.RLIMIT_DATA, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
             os.environ["HYPOTHESIS_STORAGE_DIRECTORY"] = f"{folder}/hypothesis"
             signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the running fork too
             options = ["-q", "-s", "--tb=native", "-pno:cacheprovider", f"--basetemp={folder}/t"]
             plugin = _Server(connection, install_switch(root, mutants, active))
             pytest.main([*options, *paths], plugins=[plugin])
 
+        started = time.perf_counter()
         with _fork(serve, stop_with=signal.SIGTERM) as connection:
             try:
-                if not connection.poll(_COLLECTION_LIMIT_S):
-                    raise CollectionError(f"no answer within {_COLLECTION_LIMIT_S} s")
+                if not connection.poll(limit_s):
+                    raise CollectionError(f"no answer within {limit_s:.0f} s")
                 tests, differed = connection.recv()
             except EOFError:
                 raise CollectionError(log.read_text()[-3000:]) from None
-            yield Session(tests, differed, connection)
+            yield Session(tests, differed, time.perf_counter() - started, connection)
 
 
 class _Server:
@@ -143,7 +151,6 @@ class _Server:
 
     def _run(self, items: list[pytest.Item], connection: Connection) -> None:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        resource.setrlimit(resource.RLIMIT_DATA, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
         for item, following in zip(items, [*items[1:], None], strict=False):
             self._switch.differed.clear()
             cpu_start = time.process_time()

@@ -81,8 +81,11 @@ class Trial:
         if not tests:
             return None
         files = sorted({_file(result) for result in tests})
+        limit_s = self._grace_s + _SLOWDOWN * self._session.collection_s
         try:
-            with start_session(self._root, files, self._mutants, active=number) as session:
+            with start_session(
+                self._root, files, self._mutants, active=number, limit_s=limit_s
+            ) as session:
                 collected = set(session.tests)
                 return self._catch(session, [r for r in tests if r.test in collected], number)
         except CollectionError:
