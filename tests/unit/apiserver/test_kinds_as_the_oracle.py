@@ -61,6 +61,7 @@ LATER = [
     ("ResourceSlice", device(bindingConditions=["a"]), [f"{D}.bindingFailureConditions: Invalid"]),
     ("ResourceSlice", device(bindingConditions=["a", "*"], bindingFailureConditions=["a"]), [f"{D}.bindingConditions[1]: Invalid", f"{D}.bindingFailureConditions[0]: Invalid"]),
     ("ResourceSlice", device(consumesCounters=[{"counterSet": "a", "counters": {"A": {"value": "1"}}}]), [f"{D}.consumesCounters[0].counters[A]: Invalid"]),
+    ("ResourceSlice", policy(default="1", validValues=["1", "1"]), [f'{POLICY}.validValues[1]: Duplicate value: "1"']),
     ("ResourceSlice", policy(default="3", validValues=["2", "1", "11"]), [f'{POLICY}.validValues[1]: Invalid value: "1": values must be sorted', f"{POLICY}.validValues[2]: Invalid", f'{POLICY}.validValues: Invalid value: "3"']),
     ("ResourceSlice", policy(default="1", validRange={"min": "2", "max": "11"}), [f'{POLICY}.validRange.min: Invalid value: "1": default is less', f'{POLICY}.validRange.max: Invalid value: "11"']),
     ("ResourceSlice", policy(default="2", validRange={"min": "1", "step": "10"}), [f'{POLICY}.validRange.step: Invalid value: "10": one step 11 is', f'{POLICY}.validRange.step: Invalid value: "2": value is not a multiple']),

@@ -61,6 +61,7 @@ VOLUMES: list[tuple[Object, list[str]]] = [
     ({"fc": {"targetWWNs": ["a"]}}, [f"{V}.fc.lun: Required value: lun is required if targetWWNs is specified"]),
     ({"flexVolume": {"driver": "a/b", "options": {"x.k8s.io/y": "z"}}}, [f'{V}.flexVolume.options[x.k8s.io/y]: Invalid value: "x.k8s.io/y": kubernetes.io and k8s.io']),
     ({"azureDisk": {"diskName": "d", "diskURI": "x", "kind": "Managed"}}, [f'{V}.azureDisk.diskURI: Unsupported value: "x": supported values: "/subscriptions/']),
+    ({"azureDisk": {"diskName": "d", "diskURI": "x", "kind": "Shared"}}, [f'{V}.azureDisk.diskURI: Unsupported value: "x": supported values: "https://']),
     ({"quobyte": {"registry": "a", "volume": "v"}}, [f'{V}.quobyte.registry: Invalid value: "a": must be a host:port pair']),
     ({"flocker": {}}, [f"{V}.flocker: Required value: one of datasetName and datasetUUID is required"]),
     ({"storageos": {"volumeName": "A", "secretRef": {}}}, [f'{V}.storageos.volumeName: Invalid value: "A"', f"{V}.storageos.secretRef.name: Required value"]),

@@ -14,7 +14,7 @@ from wherry.addons.acme.desired_certificates import (
     hosts_by_fenced_namespace,
     overlapping_claims,
 )
-from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, parse
+from wherry.addons.acme.issuer import TRUSTED, ClusterIssuer, NoAccountKeyError, parse
 from wherry.addons.acme.order_decision import (
     ISSUER_NAME,
     SERVER,
@@ -230,11 +230,17 @@ WEBHOOK = (
         ({"solvers": "{http01: {ingress: {podTemplate: {}}}}"}, "podTemplate is not supported"),
         ({"solvers": WEBHOOK % ("exec", "dns")}, "exec runs a program"),
         ({"solvers": WEBHOOK % ("ovh", "f")}, "A_FILE is not allowed"),
+        ({"solvers": WEBHOOK.replace("wherry", "other") % ("ovh", "dns")}, "needs the groupName"),
     ],
 )
 def test_invalid_issuer_is_rejected_with_a_reason(given, said):
     with pytest.raises(ValueError, match=said):
         issuer(**given)
+
+
+def test_issuer_without_an_account_key_asks_for_a_new_one():
+    with pytest.raises(NoAccountKeyError):
+        issuer(privateKeySecretRef={"name": "x"})
 
 
 def test_free_order_slot_goes_to_the_namespace_with_the_fewest_orders():
