@@ -108,7 +108,8 @@ def _forced(parent: ast.AST, child: ast.AST, *, is_condition: bool) -> tuple[Cha
             return (Change.FALSE,)
         case ast.UnaryOp(op=ast.Not()):
             return ()  # the same mutants as those of the parent
-    return both if _is_boolean(child) else ()
+        case _:
+            return both if _is_boolean(child) else ()
 
 
 def _is_boolean(node: ast.AST) -> bool:
@@ -119,4 +120,5 @@ def _is_boolean(node: ast.AST) -> bool:
             return name in _PREDICATES
         case ast.BoolOp(values=values):
             return any(_is_boolean(value) for value in values)
-    return False
+        case _:
+            return False

@@ -84,9 +84,9 @@ class _Loader(SourceFileLoader):
         self._changes = changes
 
     def get_code(self, fullname: str) -> CodeType:  # noqa: ARG002
-        tree = _Rewriter(self._changes).visit(ast.parse(Path(self.path).read_text()))
-        code: CodeType = compile(ast.fix_missing_locations(tree), self.path, "exec")
-        return code
+        tree = ast.parse(Path(self.path).read_text())
+        _Rewriter(self._changes).visit(tree)
+        return compile(ast.fix_missing_locations(tree), self.path, "exec")
 
     def exec_module(self, module: ModuleType) -> None:
         setattr(module, _GLOBAL, self._switch)
