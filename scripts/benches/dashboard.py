@@ -159,6 +159,7 @@ def main() -> int:
             report.add("kubectl get pods -A", median(theirs), "s")
             report.add("the whole table", median(ours), "s")
             report.add("the whole table: CPU of the dashboard", median(cpu), "s")
+            # It would be half of that without the garbage collections that free closed views.
             report.add("the whole table / kubectl", median(ours) / median(theirs), "x", "<= 0.85")
             report.add("a jump of the scroll bar", median(scrolls), "ms")
             report.add("a search", median(searches) * 1000, "ms")
