@@ -4,6 +4,9 @@ import json
 import textwrap
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Literal
+
+EventKind = Literal["collected", "passed", "skipped", "failed"]
 
 
 @dataclass(slots=True)
@@ -22,7 +25,8 @@ class Tally:
     def add(self, line: str) -> str:
         """Count a line of `stage_plugin.py`. Return what to print at once, or an empty text."""
         event = json.loads(line)
-        match event["event"]:
+        kind: EventKind = event["event"]
+        match kind:
             case "collected":
                 self.collected = event["count"]
             case "passed":
