@@ -9,7 +9,6 @@ import json
 import random
 import signal
 import ssl
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -173,8 +172,13 @@ def lasting_cluster(
 ) -> Iterator[HollowCluster]:
     """Run a cluster that keeps its store in `directory`, so that another version can start on it."""
     flags = [each for each in command(directory, first_port, *more) if each != "--ephemeral"]
-    log, argv = directory.with_name("up.log"), [python, "-P", "-m", "wherry.cli", *flags]
-    with log.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as process:
+    log = directory.with_name("up.log")
+    # Ours is forked after its imports. -P keeps this checkout out of another version's path.
+    wherry = forks.WHERRY if python == sys.executable else (python, "-P", "-m", "wherry.cli")
+    with (
+        log.open("wb") as output,
+        forks.popen([*wherry, *flags], stdout=output, stderr=output) as process,
+    ):
         try:
             assert _started(process, log), log.read_text()
             yield HollowCluster(directory, first_port, process.pid)
