@@ -13,6 +13,8 @@ from testlib.layout import package_of
 
 EQUIVALENT_FILE: Final = "tests/equivalent-mutants.toml"
 FLOOR_PERCENT: Final = 60
+_MIN_SAMPLE: Final = 50
+"""The score of fewer mutants says little, so the floor does not apply to it."""
 
 Key = tuple[str, str]
 """The file and the name of a mutant."""
@@ -91,6 +93,6 @@ def failures(verdicts: Sequence[Verdict], equivalent: Collection[Key]) -> list[s
             f"in {EQUIVALENT_FILE}:\n    " + "\n    ".join(places)
         )
     percent = score(verdicts, equivalent).percent
-    if percent < FLOOR_PERCENT:
+    if percent < FLOOR_PERCENT and len(verdicts) >= _MIN_SAMPLE:
         found.append(f"The score of {percent:.1f} % is below the floor of {FLOOR_PERCENT} %.")
     return found

@@ -71,7 +71,9 @@ class Trial:
         if catch:
             return Verdict(mutant, is_caught=True, detail=catch)
         if not tests:
-            return Verdict(mutant, is_caught=False, detail="it changes no value in any test")
+            return Verdict(
+                mutant, is_caught=False, detail="it changes no value in the tests that ran"
+            )
         detail = f"tests that passed with it: {len(tests)}"
         if left_out := len(set(direct) - set(tests)):
             detail += f"; left out for their cost: {left_out}"
