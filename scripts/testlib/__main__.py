@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import shlex
 import signal
 import sys
 from collections import defaultdict
@@ -96,8 +97,10 @@ def main() -> bool:
         schedule: suites.Schedule = "release" if options.release else "weekly"
         return long_runs.main(schedule, options.words, long_suites, files, only_list=options.list)
     if options.words:
-        if names := [suite.name for suite in long_suites if suite.name in options.words]:
-            raise UsageError(f"{names[0]} is a long suite. Run scripts/test --weekly {names[0]}")
+        for suite in long_suites:
+            if suite.name in options.words:
+                command = f"scripts/test --{suite.schedule} {suite.name}"
+                raise UsageError(f"{suite.name} is a long suite. Run {command}")
         files = layout.named(options.words, files)
     files = stages.without_vms(files)
     if not files:
@@ -109,6 +112,11 @@ def main() -> bool:
         print(*default_run.files_with(part, files, default_run.load(ROOT)), sep="\n")
         return True
     results = stages.run_files(files, part, exit_first=options.exitfirst)
+    if all(result.passed and not result.tally.done for result in results):
+        raise UsageError(
+            "no test has run: those of these files belong to another size of run. "
+            f"This runs them all: scripts/test --weekly {shlex.join(options.words)}"
+        )
     if os.environ.get("CI") and not summary.is_complete(results):
         print("scripts/test: CI is set, so a test that is left out fails the run", file=sys.stderr)
         return False

@@ -10,9 +10,9 @@ from testlib.layout import tier_of
 
 _ONE_PROCESS_S: Final = 5.0
 _MAIN_PATH_S: Final = 20.0
-_REST_S: Final = 90.0
-_LAB_S: Final = 200.0
-"""CPU seconds. Each is about twice what the dearest test of its kind takes at 2 GHz."""
+_REST_S: Final = 60.0
+_LAB_S: Final = 150.0
+"""CPU seconds. Each is about 2.5 times what the dearest test of its kind takes at 2.6 GHz."""
 
 
 @dataclass(frozen=True, slots=True)

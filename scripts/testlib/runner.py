@@ -71,9 +71,7 @@ class Runner:
         for each in self._running:
             self._say(f"{each.stage.name}: stopped; waiting for its clean-up")
             each.process.wait()
-            lines = each.output().splitlines()
-            each.close()
-            print(*lines[-30:], sep="\n", flush=True)
+            each.close()  # its last output has failures that the interrupt has caused
 
     @property
     def is_busy(self) -> bool:

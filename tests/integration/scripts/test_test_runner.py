@@ -139,6 +139,13 @@ def test_rest_runs_what_the_default_run_leaves_out(project):
     assert project.ran() == ["dear", "new"]
 
 
+def test_a_run_without_a_test_fails_and_names_the_remedy(project):
+    text = "import pytest\n@pytest.mark.release\ndef test_it(): pass"
+    project.write("tests/unit/dns/test_search.py", text)
+    remedy = project.run("unit/dns/test_search.py", code=2).rpartition("scripts/test ")[2]
+    assert "1 passed" in project.run(*remedy.split())
+
+
 def test_renamed_test_does_not_leave_the_default_run_unnoticed(project):
     project.write("tests/default-run.txt", "unit/dns/test_answer.py::test_old_name")
     assert "default-run.txt names tests/unit/dns/test_answer.py::test_old" in project.run(code=1)
@@ -156,7 +163,7 @@ def test_failure_and_progress_are_printed_while_the_stage_runs(project):
         assert "test_hosts.py::test_hosts\n    AssertionError: it is broken" in output
         until(lambda: "hanging" in project.ran(), "the second test")
         process.terminate()
-        process.communicate()
+        assert "KeyboardInterrupt" not in process.communicate()[0]
     assert process.returncode == 130
     assert "cleaned" in project.ran()
 

@@ -131,7 +131,7 @@ def test_suite_prefixes_match_files_and_suite_names_do_not_shadow_others(suite):
     assert not suite.command or (ROOT / suite.command[0]).exists()
     if suite.command and suite.command[0] == "scripts/soak":
         assert (ROOT / f"tests/support/soak/{suite.command[1]}.py").exists()
-    assert suite.name not in {*layout.TIERS, *layout.packages(ROOT)}
+    assert not any(f"/{suite.name}/" in file for file in CHECKOUT)
     assert [each.name for each in SUITES].count(suite.name) == 1
 
 
