@@ -8,8 +8,9 @@ delivered, before the answer has shown the id of the client's cluster.
 """
 
 import asyncio
+import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -31,7 +32,7 @@ _MAX_TRANSFER_S: Final = 60.0  # by so much large frames can put off a request's
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
-_NOBODY: Final = (None, 0.0)  # who asked has given up
+_NOBODY: Final = (None, 0.0, 0.0)  # who asked has given up
 _GREETING: Final = messages.encode(messages.Status(0))  # other requests are numbered from 1
 _ENDED: Final = "the connection to the store ended"
 Check = Callable[[messages.Answer], str]
@@ -40,6 +41,14 @@ Check = Callable[[messages.Answer], str]
 
 class ConnectionLostError(UnavailableError):
     """The connection ended before the answer came."""
+
+
+class OverdueError(TimeoutError):
+    """The answer has not come in the usual time; `answer` gets it if it still comes."""
+
+    def __init__(self, answer: asyncio.Future[messages.Answer], why: str = "") -> None:
+        super().__init__(why)
+        self.answer = answer
 
 
 def _cluster_id_from_status(answer: messages.Answer) -> str:
@@ -62,7 +71,8 @@ class Channel:
         self.cluster = ""
         self._loop = asyncio.get_running_loop()
         self._connection: Connection | None = None
-        self._pending: dict[int, tuple[asyncio.Future[messages.Answer], float]] = {}
+        # By number: the future, the time at which it is overdue, and its deadline.
+        self._pending: dict[int, tuple[asyncio.Future[messages.Answer], float, float]] = {}
         self._number = 0
         self._looks = False  # whether a look for what is overdue is arranged
         self._moved_at = float("-inf")  # when a part of a large frame last came or went
@@ -76,13 +86,16 @@ class Channel:
             connection.send(_GREETING)
 
     def send_request(
-        self, make_request: Callable[[int], messages.Request], deadline: float
+        self,
+        make_request: Callable[[int], messages.Request],
+        deadline: float,
+        overdue_at: float = math.inf,
     ) -> "asyncio.Future[messages.Answer]":
         """Send a request; the future gets its answer, or `ConnectionLostError`.
 
         It gets `TimeoutError` soon after `deadline` (loop time), unless a large frame is still
-        moving, behind which it may wait. All requests share one timer,
-        because a timer per request costs an eighth of a put.
+        moving, behind which it may wait. In the same way, it gets `OverdueError` after an earlier
+        `overdue_at`. All requests share one timer, because a timer per request costs an eighth of a put.
         """
         self._number += 1
         number = self._number
@@ -90,7 +103,7 @@ class Channel:
         if not self.alive or self._connection is None:
             future.set_exception(ConnectionLostError(self._why_ended))
             return future
-        self._pending[number] = future, deadline
+        self._pending[number] = future, overdue_at, deadline
         if not self._looks:
             self._looks = True
             self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
@@ -113,11 +126,16 @@ class Channel:
         now = self._loop.time()
         if self._is_transferring(now):
             now -= _MAX_TRANSFER_S
-        for number in [n for n, (_, deadline) in self._pending.items() if deadline <= now]:
-            future, _ = self._pending.pop(number)
-            self._held.pop(number, None)
-            if not future.done():
-                future.set_exception(TimeoutError())
+        for number, (future, overdue_at, deadline) in list(self._pending.items()):
+            if future.done() or deadline <= now:
+                del self._pending[number]
+                self._held.pop(number, None)
+                if not future.done():
+                    future.set_exception(TimeoutError())
+            elif overdue_at <= now:
+                later: asyncio.Future[messages.Answer] = self._loop.create_future()
+                self._pending[number] = later, math.inf, deadline
+                future.set_exception(OverdueError(later))
         self._looks = bool(self._pending)
         if self._looks:
             self._loop.call_later(_LOOK_S, self._fail_overdue_requests)
@@ -137,7 +155,7 @@ class Channel:
             if self._check is not None:
                 self._check_status_reply(self._check, answer)
                 continue
-            future, _ = self._pending.pop(answer.id, _NOBODY)
+            future, _, _ = self._pending.pop(answer.id, _NOBODY)
             if future is not None and not future.done():
                 future.set_result(answer)
 
@@ -156,7 +174,7 @@ class Channel:
     def on_closed(self) -> None:
         self.alive = False
         pending, self._pending = self._pending, {}
-        for future, _ in pending.values():
+        for future, _, _ in pending.values():
             if not future.done():
                 future.set_exception(ConnectionLostError(self._why_ended))
                 future.exception()  # whoever asked may have gone
@@ -294,6 +312,11 @@ class StoreEndpoints:
             if self._barred.get(endpoint, 0.0) <= now:
                 return endpoint
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
+
+    def pick_other(self, now: float, besides: Collection[str]) -> str | None:
+        """Return the first endpoint that is neither skipped nor in `besides`; None if there is none."""
+        others = (endpoint for endpoint in self._endpoints if endpoint not in besides)
+        return next((one for one in others if self._barred.get(one, 0.0) <= now), None)
 
     def mark_failed(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
         """Avoid a failed `endpoint` for `seconds`, and re-read the files that list endpoints."""

@@ -3,8 +3,9 @@
 Requests are pipelined on one connection to the first endpoint that answers (the local one
 comes first in the list). What fails is tried again, there or elsewhere, with a growing pause,
 until it succeeds or `timeout_s` is over. A command keeps its (session, seq) while it is
-tried again, so that it is applied once however often it arrives. A large command is not sent again
-while its store answers and has a leader: on a slow link, the copy would only queue behind it.
+tried again, so that it is applied once however often it arrives. The answer to an earlier attempt still
+counts (`attempts.py`). A large command is not sent again while its store answers and has a leader: on
+a slow link, the copy would only queue behind it.
 
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
 store fails, the watch continues at another endpoint, after the last revision that it saw.
@@ -57,12 +58,14 @@ from wherry.store.mvcc.log_commands import (
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
-from wherry.store.rpc.channel import Channel, StoreEndpoints, WatchStream
+from wherry.store.rpc.attempts import Attempted, OverdueAttempts, abandon, retry_reason
+from wherry.store.rpc.channel import Channel, OverdueError, StoreEndpoints, WatchStream
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
 
-_ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
+_ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere as well
+_LONGEST_PAUSE_S: Final = 0.2
 _LARGE_BYTES: Final = 32 << 10
 _PING_S: Final = 1.0
 _PURGE_S: Final = 600.0
@@ -118,26 +121,45 @@ class StoreClient:
         loop = asyncio.get_running_loop()  # a system call each time: it looks for a fork
         deadline = loop.time() + (timeout_s or self._timeout_s)
         backoff: Backoff | None = None
+        overdue = OverdueAttempts()
         attempts, why = 0, ""
-        while True:
-            if self._closed:
-                raise UnavailableError("the store client is closed")
-            attempts += 1
-            now = loop.time()
-            endpoint = self._endpoints.pick(now)
-            answer, failure = await self._try_endpoint(
-                endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S), allowance_s
-            )
-            if answer is not None:
-                return answer, attempts
-            left_s = deadline - loop.time()
-            if left_s > 0 or not why:  # an attempt that the deadline cut short tells nothing
-                why = failure
-            if left_s <= 0:
-                raise UnavailableError(f"the store does not answer: {why} ({attempts} attempts)")
-            if backoff is None:
-                backoff = Backoff(self._rng, first_s=0.005, most_s=0.2)  # a hand-over takes 10 ms
-            await asyncio.sleep(min(backoff.next_s(), left_s))
+        try:
+            while True:
+                if self._closed:
+                    raise UnavailableError("the store client is closed")
+                now = loop.time()
+                endpoint = (
+                    self._endpoints.pick_other(now, besides=overdue.endpoints)
+                    if overdue.endpoints
+                    else self._endpoints.pick(now)
+                )
+                if endpoint is None:
+                    answer, failure = await overdue.wait(min(_LONGEST_PAUSE_S, deadline - now))
+                else:
+                    attempts += 1
+                    attempt = self._try_endpoint(
+                        endpoint, make_request, deadline, now + _ATTEMPT_S, allowance_s, overdue
+                    )
+                    answer, failure = await (
+                        overdue.race(attempt) if overdue.endpoints else attempt
+                    )
+                if answer is not None:
+                    return answer, attempts
+                left_s = deadline - loop.time()
+                if failure and (
+                    left_s > 0 or not why
+                ):  # the deadline may have cut the attempt short
+                    why = failure
+                if left_s <= 0:
+                    raise UnavailableError(
+                        f"the store does not answer: {why} ({attempts} attempts)"
+                    )
+                if not overdue.endpoints:
+                    # A hand-over takes 10 ms.
+                    backoff = backoff or Backoff(self._rng, first_s=0.005, most_s=_LONGEST_PAUSE_S)
+                    await asyncio.sleep(min(backoff.next_s(), left_s))
+        finally:
+            overdue.abandon()
 
     async def _try_endpoint(
         self,
@@ -145,25 +167,30 @@ class StoreClient:
         make_request: Callable[[int], messages.Request],
         deadline: float,
         patience: float,
-        allowance_s: float = 0.0,
-    ) -> tuple[messages.Answer | None, str]:
+        allowance_s: float,
+        overdue: OverdueAttempts,
+    ) -> Attempted:
         """Send a request to one endpoint; return (answer, ""), or (None, reason) on failure.
 
-        Connecting may take until the loop time `deadline`, and the answer until `patience`.
+        Connecting and the answer may take until the loop time `deadline`. After `patience`, the
+        attempt goes on in `overdue`. The answer may take `allowance_s` longer than both.
         """
         try:
             channel = self._endpoints.ready_channel(endpoint)
             if channel is None:
                 async with asyncio.timeout_at(deadline):
                     channel = await self._endpoints.channel(endpoint)
-            pending = channel.send_request(make_request, patience + allowance_s)
+            overdue_at = min(deadline, patience) + allowance_s
+            pending = channel.send_request(make_request, max(deadline, overdue_at), overdue_at)
             answer = await (_await_while_led(channel, pending) if allowance_s else pending)
         except (OSError, TimeoutError, UnavailableError) as error:
+            if isinstance(error, OverdueError):
+                overdue.add(endpoint, error.answer)
             self._endpoints.mark_failed(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
-        if isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
+        if refusal := retry_reason(answer):
             self._endpoints.mark_failed(endpoint, 0.1)
-            return None, f"{endpoint}: {answer.message}"
+            return None, f"{endpoint}: {refusal}"
         return answer, ""
 
     async def _propose_exactly_once(self, make: _MakeCommand) -> Outcome:
@@ -334,8 +361,9 @@ class StoreClient:
         """Ask the preferred member, once, to remove compacted values from its disk."""
         now = asyncio.get_running_loop().time()
         endpoint = self._endpoints.pick(now)
+        deadline = now + _PURGE_S
         answer, why = await self._try_endpoint(
-            endpoint, messages.Purge, now + self._timeout_s, now + _PURGE_S
+            endpoint, messages.Purge, deadline, deadline, 0.0, OverdueAttempts()
         )
         if answer is None:
             raise UnavailableError(f"the store has not replaced its files: {why}")
@@ -376,19 +404,29 @@ class StoreClient:
 async def _await_while_led(
     channel: Channel, pending: asyncio.Future[messages.Answer]
 ) -> messages.Answer:
-    """Wait for an answer for as long as the store responds to pings, and has a leader."""
+    """Wait for an answer; raise `OverdueError` once the store ignores a ping, or has no leader."""
     loop = asyncio.get_running_loop()
+    why = ""
     try:
-        while True:
+        while not why:
             await asyncio.wait([pending], timeout=_PING_S)
             if pending.done():
-                return pending.result()
-            status = await channel.send_request(messages.Status, loop.time() + _ATTEMPT_S - _PING_S)
-            if isinstance(status, messages.Member) and not status.leader and not pending.done():
-                raise UnavailableError("no leader")
-    finally:
-        if not pending.cancel():
-            pending.exception()  # so that asyncio does not report it
+                break
+            try:
+                status = await channel.send_request(
+                    messages.Status, loop.time() + _ATTEMPT_S - _PING_S
+                )
+            except (TimeoutError, UnavailableError):
+                why = "no answer"
+            else:
+                if isinstance(status, messages.Member) and not status.leader:
+                    why = "no leader"
+    except asyncio.CancelledError:
+        abandon(pending)
+        raise
+    if pending.done():
+        return pending.result()
+    raise OverdueError(pending, why)
 
 
 def _error_from_answer(answer: messages.Answer) -> Exception:
