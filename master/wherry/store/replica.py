@@ -61,8 +61,9 @@ from wherry.store.quota.space import (
     snapshot_room_bytes,
     worth_compacting,
 )
-from wherry.store.raft.core import HUNG_DISK_S, FollowerTerm, MembersReply
+from wherry.store.raft.core import FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
+from wherry.store.raft.health import HUNG_DISK_S
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.message import DiskSpaceLevel
 from wherry.store.raft.node import RaftNode
@@ -182,16 +183,17 @@ class Replica:
 
     @property
     def ready(self) -> bool:
-        """Whether requests can be answered: a leader is known, its commits are applied."""
+        """Whether requests can be answered: this member is close to a leader that answers."""
         return self.node.is_ready
 
     def why_not_ready(self) -> str | None:
         """Return the reason that `/readyz` shows; None when ready."""
-        if self.ready:
+        why = self.node.why_not_ready()
+        if why is None:
             return None
         if self.node.leader is None and self.node.has_fresh_disk:
             return "no leader yet: a new cluster needs all its members, once"
-        return "no leader" if self.node.active_leader is None else "catching up with the leader"
+        return why.value
 
     def catching_up_problem(self) -> str | None:
         """Return a message naming the members that are catching up and have no full vote yet.
@@ -230,7 +232,9 @@ class Replica:
     # ---- requests
 
     def propose(self, command: bytes, reply: OutcomeReply) -> None:
-        """Replicate a command, here or through the leader.
+        """Replicate a command, here or through the leader; `reply` comes once it is applied here.
+
+        So a client reads its own writes at this member, also with a serializable read.
 
         Raises:
             ValueError: it is not a valid command of a client (`msgspec.ValidationError` is one).
@@ -246,7 +250,12 @@ class Replica:
             return
 
         def on_answer(answer: messages.Between | NoResult) -> None:
-            reply(answer.outcome if isinstance(answer, messages.Result) else as_lost(answer))
+            if not isinstance(answer, messages.Result):
+                reply(as_lost(answer))
+            elif answer.index:
+                self.node.when_applied(answer.index, lambda _: reply(answer.outcome))
+            else:  # from a leader of an earlier release
+                self.read_index(lambda _: reply(answer.outcome))
 
         self._forwarder.forward_request(lambda number: messages.Propose(number, command), on_answer)
 
@@ -389,7 +398,8 @@ class Replica:
         match request:
             case messages.Propose():
                 self._propose_forwarded(
-                    request.command, lambda got: send_answer(result_answer(number, got))
+                    request.command,
+                    lambda got: send_answer(result_answer(number, got, self.node.applied_index)),
                 )
             case messages.ReadIndex():
                 follower = FollowerTerm(member, request.term)
@@ -468,7 +478,7 @@ class Replica:
                 self.node.begin_segment(wait=not self.node.latencies.is_disk_slow)
             self.check_space()
             self._compact_near_quota(now)
-            if self.node.is_leader and self.node.is_ready:
+            if self.node.is_leader and self.node.is_settled:
                 self._sync_leases(now)
                 self._expire_leases(now)
                 self._compact(now)
@@ -546,7 +556,7 @@ class Replica:
         Leaders of older releases raise one for lack of space and never end it. If the cause
         lasts, `shortage` refuses writes in its place.
         """
-        if not self.node.is_ready:
+        if not self.node.is_settled:
             return
         if self._old_alarms[0] != self.node.term:
             found = {alarm for alarm in self.state.alarms if alarm[1] == NOSPACE}

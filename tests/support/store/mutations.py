@@ -230,7 +230,7 @@ def _read_without_quorum(patch: Patch) -> None:
     finish = RaftCore._finish_reads
 
     def at_once(self: Any) -> None:
-        self._confirmed = dict.fromkeys(self._peers.values(), self._read_number)
+        self._reads.confirmed = dict.fromkeys(self._peers, self._reads.number)
         finish(self)
 
     patch.set(RaftCore, "_finish_reads", at_once)

@@ -4,12 +4,15 @@
     core.py      one member: elections, replication, changes of members, commands, reads
     syncobj.py     PySyncObj below it: the only module that imports it
     log_matching.py     pure: what a follower does with entries
+    read_rounds.py     pure: the reads that wait for a round of heartbeats
     divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)
     wal.py       the log on disk, made of wal_format.py; entry.py: what it holds
     wal_write.py      one write to it; wal_syncer.py: whether that runs in the loop or in a thread
     latency.py   pure: the election timeout for measured times; latency_monitor.py measures them
+    health.py    pure: whether a leader hands over, and whether a member is ready
+    timers.py    pure: pings, leadership transfers, and the guard after a start
     snapshotter.py    when a snapshot is taken or installed; snapshot.py: what it is on disk
     disk.py      files, as far as these need them
 

@@ -37,19 +37,17 @@ elect a leader, an entry that a and b had acknowledged would be lost; so they wa
 **A disk that went back** to an older copy has forgotten as a new one has, but does not show it. So
 every member remembers how far the logs of others are known to reach, and as leader it says so in each
 message (`held`). A follower whose log ends before that is fresh until it has caught up; if its id was
-replaced meanwhile, it also asks for a new one. Until a leader has reached it nobody can know. So for
-two election timeouts after its start, or until it has caught up, a member's pre-vote counts as that
-of a new disk: the others get the time to elect one of themselves. That timeout is the longest of all
-voters, which the log keeps, and each pre-vote and its answer tell. `divergence.py` handles the rest.
+replaced meanwhile, it also asks for a new one. Until a leader has reached it nobody can know, so
+`timers.RollbackGuard` covers the time after a start. `divergence.py` handles the rest.
 
 **Replication.** `log_matching.py` decides what a follower does with entries. A follower acknowledges only
 what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
-message that did not compare logs commits nothing.
+follower commits only entries that it has compared with the leader's.
 
-**Slow links and disks** (ADR 190). A follower that has not answered the last heartbeat gets a `Ping`,
-which overtakes entries, and the bytes of an incomplete message count as contact. On a slow disk the
-log is synced in a thread, while heartbeats and their answers go on. Terms and votes are always synced
-at once. The election timeout follows the measured times (`latency.py`).
+**Slow links and disks** (ADR 190). A `Ping` overtakes entries, and the bytes of an incomplete message
+count as contact. On a slow disk the log is synced in a thread, while heartbeats and their answers go
+on. Terms and votes are always synced at once. The core only carries out what `latency.py` (the
+election timeout), `health.py` (handing over, readiness) and `timers.py` decide.
 
 **Members** change one at a time, by entries of the log:
 
@@ -90,6 +88,7 @@ from wherry.store.members.membership import (
     initial_configuration,
     with_peer_addresses,
 )
+from wherry.store.raft import health
 from wherry.store.raft import message as msg
 from wherry.store.raft.divergence import (
     DivergedError,
@@ -106,9 +105,11 @@ from wherry.store.raft.log_matching import (
     RejectEntries,
     match_entries,
 )
+from wherry.store.raft.read_rounds import ReadReply, ReadRounds
 from wherry.store.raft.snapshot import SnapshotHeader
 from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.raft.syncobj import CoreOwner, Member, SyncObjMember, loop_time
+from wherry.store.raft.timers import LeadershipTransfer, PingTimer, RollbackGuard
 from wherry.store.raft.transfer import SnapshotTransfers
 from wherry.store.raft.wal import Wal
 from wherry.store.raft.wal_syncer import WalSyncer
@@ -122,14 +123,10 @@ _MAX_BATCH_BYTES: Final = 2 << 20
 _TAIL_BYTES: Final = 16 << 20  # behind the newest snapshot, for members that are a little late
 _MAX_APPEND_BYTES: Final = 512 << 10  # a broken connection loses the message that is under way
 _SOLE_VOTER_DEFERRALS: Final = 12
-_STALL_TIMEOUTS: Final = 3  # election timeouts that a leader waits for its own disk
-HUNG_DISK_S: Final = 20.0  # a member whose fsync takes longer stops leading and answering
-_MEASURING_S: Final = 30.0  # after a start, until the round trips are sure to be known
 _LOOK_S: Final = 0.1  # how often the leader tries to replace and promote members with new disks
 _MAX_QUEUE_BYTES: Final = 64 << 20
 Reply = Callable[[R | NoResult], None]
 MembersReply = Callable[[tuple[MemberInfo, ...] | MemberError | NoResult], None]
-ReadReply = Callable[[int | NoResult], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,15 +139,6 @@ class FollowerTerm:
 
     member: str
     term: int
-
-
-class _ReadIndexBatch:
-    """ReadIndex requests that one round of heartbeats confirms."""
-
-    def __init__(self, number: int, index: int, replies: list[ReadReply]) -> None:
-        self.number = number
-        self.index = index
-        self.replies = replies
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,13 +180,15 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._commands: deque[tuple[bytes, Reply[R]]] = deque()
         self._queued_bytes = 0
         self._waiting: dict[int, tuple[int, Reply[R]]] = {}
-        self._reads: list[ReadReply] = []
-        self._confirming: list[_ReadIndexBatch] = []
+        self._reads = ReadRounds()
         self._told = 0  # the commit index that was last sent to followers
         self._standing = (False, 0)  # whether this member leads, in which term
-        self._successor: Member | None = None  # of a leadership transfer; nothing is appended ...
-        self._wait_until = 0.0  # ... until it leads, or this time has passed
-        self._urged_at = 0.0
+        self._transfer: LeadershipTransfer | None = None
+        # Health.
+        self._loop = asyncio.get_running_loop()  # /metrics reads `active_leader` in another thread
+        self._evidence_s = max(health.EVIDENCE_S, config.election_min_s)
+        self._evidence = health.CommitEvidence(self._evidence_s)
+        self._leader_health = health.LeaderHealth(config.election_min_s, loop_time())
         # Members.
         addresses = dict(zip(config.members, config.peers, strict=False))
         first = with_peer_addresses(decode(wal.base or initial_membership(config)), addresses)
@@ -216,27 +206,22 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._rooms: dict[Member, msg.DiskSpaceLevel] = {}  # ... and on those of its followers
         # Entries and acknowledgements.
         self._transfers = transfers
-        self._read_number = 0  # of ReadIndex rounds; every append carries it
-        self._confirmed: dict[Member, int] = {}  # the highest that each follower returned
         self._heard_read: tuple[int, int] = (0, 0)  # term, number: returned in acks
         self._acks: dict[tuple[Member, bool], msg.Ack] = {}
         self._unsynced_ack: _UnsyncedAck | None = None
         self._rewound_in: dict[Member, int] = {}  # the round in which nextIndex last went back
-        self._acked_at: dict[Member, float] = {}  # the last answer to anything but a `Ping`
-        self._pinged_at: dict[Member, float] = {}
+        self._pings: dict[Member, PingTimer] = {}
+        self._matched = (Member(""), 0, 0)  # with whose log of which term this one matches how far
         self._commit_before_tick = 0
         # Elections.
         self._heard_at = float("-inf")  # time of the last message of a leader
-        self._loop = asyncio.get_running_loop()  # /metrics reads `active_leader` in another thread
         self._pre_term = 0
         self._pre_votes: dict[Member, msg.PreVoteGranted] = {}
         self._unanimous = False  # this campaign needs the votes of all members
         self._votes: set[Member] = set()  # votes for this candidate in this term ...
         self._counted: set[Member] = set()  # ... and those that were passed to PySyncObj
         self._campaign = False
-        self._started_at = float("inf")  # set in the first round; see `_awaits_rollback_check`
-        self._longest_told_s = 0.0  # the longest election timeout that a pre-vote has named
-        self._caught_up = False  # with a leader, since the start or since it became fresh
+        self._guard = RollbackGuard(config.election_min_s, config.election_max_s)
         self._candidate_log = (0, 0)  # index and term of the last entry of the last candidate
         super().__init__(config, wal, owner, rng, monitor.latencies)
         self._adopt_latest_configuration()
@@ -261,6 +246,21 @@ class RaftCore(SyncObjMember, Generic[R]):
             and self._wal.term_at(self.commit_index) == self.term
         )
 
+    def why_not_ready(self) -> health.NotReady | None:
+        """Return why this member cannot be relied on for reads and events; None if it can."""
+        leader, now = self.active_leader, self._loop.time()
+        if leader is None:
+            return health.NotReady.NO_LEADER
+        if not self.is_settled:
+            return health.NotReady.CATCHING_UP
+        if self.is_leader:
+            return health.judge_leader(self._voter_health(now), self._quorum, self._evidence_s)
+        return health.judge_follower(
+            behind_s=now - self._evidence.current_at,
+            unanswered_s=self._latencies.unanswered_s(leader, now),
+            evidence_s=self._evidence_s,
+        )
+
     def propose(self, command: bytes, reply: Reply[R]) -> None:
         """Queue a command for the log; `reply` gets its result once applied, or a `NoResult`."""
         if not self.is_leader:
@@ -282,7 +282,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         elif follower is not None and self._forms_quorum_with(follower):
             reply(self.commit_index)
         else:
-            self._reads.append(reply)
+            self._reads.add(reply)
             return True
         return False
 
@@ -311,41 +311,46 @@ class RaftCore(SyncObjMember, Generic[R]):
         ]
         if not self.is_leader or not ready:
             return False
-        self._successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
-        self._wait_until = loop_time() + self._election_min_s
-        self._urged_at = float("-inf")
+        successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
+        self._transfer = LeadershipTransfer(successor.id, loop_time() + self._election_min_s)
         self._drive_leader_transfer()
         return True
 
     def _drive_leader_transfer(self) -> None:
-        node, now = self._successor, loop_time()
-        if node is None:
+        transfer, now = self._transfer, loop_time()
+        if transfer is None:
             return
-        if now > self._wait_until or node not in self._other_voters:
-            self._successor = None
+        node = Member(transfer.successor)
+        if now > transfer.ends_at or node not in self._other_voters:
+            self._transfer = None
             self._owner.schedule_tick()
-        elif (
-            self._match_index.get(node, 0) == self.last_index
-            and now - self._urged_at > self._config.heartbeat_s
+        elif self._match_index.get(node, 0) == self.last_index and transfer.is_urge_due(
+            self._config.heartbeat_s, now
         ):
-            self._urged_at = now
             self._send(node, msg.TimeoutNow(self.term))
 
-    def _give_way_if_disk_hangs(self) -> None:
-        """Transfer leadership if a majority has synced entries for which this leader still waits.
-
-        If the others' disks stall as well, an election would only add to the delay. After twice
-        the time one follower is enough, since it may reach voters that this leader does not.
-        """
-        stalled_s = self._syncer.stalled_s
-        if stalled_s < _STALL_TIMEOUTS * self._election_min_s or self._successor is not None:
+    def _hand_over_if_slow(self, now: float, *, has_probed: bool) -> None:
+        """Transfer leadership if a quorum would be much faster without this leader."""
+        is_in_doubt = has_probed or self._latencies.is_disk_slow
+        if not (is_in_doubt and self.is_leader) or self._transfer is not None:
             return
-        others = self._other_voters
-        ahead = sum(self._match_index[node] > self._wal.durable_index for node in others)
-        is_hopeless = stalled_s > 2 * _STALL_TIMEOUTS * self._election_min_s
-        needed = 1 if is_hopeless else (len(others) + 1) // 2 + 1
-        if ahead >= needed and self.transfer_leadership():
-            log.warning("transferring leadership: an fdatasync has taken %.1f s so far", stalled_s)
+        judge, voters = self._leader_health, self._voter_health(now)
+        handover = judge.judge_disk(
+            voters, self._quorum, last=self.last_index, durable=self._wal.durable_index, now=now
+        ) or judge.judge_links(voters, self._quorum, now)
+        if handover is not None and self.transfer_leadership(handover.to):
+            log.warning("transferring leadership: %s", handover.why)
+
+    def _voter_health(self, now: float) -> list[health.Voter]:
+        """Return what this leader knows of the other voters, except those with a new disk."""
+        nodes = self._other_voters - self._unsure
+        matched = {node.id: self._match_index.get(node, 0) for node in nodes}
+        silent_s = {node.id: now - self._last_response.get(node, -math.inf) for node in nodes}
+        return health.describe_voters(matched, silent_s, self._latencies)
+
+    @property
+    def _quorum(self) -> int:
+        return (len(self._other_voters) + 1) // 2 + 1
 
     # ---- driven by RaftNode
 
@@ -355,11 +360,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         The only voter of a cluster appends first, so that a command takes one round and not two.
         """
         now = loop_time()
-        self._started_at = min(self._started_at, now)
-        if now >= self._monitor.probe_at:
+        self._guard.record_round(now)
+        is_probe_due = now >= self._monitor.probe_at
+        if is_probe_due:
             self._monitor.probe(self._peers, self._other_voter_names, now)
             self._update_check_quorum_timeout()
-            self._remember_election_timeout()
+            self._store_election_timeout(now)
         alone = self.is_leader and not self._other_voters
         # A sole voter's durable entries are all committed. Others need the record soon, to detect
         # divergence; but on a slow disk, the next entry would wait for its fsync.
@@ -372,7 +378,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._onTick(0.0)
         self._handle_leadership_change()
         self._become_voter()
-        self._give_way_if_disk_hangs()
+        self._evidence.record_applied(self.applied)
+        self._hand_over_if_slow(now, has_probed=is_probe_due)
         self._drive_leader_transfer()
         self._replace_and_promote_members()
 
@@ -387,7 +394,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         if self.is_leader:
             # That tick also checks the quorum, and replaces members with new disks.
             due = self._heartbeat_at
-            return min(due, self._wait_until) if self._successor is not None else due
+            return min(due, self._transfer.ends_at) if self._transfer is not None else due
         latest = self._monitor.probe_at
         return min(latest, self._election_deadline) if self._voter else latest
 
@@ -452,7 +459,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         Such a heartbeat is acknowledged here.
         """
         if isinstance(message, msg.Ack):
-            return self.is_leader and not (message.reset or self._successor)
+            return self.is_leader and not (message.reset or self._transfer)
         if not isinstance(message, msg.Append) or message.entries:
             return False
         quiet = self._wal.is_durable and not self._wal.fresh and self.commit_index == self.applied
@@ -501,14 +508,14 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._on_leadership_lost()
         if standing[0]:
             self._told = 0
-            self._confirmed = {}
+            self._reads.confirmed.clear()
             log.info("leading", extra={"member": self._config.name, "term": standing[1]})
 
     def _on_leadership_lost(self) -> None:
         log.info("no longer the leader", extra={"member": self._config.name})
         self._transfers.clear()
-        self._confirmed = {}
-        self._successor = None
+        self._reads.confirmed.clear()
+        self._transfer = None
         self._abort_pending_change()
         if not self.is_leader:
             self._postpone_campaign()
@@ -519,15 +526,10 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _refuse_queued(self) -> None:
         """Refuse queued requests, so that their clients send them to the new leader."""
-        if not (self._commands or self._reads or self._confirming):
-            return
         commands, self._commands, self._queued_bytes = self._commands, deque(), 0
         for _, reply in commands:
             reply(NoResult.NOT_LEADER)
-        reads = [reply for one in self._confirming for reply in one.replies] + self._reads
-        self._confirming, self._reads = [], []
-        for read in reads:
-            read(NoResult.NOT_LEADER)
+        self._reads.refuse_all()
 
     # ---- elections
 
@@ -544,7 +546,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         message: msg.PreVote | msg.PreVoteGranted | msg.RequestVote | msg.Vote,
     ) -> None:
         if isinstance(message, msg.PreVote | msg.PreVoteGranted):
-            self._longest_told_s = max(self._longest_told_s, message.longest_election_s)
+            self._guard.record_told_timeout(message.longest_election_s)
         match message:
             case msg.PreVote():
                 self._on_pre_vote(node, message)
@@ -615,20 +617,15 @@ class RaftCore(SyncObjMember, Generic[R]):
         measured_s = self._latencies.longest_election_s(self._other_voter_names)
         return max(measured_s, self._wal.election_s)
 
-    def _remember_election_timeout(self) -> None:
-        """Keep the longest timeout in the log: after a start, a distant leader takes long to tell it."""
-        longest_s = self._latencies.longest_election_s(self._other_voter_names)
-        wanted_s = math.ceil(longest_s) if longest_s > self._config.election_min_s else 0
-        is_measured = self._caught_up and loop_time() - self._started_at > _MEASURING_S
-        if wanted_s > self._wal.election_s or (wanted_s < self._wal.election_s and is_measured):
+    def _store_election_timeout(self, now: float) -> None:
+        measured_s = self._latencies.longest_election_s(self._other_voter_names)
+        wanted_s = self._guard.timeout_to_store(measured_s, self._wal.election_s, now)
+        if wanted_s != self._wal.election_s:
             self._wal.set_election_timeout(wanted_s)
 
     @property
     def _awaits_rollback_check(self) -> bool:
-        """Whether this member has just started, and no leader has yet checked its disk for a rollback."""
-        longest_s = max(self._longest_election_s, self._longest_told_s)
-        longest_s *= self._election_max_s / self._election_min_s
-        return not self._caught_up and loop_time() < self._started_at + 2 * longest_s
+        return self._guard.is_unchecked(self._longest_election_s, loop_time())
 
     def _start_pre_vote(self) -> None:
         """Pre-vote: raise the term only if a majority would vote for this member."""
@@ -681,7 +678,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         The log is then complete, so the member's vote counts fully. A disk without a member id
         waits for the leader, which knows whether the member had another disk.
         """
-        known = self._wal.fresh and self._wal.member_id and self._caught_up
+        known = self._wal.fresh and self._wal.member_id and self._guard.is_caught_up
         if known and 0 < self.term == self._wal.term_at(self.commit_index):
             self._wal.become_voter()
 
@@ -697,7 +694,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _onTick(self, timeToWait: float = 0.0) -> None:  # noqa: N802, N803
         alone = not self._other_voters
-        if self._syncer.stalled_s > HUNG_DISK_S:  # check-quorum fails, and no campaign follows
+        if self._syncer.stalled_s > health.HUNG_DISK_S:  # check-quorum fails; no campaign follows
             self._last_response.update(dict.fromkeys(self._last_response, -math.inf))
             self._postpone_campaign()
         if not self._voter or (
@@ -800,12 +797,15 @@ class RaftCore(SyncObjMember, Generic[R]):
                         "entries": entries[skip:],
                     },
                 )
+        if not isinstance(decision, RejectEntries):
+            self._matched = (node, message.term, message.prev_index + len(entries))
+        self._evidence.record_announcement(message.commit, self.applied, self._heard_at)
         if (
-            not self._caught_up
+            not self._guard.is_caught_up
             and self.commit_index >= message.commit
             and self.last_index >= message.held
         ):
-            self._caught_up = self._wal.term_at(self.commit_index) == self.term
+            self._guard.is_caught_up = self._wal.term_at(self.commit_index) == self.term
 
     def _on_message_without_log(
         self, node: Member, message: msg.Heartbeat | msg.SnapshotChunk | msg.Ping
@@ -813,8 +813,13 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self._accept_term(node, message.term):
             return
         self._detect_log_divergence(node, message)
-        # The message compares no log, so it commits nothing.
-        self._record_leader_contact(node, message.term, message.read, self.commit_index)
+        commit = self.commit_index
+        if isinstance(message, msg.Ping) and message.commit:
+            self._evidence.record_announcement(message.commit, self.applied, loop_time())
+            # The message compares no log, so it commits only what an earlier one has matched.
+            if self._matched[:2] == (node, message.term):
+                commit = max(commit, min(message.commit, self._matched[2]))
+        self._record_leader_contact(node, message.term, message.read, commit)
         if isinstance(message, msg.SnapshotChunk):
             self._owner.receive_snapshot(str(node.id), message)
         elif isinstance(message, msg.Ping):
@@ -850,7 +855,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._unsynced_ack = None
             if waiting.term == self.term:
                 self._queue_ack(waiting.leader, waiting.next_index, success=True, reset=False)
-        if not self._acks or self._syncer.stalled_s > HUNG_DISK_S:
+        if not self._acks or self._syncer.stalled_s > health.HUNG_DISK_S:
             return
         acks, self._acks = self._acks, {}
         for (node, _), ack in sorted(acks.items(), key=lambda item: not item[1].reset):
@@ -874,9 +879,9 @@ class RaftCore(SyncObjMember, Generic[R]):
         if ack.term != self.term or not self.is_leader:
             return
         if not ack.fresh:  # a new disk may have forgotten a later term
-            self._confirm_read_round(node, ack.read)
+            self._reads.confirm(node.id, ack.read)
         if ack.success or ack.reset:
-            self._acked_at[node] = loop_time()
+            self._pings[node].acknowledged_at = loop_time()
         next_index = self._next_index
         match_index = self._match_index
         if ack.reset:  # below the match index if its disk is new, or went back
@@ -896,8 +901,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             # Each heartbeat that was under way is rejected too, and must not cause another copy.
             next_index[node] = before
         elif ack.reset:
-            self._read_number += 1
-            self._rewound_in[node] = self._read_number
+            self._reads.number += 1
+            self._rewound_in[node] = self._reads.number
             self._heartbeat_at = 0.0  # go on in the next tick
         elif ack.success:
             # PySyncObj goes back to what was acknowledged and sends again what is in flight.
@@ -908,17 +913,13 @@ class RaftCore(SyncObjMember, Generic[R]):
         if ack.term != self.term or not self.is_leader or str(node.id) not in self._peers:
             return
         if not ack.fresh:
-            self._confirm_read_round(node, ack.read)
+            self._reads.confirm(node.id, ack.read)
         now = loop_time()
         self._last_response[node] = now
         if ack.offset == msg.DAMAGED:
             self._owner.verify_snapshot(ack.index, ack.snapshot_term)
         if self._transfers.record_ack(str(node.id), ack, now):
             self._send_snapshot(node)
-
-    def _confirm_read_round(self, node: Member, read: int) -> None:
-        if read > self._confirmed.get(node, 0):
-            self._confirmed[node] = read
 
     def handle_outgoing(self, node: Member, message: dict[str, Any]) -> None:
         """Translate a message that PySyncObj wants to send into Wherry's format, and send it."""
@@ -955,7 +956,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             prev = self._wal.entries[next_index - 1 - self._wal.entries[0][1]]
             append = msg.Append(
                 self.term,
-                self._read_number,
+                self._reads.number,
                 self.commit_index,
                 next_index - 1,
                 prev_term,
@@ -977,12 +978,14 @@ class RaftCore(SyncObjMember, Generic[R]):
         while first + count < len(entries) and size < _MAX_APPEND_BYTES:
             size += len(entries[first + count][0])
             count += 1
+        self._leader_health.sent_bytes += size
         return entries[first : first + count]
 
     def _send_snapshot(self, node: Member) -> None:
-        self._read_number += 1  # by which `SnapshotTransfers` knows what an answer refers to
-        chunk = self._transfers.next_chunk(str(node.id), self.term, self._read_number, loop_time())
-        message = chunk or msg.Heartbeat(self.term, self._read_number)
+        self._reads.number += 1  # by which `SnapshotTransfers` knows what an answer refers to
+        chunk = self._transfers.next_chunk(str(node.id), self.term, self._reads.number, loop_time())
+        self._leader_health.sent_bytes += len(chunk.data) if chunk else 0
+        message = chunk or msg.Heartbeat(self.term, self._reads.number)
         self._send(node, msgspec.structs.replace(message, held=self._highest_index_held(node)))
 
     def _send_appends(self) -> None:
@@ -997,19 +1000,14 @@ class RaftCore(SyncObjMember, Generic[R]):
             if node not in self._connected_members:
                 self._transfers.stop(str(node.id))
                 continue
-            self._ping_if_silent(node, now)
+            commit = self.commit_index
+            if self._pings[node].is_due(matched=self._match_index[node], commit=commit, now=now):
+                held = self._highest_index_held(node)
+                self._send(node, msg.Ping(self.term, self._reads.number, held, commit))
             if self._next_index[node] > first:
                 self._send_entries(node)
             else:
                 self._send_snapshot(node)
-
-    def _ping_if_silent(self, node: Member, now: float) -> None:
-        """Ping a follower whose heartbeats seem to wait behind entries, or behind a lost packet."""
-        heartbeat_s = self._config.heartbeat_s
-        is_silent = now - self._acked_at.get(node, 0.0) > 1.5 * heartbeat_s
-        if is_silent and now - self._pinged_at.get(node, 0.0) >= heartbeat_s:
-            self._pinged_at[node] = now
-            self._send(node, msg.Ping(self.term, self._read_number, self._highest_index_held(node)))
 
     # ---- members
 
@@ -1154,9 +1152,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._next_index.pop(node, None)
         self._match_index.pop(node, None)
         self._last_response.pop(node, None)
-        self._confirmed.pop(node, None)
-        self._acked_at.pop(node, None)
-        self._pinged_at.pop(node, None)
+        self._reads.confirmed.pop(node.id, None)
+        self._pings.pop(node, None)
         self._rewound_in.pop(node, None)
         self._spoken.pop(str(node.id), None)
         self._held.pop(str(node.id), None)
@@ -1166,7 +1163,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _init_peer_progress(self, node: Member) -> None:
         self._next_index[node] = self.last_index + 1
         self._match_index[node] = 0
-        self._last_response[node] = self._acked_at[node] = loop_time()
+        self._last_response[node] = loop_time()
+        self._pings[node] = PingTimer(self._config.heartbeat_s, loop_time())
 
     def _commit_membership(self, configuration: MemberConfiguration) -> None:
         """Record a committed membership; a member with a new disk learns its id from it."""
@@ -1202,7 +1200,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _reset_leader_state(self) -> None:
         self._spoken = {}
         self._unsure = set()
-        self._caught_up = True
+        self._guard.is_caught_up = True
+        self._leader_health = health.LeaderHealth(self._config.election_min_s, loop_time())
         for node in self._peers.values():
             self._init_peer_progress(node)  # PySyncObj does this for voters only
         own = self.configuration.find_by_name(self._config.name)
@@ -1298,7 +1297,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _mark_disk_rolled_back(self, why: str, new_id: int = 0) -> None:
         log.warning("this member's directory is an older copy: %s; it catches up", why)
         self._wal.mark_data_lost(new_id)
-        self._caught_up = False
+        self._guard.is_caught_up = False
         self._acks, self._unsynced_ack = {}, None
         self._pre_term, self._pre_votes = 0, {}
 
@@ -1388,12 +1387,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._finish_reads()
         if appended and self._other_voters:
             self._owner.tick_after_sending()
-        elif appended or (self._commands and not self._successor):
+        elif appended or (self._commands and not self._transfer):
             self._sync_log()
             self._owner.schedule_tick()
 
     def _append_queued(self) -> int:
-        if self._successor is not None:
+        if self._transfer is not None:
             return 0
         index, term, size, count = self.last_index, self.term, 0, 0
         while self._commands and count < _MAX_BATCH and size < _MAX_BATCH_BYTES:
@@ -1447,23 +1446,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _begin_reads(self) -> bool:
         """Start a round of heartbeats for queued reads, once an entry of this term is committed."""
-        if not self._reads or self.commit_index < self._noop_index:
-            return False
-        self._read_number += 1
-        self._confirming.append(_ReadIndexBatch(self._read_number, self.commit_index, self._reads))
-        self._reads = []
-        return True
+        return self.commit_index >= self._noop_index and self._reads.begin(self.commit_index)
 
     def _finish_reads(self) -> None:
-        if not self._confirming:
-            return
-        numbers = [self._confirmed.get(node, 0) for node in self._other_voters]
-        confirmed = sorted([*numbers, self._read_number], reverse=True)
-        majority = confirmed[len(confirmed) // 2]
-        while self._confirming:
-            read = self._confirming[0]
-            if read.number > majority or read.index > self.applied:
-                break
-            self._confirming.pop(0)
-            for reply in read.replies:
-                reply(read.index)
+        self._reads.finish((node.id for node in self._other_voters), self.applied)

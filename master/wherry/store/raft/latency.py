@@ -15,12 +15,14 @@ of the last three, and an fsync time the median of the last nine. The timeout ri
 slowly, so that no running election timer is much longer than the timeout that the others were told.
 """
 
+import math
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
 MAX_ELECTION_S: Final = 5.0
+PROBE_S: Final = 2.0
 _ROUND_TRIPS: Final = 10
 _FSYNCS: Final = 5
 _ROUND_TRIP_SAMPLES: Final = 3
@@ -36,8 +38,10 @@ _PEAK_HALF_LIFE_S: Final = 60.0
 @dataclass(slots=True)
 class _Peer:
     sampled_at: float
+    answered_up_to: float  # when the last probe that it answered was sent
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=_ROUND_TRIP_SAMPLES))
     fsync_s: float = 0.0
+    reaches: Mapping[str, float] | None = None  # None until it probes; releases before 0.5 never do
 
 
 class Latencies:
@@ -75,16 +79,19 @@ class Latencies:
         return self.fsync_s > _SLOW_FSYNC_S or self._peak_fsync_s > stall_s
 
     def on_connected(self, member: str, now: float) -> None:
-        self._peers[member] = _Peer(now)
+        self._peers[member] = _Peer(now, now)
 
     def on_disconnected(self, member: str) -> None:
         self._peers.pop(member, None)
 
-    def record_probe(self, member: str, fsync_s: float, election_s: float) -> None:
+    def record_probe(
+        self, member: str, fsync_s: float, election_s: float, reaches: Mapping[str, float]
+    ) -> None:
         """Record what `member` says of itself."""
         self._peer_election_s[member] = election_s
         if member in self._peers:
             self._peers[member].fsync_s = fsync_s
+            self._peers[member].reaches = reaches
 
     def record_reply(self, member: str, sent_at: float, now: float) -> bool:
         """Record a probe's round trip; return False if it overlaps the last one, and is ignored.
@@ -92,7 +99,10 @@ class Latencies:
         A member that was frozen answers many probes at once, which is one sample.
         """
         peer = self._peers.get(member)
-        if peer is None or not peer.sampled_at <= sent_at <= now:
+        if peer is None or sent_at > now:
+            return False
+        peer.answered_up_to = max(peer.answered_up_to, sent_at)
+        if sent_at < peer.sampled_at:
             return False
         peer.round_trips_s.append(now - sent_at)
         peer.sampled_at = now
@@ -106,6 +116,18 @@ class Latencies:
             for name, peer in self._peers.items()
             if len(peer.round_trips_s) == _ROUND_TRIP_SAMPLES
         }
+
+    def unanswered_s(self, member: str, now: float) -> float:
+        """Return how long the oldest probe to `member` has waited; infinite without a connection."""
+        peer = self._peers.get(member)
+        if peer is None:
+            return math.inf
+        return 0.0 if peer.reaches is None else max(0.0, now - peer.answered_up_to - PROBE_S)
+
+    def reached_by(self, member: str) -> Mapping[str, float]:
+        """Return the round trips that `member` has told of."""
+        peer = self._peers.get(member)
+        return {} if peer is None or peer.reaches is None else peer.reaches
 
     def adapt(self, voters: Collection[str], now: float) -> None:
         """Compute `election_s` anew; `voters` are the other members that an election may need."""

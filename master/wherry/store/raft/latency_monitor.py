@@ -5,11 +5,10 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from wherry.store.raft import message as msg
-from wherry.store.raft.latency import Latencies
+from wherry.store.raft.latency import PROBE_S, Latencies
 
 log = logging.getLogger(__name__)
 
-PROBE_S: Final = 2.0
 _WARN_FSYNC_S: Final = 1.0  # as etcd
 _WARN_FACTOR: Final = 1.5
 """A change of the election timeout by this factor is logged."""
@@ -47,13 +46,20 @@ class LatencyMonitor:
         latencies = self.latencies
         latencies.adapt(voters, now)
         self.probe_at = now + PROBE_S
+        reaches = {
+            name: seconds
+            for name, seconds in latencies.round_trips_s.items()
+            if latencies.unanswered_s(name, now) < PROBE_S / 2
+        }
         for member in members:
-            self._send(member, msg.Probe(now, latencies.fsync_s, latencies.election_s))
+            self._send(member, msg.Probe(now, latencies.fsync_s, latencies.election_s, reaches))
         self._log_election_timeout()
 
     def receive(self, member: str, message: msg.Probe | msg.ProbeReply, now: float) -> None:
         if isinstance(message, msg.Probe):
-            self.latencies.record_probe(member, message.fsync_s, message.election_s)
+            self.latencies.record_probe(
+                member, message.fsync_s, message.election_s, message.round_trips_s
+            )
             self._send(member, msg.ProbeReply(message.sent_at))
             return
         is_new = member not in self.latencies.round_trips_s

@@ -174,19 +174,24 @@ class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Ping(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """A heartbeat that overtakes entries; its `Ack` says nothing about the follower's log."""
+    """A heartbeat that overtakes entries; its `Ack` says nothing about the follower's log.
+
+    `commit` is the leader's commit index; 0 from earlier releases.
+    """
 
     term: int
     read: int
     held: int
+    commit: int = 0
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """Measures the round trip, and tells the sender's fsync time and election timeout."""
+    """Measures the round trip, and tells the sender's fsync time, election timeout and round trips."""
 
     sent_at: float
     fsync_s: float
     election_s: float
+    round_trips_s: dict[str, float] = {}  # to the members that answer it
 
 
 class ProbeReply(msgspec.Struct, frozen=True, array_like=True, tag=16):

@@ -24,15 +24,16 @@ from wherry.store.raft.core import (
     FollowerTerm,
     MembersReply,
     RaftCore,
-    ReadReply,
     Reply,
     initial_membership,
 )
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
+from wherry.store.raft.health import NotReady
 from wherry.store.raft.latency import Latencies
 from wherry.store.raft.latency_monitor import LatencyMonitor
 from wherry.store.raft.link import PeerLink
+from wherry.store.raft.read_rounds import ReadReply
 from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
 from wherry.store.raft.syncobj import loop_time
@@ -168,9 +169,17 @@ class RaftNode(Generic[R]):
         return self._wal.segment_free_bytes if self._wal else 0
 
     @property
-    def is_ready(self) -> bool:
-        """Whether there is a leader, and all that it has committed so far is applied here."""
+    def is_settled(self) -> bool:
+        """Whether there is a leader, and what this member knows to be committed is applied."""
         return self._core is not None and self._core.is_settled
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether there is recent evidence that this member can answer reads and send events."""
+        return self.why_not_ready() is None
+
+    def why_not_ready(self) -> NotReady | None:
+        return self._core.why_not_ready() if self._core else NotReady.NO_LEADER
 
     @property
     def has_fresh_disk(self) -> bool:

@@ -15,7 +15,8 @@ from wherry.store.raft.node import RaftNode
 from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages
 
-_ANSWER_S: Final = 5.0  # the leader has so long
+_ANSWER_S: Final = 10.0  # the leader has as long as a client waits ...
+_LOST_S: Final = 3.0  # ... unless it is silent, or a connection has ended meanwhile
 _SLOWEST_BYTES_PER_S: Final = 20_000  # 500 kbit/s, for the way to the leader and to two followers
 Answered = Callable[[messages.Between | NoResult], None]
 
@@ -28,8 +29,8 @@ def replication_allowance_s(size: int) -> float:
 @dataclass(frozen=True, slots=True)
 class _PendingRequest:
     leader: str
-    deadline: float
-    allowance_s: float  # added while the request cannot have been lost
+    sent_at: float
+    answer_s: float  # while the request cannot have been lost
     lost_connections: int
     answered: Answered
 
@@ -62,8 +63,8 @@ class Forwarder:
         answer_s = max(_ANSWER_S, 4 * self._node.latencies.election_s)
         self._pending[number] = _PendingRequest(
             leader,
-            self._clock.monotonic() + answer_s,
-            replication_allowance_s(len(data)),
+            self._clock.monotonic(),
+            answer_s + replication_allowance_s(len(data)),
             self._node.lost_connections[leader],
             answered,
         )
@@ -84,7 +85,7 @@ class Forwarder:
                 self._node.active_leader == one.leader
                 and self._node.lost_connections[one.leader] == one.lost_connections
             )
-            deadline = one.deadline + (one.allowance_s if is_under_way else 0.0)
+            deadline = one.sent_at + (one.answer_s if is_under_way else _LOST_S)
             if one.leader != leader or deadline < now:
                 del self._pending[number]
                 one.answered(NoResult.UNKNOWN)
@@ -95,11 +96,13 @@ def as_lost(answer: messages.Between | NoResult) -> NoResult:
     return answer if isinstance(answer, NoResult) else NoResult.UNKNOWN
 
 
-def result_answer(number: int, got: Outcome | NoResult) -> messages.Result | messages.Failed:
-    """Return the message that answers a forwarded proposal."""
+def result_answer(
+    number: int, got: Outcome | NoResult, applied: int
+) -> messages.Result | messages.Failed:
+    """Return the message that answers a forwarded proposal, whose entry is at most `applied`."""
     if isinstance(got, NoResult):
         return messages.Failed(number, messages.RETRY, got.value)
-    return messages.Result(number, got)
+    return messages.Result(number, got, applied)
 
 
 def index_answer(number: int, got: int | NoResult) -> messages.Index | messages.Failed:

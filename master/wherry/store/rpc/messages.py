@@ -97,10 +97,14 @@ class Purge(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
 
 class Result(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """The answer to `Propose`: the outcome of the applied command."""
+    """The answer to `Propose`: the outcome of the applied command.
+
+    A leader tells a follower the log `index` from which on it is applied; earlier releases do not.
+    """
 
     id: int
     outcome: Outcome
+    index: int = 0
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=22):

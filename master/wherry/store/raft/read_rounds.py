@@ -1,0 +1,75 @@
+"""The leader's ReadIndex requests, and the rounds of heartbeats that confirm them (thesis, 6.4). Pure.
+
+A read may be answered at the commit index that the leader had when it began, once a majority has
+shown that the leader still led afterwards. Each message of the leader carries the number of the
+newest round, and each acknowledgement returns it. So one round confirms all reads that came before it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from wherry.store.raft.state_machine import NoResult
+
+ReadReply = Callable[[int | NoResult], None]
+
+
+@dataclass(frozen=True, slots=True)
+class _Round:
+    number: int
+    index: int
+    replies: list[ReadReply]
+
+
+class ReadRounds:
+    """The reads that wait at a leader.
+
+    Attributes:
+        number: Of the newest round. The leader also raises it to tell new answers from old ones.
+        confirmed: The highest round that each follower has returned in this term.
+    """
+
+    def __init__(self) -> None:
+        self.number = 0
+        self.confirmed: dict[str, int] = {}
+        self._queued: list[ReadReply] = []
+        self._rounds: deque[_Round] = deque()
+
+    def add(self, reply: ReadReply) -> None:
+        self._queued.append(reply)
+
+    def begin(self, commit: int) -> bool:
+        """Begin a round for the queued reads; return False if there are none."""
+        if not self._queued:
+            return False
+        self.number += 1
+        self._rounds.append(_Round(self.number, commit, self._queued))
+        self._queued = []
+        return True
+
+    def confirm(self, member: str, number: int) -> None:
+        if number > self.confirmed.get(member, 0):
+            self.confirmed[member] = number
+
+    def finish(self, other_voters: Iterable[str], applied: int) -> None:
+        """Answer the reads that a majority has confirmed, and whose index is applied."""
+        rounds = self._rounds
+        if not rounds:
+            return
+        numbers = [self.confirmed.get(member, 0) for member in other_voters]
+        descending = sorted([*numbers, self.number], reverse=True)
+        of_majority = descending[len(descending) // 2]
+        while rounds and rounds[0].number <= of_majority and rounds[0].index <= applied:
+            finished = rounds.popleft()
+            for reply in finished.replies:
+                reply(finished.index)
+
+    def refuse_all(self) -> None:
+        """Refuse the waiting reads, so that their clients send them to the new leader."""
+        if not (self._rounds or self._queued):
+            return
+        replies = [reply for each in self._rounds for reply in each.replies] + self._queued
+        self._rounds.clear()
+        self._queued = []
+        for reply in replies:
+            reply(NoResult.NOT_LEADER)

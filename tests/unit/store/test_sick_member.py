@@ -1,0 +1,215 @@
+"""Whole stores of which one has a slow disk or link, in virtual time."""
+
+import asyncio
+import contextlib
+from random import Random
+
+import pytest
+
+from support.slow_link import SlowLink
+from support.store.world import SOCKET, StoreWorld
+from support.virtual_loop import run
+from support.waiting import eventually
+from wherry.store.kv import Put, Range
+from wherry.store.raft import message as msg
+from wherry.store.rpc import messages
+
+NAMES = ("a", "b", "c")
+
+
+class SlowTowards(SlowLink):
+    """An uplink that is slow only on the way to one host."""
+
+    def __init__(self, host, bits_per_s, delay_s=0.0):
+        super().__init__(bits_per_s, delay_s)
+        self._host = host
+
+    def carry(self, connection, size, arrived, part_arrived=lambda: None):
+        if connection.peer_host == self._host:
+            super().carry(connection, size, arrived, part_arrived)
+        else:
+            arrived()
+
+
+async def started(names=NAMES):
+    """Return a settled world, its leader and the followers."""
+    world = StoreWorld(names, Random(1), snapshot_count=10_000)
+    world.start_all()
+    await world.client("a").txn([], [Put(b"/first", b"")])
+    await eventually(lambda: not any(one.node.has_fresh_disk for one in world.replicas.values()))
+    leader = world.leader()
+    return world, leader, *(name for name in names if name != leader)
+
+
+async def write_times_s(client, seconds):
+    """Write one value after another for `seconds`; a write that fails raises."""
+    clock, times_s = asyncio.get_running_loop().time, []
+    end = clock() + seconds
+    while (began := clock()) < end:
+        await client.txn([], [Put(b"/key", b"")])
+        times_s.append(clock() - began)
+        await asyncio.sleep(0.3)
+    return times_s
+
+
+def speak_as_release_0_5(replica):
+    """Make a member leave out the fields that its messages have gained since."""
+    link = replica.node._link
+    send = link.send
+
+    def send_old(member, message):
+        if isinstance(message, msg.Ping):
+            message = msg.Ping(message.term, message.read, message.held)
+        elif isinstance(message, msg.Payload):
+            inner = messages.decode_between(message.data)
+            if isinstance(inner, messages.Result):
+                message = msg.Payload(messages.encode(messages.Result(inner.id, inner.outcome)))
+        return send(member, message)
+
+    link.send = send_old
+
+
+@pytest.mark.parametrize("steps_s", [(0.06, 0.25, 1, 3), (0.06, 0.11, 1, 3)], ids=str)
+def test_leader_whose_disk_slows_down_step_by_step_hands_over(steps_s):
+    async def main():
+        world, leader, follower, _ = await started()
+        client = world.client(follower)
+        for fsync_s in steps_s:
+            world.disks[leader].slow_s = fsync_s
+            times_s = await write_times_s(client, 10)
+            if fsync_s >= 1:
+                assert max(times_s[2:]) < 0.1
+        assert world.leader() != leader
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("steps_s", [(0.06, 0.25, 1, 3), (0.06, 3)], ids=str)
+def test_leader_stays_if_all_disks_slow_down_alike(steps_s):
+    async def main():
+        world, leader, follower, _ = await started()
+        term = world.replicas[leader].node.term
+        for fsync_s in steps_s:
+            for disk in world.disks.values():
+                disk.slow_s = fsync_s
+            await asyncio.gather(*(write_times_s(world.client(name), 10) for name in NAMES))
+        assert world.replicas[follower].node.term == term
+        await world.stop()
+
+    run(main())
+
+
+def test_leader_whose_link_slows_down_step_by_step_hands_over():
+    async def main():
+        world, leader, follower, _ = await started()
+        client, link = world.client(follower), SlowLink(100e6)
+        world.streams.uplinks[leader] = link
+        for link.delay_s in (0.1, 0.3, 0.9):
+            times_s = await write_times_s(client, 15)
+        assert times_s[-1] < 0.1
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("names", [("a",), NAMES], ids=["alone", "through a follower"])
+def test_write_that_takes_longer_than_an_attempt_is_acknowledged_and_logged_once(names):
+    async def main():
+        world, leader, *followers = await started(names)
+        client = world.client([*followers, leader][0], endpoints=[SOCKET])
+        for disk in world.disks.values():
+            disk.slow_s = 0.06
+        await write_times_s(client, 3)
+        for disk in world.disks.values():
+            disk.slow_s = 3.8
+        node = world.replicas[leader].node
+        before = node.commit_index
+        writes = len(await write_times_s(client, 20))
+        assert node.commit_index == before + writes
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("size", [300_000, 10_000], ids=["large entries", "small entries"])
+def test_follower_that_is_far_behind_is_not_ready_and_its_watchers_move(size):
+    async def main():
+        world, leader, behind, _ = await started()
+        replica, writer, seen = world.replicas[behind], world.client(leader), []
+
+        async def watch():
+            async for batch in world.client(behind).watch(b"/big", revision=replica.state.revision):
+                seen.extend(batch.events)
+
+        watching = asyncio.ensure_future(watch())
+        await asyncio.sleep(1)
+        world.streams.uplinks[leader] = SlowTowards(behind, 1e6)
+        count = 3_000_000 // size
+        for _ in range(count):
+            await writer.txn([], [Put(b"/big", bytes(size))])
+        await eventually(lambda: not replica.ready, within_s=6)
+        assert replica.why_not_ready() == "catching up with the leader"
+        await eventually(lambda: len(seen) == count, within_s=5)
+        await eventually(lambda: replica.ready, within_s=30)
+        assert replica.state.revision >= seen[-1].kv.mod_revision - count // 5
+        watching.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await watching
+        await world.stop()
+
+    run(main())
+
+
+def test_follower_whose_requests_do_not_reach_the_leader_is_not_ready():
+    async def main():
+        world, leader, follower, _ = await started()
+        await asyncio.sleep(3)
+        replica = world.replicas[follower]
+        assert replica.ready
+        world.streams.uplinks[follower] = SlowTowards(leader, 100e6, delay_s=3600)
+        await eventually(lambda: not replica.ready, within_s=6)
+        assert replica.why_not_ready() == "the leader does not answer this member"
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("is_leader_old", [False, True], ids=["this release", "leader of 0.5"])
+def test_follower_answers_a_write_when_it_has_applied_it(is_leader_old):
+    async def main():
+        world, leader, follower, _ = await started()
+        if is_leader_old:
+            speak_as_release_0_5(world.replicas[leader])
+        world.streams.uplinks[leader] = SlowTowards(follower, 2e6)
+        client = world.client(follower, endpoints=[SOCKET])
+        for number in range(10):
+            value = bytes([number]) * 100_000
+            await client.txn([], [Put(b"/own", value)])
+            assert (await client.range(Range(b"/own"), serializable=True)).kvs[0].value == value
+        assert world.replicas[follower].ready
+        await world.stop()
+
+    run(main())
+
+
+def test_ping_commits_what_a_follower_has_while_the_next_entry_is_under_way():
+    async def main():
+        world, leader, follower, other = await started()
+        await world.kill(other)
+        world.streams.uplinks[leader] = SlowTowards(follower, 1e6, delay_s=0.05)
+        client, node = world.client(follower), world.replicas[leader].node
+        await client.txn([], [Put(b"/session", b"")])
+        writer = world.client(leader)
+        await writer.txn([], [Put(b"/session", b"")])
+        before = node.log_length
+        async with asyncio.TaskGroup() as tasks:
+            small = tasks.create_task(client.txn([], [Put(b"/small", b"")]))
+            await eventually(lambda: node.log_length > before)
+            large = tasks.create_task(writer.txn([], [Put(b"/large", bytes(900_000))]))
+            await asyncio.wait([small], timeout=2)
+            assert small.done()
+            assert not large.done()
+        await world.stop()
+
+    run(main())
