@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any
 
 from _report import wait_until
@@ -30,11 +31,14 @@ class Cluster:
         self.members = Processes(
             3, flags=_SNAPSHOTS, hosts={name: among.hosts[host] for name, host in where.items()}
         )
-        self.disk_delays = self.members.directory / "delays.json"
-        self._wrapper = slow_disk_wrapper(self.disk_delays)
-        self.members.wrapper = (*self._wrapper, sys.executable, "-m", "wherry.cli")
+
+    def disk_delays(self, name: str) -> Path:
+        """Return the file that says how slow a member's disk is."""
+        return self.members.directory / f"{name}-delays.json"
 
     def start(self, name: str) -> None:
+        wrapper = slow_disk_wrapper(self.disk_delays(name))
+        self.members.wrapper = (*wrapper, sys.executable, "-m", "wherry.cli")
         self.members.start(name)
 
     def close(self) -> None:
@@ -96,7 +100,8 @@ class EtcdCluster(Cluster):
         everyone = ",".join(f"{each}=https://{members.peer(each)}" for each in self.names)
         files = {"cert-file": tls.cert, "key-file": tls.key, "trusted-ca-file": tls.ca}
         command = [
-            *(*members.hosts[name].enter, *self._wrapper, "etcd", "--pre-vote", *_SNAPSHOTS),
+            *(*members.hosts[name].enter, *slow_disk_wrapper(self.disk_delays(name))),
+            *("etcd", "--pre-vote", *_SNAPSHOTS),
             *(
                 f"--name={name}",
                 f"--data-dir={members.data(name)}",

@@ -1,4 +1,4 @@
-"""The store beside etcd: large writes, snapshots, distant members and slow disks."""
+"""The store beside etcd: large writes, snapshots, distant members, slow and failing disks."""
 
 import secrets
 import signal
@@ -6,6 +6,7 @@ import statistics
 import time
 from dataclasses import dataclass
 from functools import partial
+from itertools import cycle
 
 from _report import Report
 from links.clusters import Cluster, both_clusters
@@ -15,6 +16,8 @@ from lablib.slow.disk import DiskDelays
 from lablib.slow.link import LinkShape
 
 SLOW_DISK = DiskDelays(0.05, 0.5, stall_s=3, stall_chance=0.02)
+FAST_S = 0.5
+STEP_S = 15.0
 
 
 @dataclass(frozen=True)
@@ -67,6 +70,55 @@ def catch_up_s(rate: str, cluster: Cluster) -> float | None:
     )
 
 
+@dataclass(frozen=True)
+class Recovery:
+    """When writes were fast again, None for never; and how many were slow or failed afterwards."""
+
+    after_s: float | None
+    slow: int
+    failed: int
+
+
+def slow_down_leader(fsyncs_s: tuple[float, ...], cluster: Cluster) -> Recovery:
+    """Raise the leader's fsync step by step, and write at the other members.
+
+    The time counts from the first step at which a write that waits for that disk is not fast.
+    """
+    leader, *others = cluster.roles()
+    writes: list[tuple[float, float | None]] = []  # when each ended, and how long it took
+    began = None
+    for fsync_s in fsyncs_s:
+        DiskDelays(fsync_s, fsync_s).save(cluster.disk_delays(leader))
+        step_began = time.perf_counter()
+        if began is None and fsync_s > FAST_S:
+            began = step_began
+        for name in cycle(others):
+            if time.perf_counter() > step_began + STEP_S:
+                break
+            took_s = cluster.put_s(name, "key", "value")
+            if began is not None:
+                writes.append((time.perf_counter() - began, took_s))
+            time.sleep(0.1)
+    DiskDelays().save(cluster.disk_delays(leader))
+    for number, (ended_s, took_s) in enumerate(writes):
+        if took_s is not None and took_s < FAST_S:
+            later_s = [each for _, each in writes[number:]]
+            slow = sum(each is not None and each >= FAST_S for each in later_s)
+            return Recovery(ended_s, slow, later_s.count(None))
+    return Recovery(None, 0, 0)
+
+
+def compare_failing_disks(report: Report) -> None:
+    for fsyncs_s in ((0.25, 1.0, 3.0), (1.0, 3.0)):
+        with both_clusters() as clusters:
+            both = side_by_side(clusters, partial(slow_down_leader, fsyncs_s))
+        line = f"the leader's fsync rises to {', '.join(f'{each:g}' for each in fsyncs_s)} s"
+        add_times(report, f"{line}, fast again", [each.after_s for each in both])
+        add_counts(report, f"{line}, slow afterwards", [each.slow for each in both], "writes")
+        failed = [each.failed for each in both]
+        add_counts(report, f"{line}, failed afterwards", failed, "writes", "<= 0")
+
+
 def measure(report: Report) -> None:
     with both_clusters() as clusters:
         for cluster in clusters:
@@ -90,5 +142,7 @@ def measure(report: Report) -> None:
             compare_writes(report, line, clusters, 45 if loss else 8)
     with both_clusters() as clusters:
         for cluster in clusters:
-            SLOW_DISK.save(cluster.disk_delays)
+            for name in cluster.names:
+                SLOW_DISK.save(cluster.disk_delays(name))
         compare_writes(report, "a write on slow disks", clusters, 90)
+    compare_failing_disks(report)
