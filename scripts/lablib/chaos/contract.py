@@ -48,6 +48,7 @@ class Clause(Enum):
     MINORITY_READS = "the other side serves no linearizable reads"
     LEADER = "the store keeps its leader"
     LARGE_WRITES = "a ConfigMap of 900 KB is stored"
+    SLOW_LEADER = "writes stay fast while only the leader's disk slows down"
     HUNG_DISK = "a leader whose disk hangs gives way"
 
     def __str__(self) -> str:
@@ -117,7 +118,15 @@ CONTRACT: Final = (
     ),
     Failure(
         "the masters' disks are slow",
-        {"slow_disk": (Clause.LEADER, Clause.CHANGES, Clause.HUNG_DISK, Clause.DURABILITY)},
+        {
+            "slow_disk": (
+                Clause.SLOW_LEADER,
+                Clause.LEADER,
+                Clause.CHANGES,
+                Clause.HUNG_DISK,
+                Clause.DURABILITY,
+            )
+        },
     ),
 )
 

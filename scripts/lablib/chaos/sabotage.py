@@ -178,5 +178,6 @@ SABOTAGES: Final = {
     Clause.MINORITY_READS: _RECONNECT,
     Clause.LEADER: Sabotage("the store on {host} restarts", _restart_store),
     Clause.LARGE_WRITES: _FREEZE_STORES,
+    Clause.SLOW_LEADER: _FREEZE_STORES,
     Clause.HUNG_DISK: _FREEZE_STORES,
 }

@@ -11,6 +11,7 @@ from lablib import network
 from lablib.chaos import pods, stores
 from lablib.chaos.contract import Clause
 from lablib.chaos.experiment import Experiment, aside
+from lablib.chaos.failing_disk import check_handover
 from lablib.chaos.scenarios import check_changes
 from lablib.chaos.timeline import Kind
 from lablib.etcdctl import endpoint_status
@@ -47,11 +48,15 @@ async def slow_link(experiment: Experiment) -> None:
 
 
 async def slow_disk(experiment: Experiment) -> None:
-    """Slow down every store's fsync, stall the leader's, and then let it hang."""
+    """Slow down the leader's fsync, and then every store's; stall the leader's, and let it hang."""
     masters = experiment.layout.of(Role.MASTER)
     try:
         for host in masters:
             await restart_store(experiment, host, slowable=True)
+        leader = await stores.settled_leader(experiment)
+        async with experiment.checking(Clause.SLOW_LEADER, leader):
+            await check_handover(experiment, leader, _delays_file(experiment, leader))
+        await stores.settled_leader(experiment)
         for host in masters:
             DISK.save(_delays_file(experiment, host))
         experiment.mark(Kind.FAULT, f"every fsync takes {DISK.least_s:g} to {DISK.most_s:g} s")

@@ -19,7 +19,7 @@ RUNS = {
     "fill_store": "reads deletions leases node-status room durability",
     "cut_master": "majority minority-writes minority-reads durability",
     "slow_link": "leader large-writes changes durability",
-    "slow_disk": "leader changes hung-disk durability",
+    "slow_disk": "slow-leader leader changes hung-disk durability",
 }
 
 
