@@ -16,8 +16,9 @@ BEFORE_CLUSTER_IDS = released.THIRD
 NAMES = ("m1", "m2", "m3")
 
 
-def test_a_rolling_upgrade_loses_no_write(tmp_path: Path) -> None:
-    old = released.checkout(BEFORE_CLUSTER_IDS, tmp_path / "release")
+@pytest.mark.parametrize("revision", [BEFORE_CLUSTER_IDS, released.LAST], ids=["third", "last"])
+def test_a_rolling_upgrade_loses_no_write(revision: str, tmp_path: Path) -> None:
+    old = released.checkout(revision, tmp_path / "release")
     with machines(tmp_path, 3) as made:
         flags = {
             name: ["--runtime=hollow", f"--name={name}", f"--address={made.address(name)}"]
