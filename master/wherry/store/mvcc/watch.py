@@ -71,8 +71,8 @@ class Watcher:
         """Return the revision read up to, and the next batch of matching events or None."""
         found: list[Event] = []
         size = 0
-        position = self.position
-        for events in state.events_between(position, state.revision):
+        position = max(self.position, 1)  # revision 1 is the empty store, and has no events
+        for events in state.events_between(self.position, state.revision):
             position += 1
             matched = self.matching_events(events)
             if matched:
