@@ -17,6 +17,7 @@ from wherry.process.flags import DIRECTORY, FILE, Flag
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 from wherry.store.backup.flags import SnapshotFlags
 from wherry.store.backup.saver import ScheduledSnapshots
+from wherry.store.etcd.local_client import LocalClient
 from wherry.store.etcd.server import EtcdServer
 from wherry.store.etcd.service import EtcdOptions
 from wherry.store.members.join import request_admission
@@ -30,7 +31,6 @@ from wherry.store.raft.state_machine import JoinResult, RaftConfig
 from wherry.store.raft.wal_format import read_wal_meta
 from wherry.store.replica import Replica
 from wherry.store.rpc.certificate_reload import reload_certificates_forever
-from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import pin_file, read_pin, write_pin
 from wherry.store.rpc.framed_connections import SocketNetwork, parse_cluster
 from wherry.store.rpc.peer import NetworkLink
@@ -151,7 +151,7 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
         server = StoreServer(replica, network, [local, *filter(None, [flags.listen_client_rpc])])
         register_metrics(replica)
         upkeep.register_health_checks(runtime.health)
-        store = StoreClient([local], network, runtime.rng)
+        store = LocalClient([local], network, runtime.rng)
         saving = ScheduledSnapshots(
             replica,
             store,

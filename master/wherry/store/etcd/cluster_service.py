@@ -10,8 +10,13 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from wherry.store.etcd.service import EtcdBackend, RefusedError, unary_handler
-from wherry.store.kv import Range
+from wherry.store.etcd.service import (
+    NO_LEADER,
+    EtcdBackend,
+    RefusedError,
+    status_handler,
+    unary_handler,
+)
 from wherry.store.members.membership import (
     AddMember,
     MemberError,
@@ -33,11 +38,11 @@ class ClusterService(rpc_pb2_grpc.ClusterServicer):
     def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @unary_handler
+    @status_handler
     async def MemberList(self, request: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
         """List the members."""
         if request.linearizable:
-            await self.backend.store.range(Range(b"\0", count_only=True))
+            await self.backend.catch_up()
         return rpc_pb2.MemberListResponse(
             header=self.backend.header(0),
             members=self._member_messages(self.backend.replica.members()),
@@ -135,7 +140,7 @@ def member_change_error(got: MemberError | NoResult) -> RefusedError:
         case MemberError(code, message):
             return RefusedError(grpc.StatusCode[code], message)
         case NoResult.NOT_LEADER:
-            return RefusedError(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
+            return RefusedError(*NO_LEADER)
         case _:
             return RefusedError(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
 

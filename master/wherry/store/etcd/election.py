@@ -5,13 +5,18 @@ candidate's proclaimed value.
 """
 
 import contextlib
-from collections.abc import AsyncIterator
 
 import grpc
 
 from wherry.store.etcd import messages as wire
 from wherry.store.etcd.lock import WaiterQueue
-from wherry.store.etcd.service import EtcdBackend, RefusedError, streaming_handler, unary_handler
+from wherry.store.etcd.service import (
+    EtcdBackend,
+    RefusedError,
+    Send,
+    streaming_handler,
+    unary_handler,
+)
 from wherry.store.kv import Compare, CompareTarget, Put, prefix_end
 from wherry.wire.etcd import election_pb2, election_pb2_grpc
 
@@ -31,11 +36,11 @@ class ElectionService(election_pb2_grpc.ElectionServicer):
         mine = await queue.enqueue(request.lease, request.value)
         if mine.value != request.value:
             await self._proclaim(mine.key, mine.create_revision, mine.lease, request.value)
-        await queue.wait_for_turn(mine)
+        revision = await queue.wait_for_turn(mine)
         leader = election_pb2.LeaderKey(
             name=request.name, key=mine.key, rev=mine.create_revision, lease=mine.lease
         )
-        return election_pb2.CampaignResponse(header=self.backend.header(), leader=leader)
+        return election_pb2.CampaignResponse(header=self.backend.header(revision), leader=leader)
 
     @unary_handler
     async def Proclaim(
@@ -43,14 +48,15 @@ class ElectionService(election_pb2_grpc.ElectionServicer):
     ) -> election_pb2.ProclaimResponse:
         """Change the leader's value without a new election."""
         leader = _require_leader_key(request)
-        await self._proclaim(leader.key, leader.rev, leader.lease, request.value)
-        return election_pb2.ProclaimResponse(header=self.backend.header())
+        revision = await self._proclaim(leader.key, leader.rev, leader.lease, request.value)
+        return election_pb2.ProclaimResponse(header=self.backend.header(revision))
 
-    async def _proclaim(self, key: bytes, created: int, lease: int, value: bytes) -> None:
+    async def _proclaim(self, key: bytes, created: int, lease: int, value: bytes) -> int:
         same = Compare(key, CompareTarget.CREATE, "=", created)
         done = await self.backend.store.txn([same], [Put(key, value, lease)])
         if not done.succeeded:
             raise RefusedError(grpc.StatusCode.UNKNOWN, "election: not leader")
+        return done.revision
 
     @unary_handler
     async def Leader(self, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
@@ -64,8 +70,8 @@ class ElectionService(election_pb2_grpc.ElectionServicer):
 
     @streaming_handler
     async def Observe(
-        self, request: election_pb2.LeaderRequest
-    ) -> AsyncIterator[election_pb2.LeaderResponse]:
+        self, request: election_pb2.LeaderRequest, send: Send[election_pb2.LeaderResponse]
+    ) -> None:
         """Stream each leader and its proclamations; short-lived leaders may be skipped."""
         queue = WaiterQueue(self.backend.store, request.name)
         told = 0
@@ -75,8 +81,9 @@ class ElectionService(election_pb2_grpc.ElectionServicer):
             while True:
                 if first is not None and first.mod_revision != told:
                     told = first.mod_revision
-                    yield election_pb2.LeaderResponse(
-                        header=self.backend.header(revision), kv=wire.kv_message(first)
+                    header = self.backend.header(revision)
+                    await send(
+                        election_pb2.LeaderResponse(header=header, kv=wire.kv_message(first))
                     )
                 while not (await anext(batches)).events:
                     pass

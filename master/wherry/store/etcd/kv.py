@@ -3,6 +3,7 @@
 from wherry.store.etcd import messages as wire
 from wherry.store.etcd.service import EtcdBackend, unary_handler
 from wherry.store.kv import DeleteResult, KeyNotFoundError, LeaseNotFoundError, PutResult
+from wherry.store.mvcc.log_commands import Compact
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 
@@ -66,5 +67,5 @@ class KVService(rpc_pb2_grpc.KVServicer):
     @unary_handler
     async def Compact(self, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
         """Discard old revisions. `physical` is ignored: their memory is freed soon anyway."""
-        await self.backend.store.compact(request.revision)
-        return rpc_pb2.CompactionResponse(header=self.backend.header())
+        revision = await self.backend.store.apply(lambda origin: Compact(origin, request.revision))
+        return rpc_pb2.CompactionResponse(header=self.backend.header(revision))

@@ -5,10 +5,15 @@ from typing import Final
 
 import grpc
 
-from wherry.api.errors import UnavailableError
-from wherry.store.etcd.service import Context, EtcdBackend, RefusedError, unary_handler
-from wherry.store.kv import LeaseNotFoundError, NoSpaceError, Range
-from wherry.store.mvcc.log_commands import SPACE_EXCEEDED
+from wherry.store.etcd.service import (
+    EtcdBackend,
+    RefusedError,
+    Send,
+    streaming_handler,
+    unary_handler,
+)
+from wherry.store.kv import LeaseNotFoundError, NoSpaceError
+from wherry.store.mvcc.log_commands import SPACE_EXCEEDED, Grant, Revoke
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 MAX_TTL_S: Final = 9_000_000_000
@@ -29,62 +34,64 @@ class LeaseService(rpc_pb2_grpc.LeaseServicer):
         if self.backend.replica.shortage.refuses_writes:  # as etcd; the API server's grants go on
             raise NoSpaceError(SPACE_EXCEEDED)
         ttl_s = max(MIN_TTL_S, request.TTL)
-        lease = await self.backend.store.lease_grant(ttl_s, request.ID)
-        return rpc_pb2.LeaseGrantResponse(header=self.backend.header(), ID=lease, TTL=ttl_s)
+        granted = await self.backend.store.grant(lambda origin: Grant(origin, ttl_s, request.ID))
+        return rpc_pb2.LeaseGrantResponse(
+            header=self.backend.header(granted.revision), ID=granted.lease, TTL=ttl_s
+        )
 
     @unary_handler
     async def LeaseRevoke(self, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:
         """End a lease and delete its keys."""
-        await self.backend.store.lease_revoke(request.ID)
-        return rpc_pb2.LeaseRevokeResponse(header=self.backend.header())
+        revision = await self.backend.store.apply(lambda origin: Revoke(origin, request.ID))
+        return rpc_pb2.LeaseRevokeResponse(header=self.backend.header(revision))
 
+    @streaming_handler
     async def LeaseKeepAlive(
-        self, request_iterator: AsyncIterator[rpc_pb2.LeaseKeepAliveRequest], context: Context
-    ) -> AsyncIterator[rpc_pb2.LeaseKeepAliveResponse]:
+        self,
+        requests: AsyncIterator[rpc_pb2.LeaseKeepAliveRequest],
+        send: Send[rpc_pb2.LeaseKeepAliveResponse],
+    ) -> None:
         """Renew leases; an expired lease is answered with a TTL of 0."""
-        await self.backend.authorize(context)
-        async for request in request_iterator:
+        async for request in requests:
+            # Taken first: at a later revision, a lease that was renewed may be revoked already.
+            header = self.backend.header()
             try:
                 ttl_s = await self.backend.store.lease_keepalive(request.ID)
             except LeaseNotFoundError:
                 ttl_s = 0
-            except UnavailableError as error:
-                await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
-            yield rpc_pb2.LeaseKeepAliveResponse(
-                header=self.backend.header(), ID=request.ID, TTL=ttl_s
-            )
+            await send(rpc_pb2.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_s))
 
     @unary_handler
     async def LeaseTimeToLive(
         self, request: rpc_pb2.LeaseTimeToLiveRequest
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
         """Return a lease's remaining time; an expired lease has a TTL of -1."""
-        answer = rpc_pb2.LeaseTimeToLiveResponse(
-            header=self.backend.header(), ID=request.ID, TTL=-1
-        )
         try:
             state = await self.backend.store.lease_state(request.ID)
         except LeaseNotFoundError:
-            return answer
-        answer.TTL, answer.grantedTTL = int(state.remaining_s), state.ttl_s
+            return rpc_pb2.LeaseTimeToLiveResponse(
+                header=self.backend.header(), ID=request.ID, TTL=-1
+            )
+        keys: list[bytes] = []
         if request.keys:
-            await _catch_up(self.backend)
+            await self.backend.catch_up()
             lease = self.backend.replica.state.leases.get(request.ID)
-            answer.keys.extend(sorted(lease.keys) if lease is not None else ())
-        return answer
+            keys = sorted(lease.keys) if lease is not None else []
+        return rpc_pb2.LeaseTimeToLiveResponse(
+            header=self.backend.header(),
+            ID=request.ID,
+            TTL=int(state.remaining_s),
+            grantedTTL=state.ttl_s,
+            keys=keys,
+        )
 
     @unary_handler
     async def LeaseLeases(
         self, _request: rpc_pb2.LeaseLeasesRequest
     ) -> rpc_pb2.LeaseLeasesResponse:
         """List all leases."""
-        await _catch_up(self.backend)
+        await self.backend.catch_up()
         leases = sorted(self.backend.replica.state.leases)
         return rpc_pb2.LeaseLeasesResponse(
             header=self.backend.header(), leases=[rpc_pb2.LeaseStatus(ID=one) for one in leases]
         )
-
-
-async def _catch_up(backend: EtcdBackend) -> None:
-    """Wait until this replica has applied every acknowledged write."""
-    await backend.store.range(Range(b"\0", count_only=True))

@@ -54,8 +54,10 @@ class WaiterQueue:
             raise RefusedError(*_NO_LEASE) from error
         return _last_range_key_value(done)
 
-    async def wait_for_turn(self, mine: KeyValue) -> None:
-        """Return when no older key than `mine` is left; delete `mine` if the wait is cancelled.
+    async def wait_for_turn(self, mine: KeyValue) -> int:
+        """Wait until no older key than `mine` is left, and return a revision at which that holds.
+
+        If the wait is cancelled, `mine` is deleted.
 
         Raises:
             RefusedError: our own key is gone: its lease is over.
@@ -66,7 +68,7 @@ class WaiterQueue:
                 _require_own_key(mine, found.kvs)
                 before = [kv for kv in found.kvs if kv.create_revision < mine.create_revision]
                 if not before:
-                    return
+                    return found.revision
                 last = max(before, key=lambda kv: kv.create_revision)
                 await self._wait_until_deleted(last.key, mine.key, found.revision)
         except BaseException:
@@ -121,8 +123,8 @@ class LockService(lock_pb2_grpc.LockServicer):
         """Wait for the lock. It is held until `Unlock`, or until the lease ends."""
         queue = WaiterQueue(self.backend.store, request.name)
         mine = await queue.enqueue(request.lease)
-        await queue.wait_for_turn(mine)
-        return lock_pb2.LockResponse(header=self.backend.header(), key=mine.key)
+        revision = await queue.wait_for_turn(mine)
+        return lock_pb2.LockResponse(header=self.backend.header(revision), key=mine.key)
 
     @unary_handler
     async def Unlock(self, request: lock_pb2.UnlockRequest) -> lock_pb2.UnlockResponse:

@@ -4,15 +4,20 @@ import asyncio
 import contextlib
 import logging
 import zlib
-from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.etcd.cluster_service import member_change_error
-from wherry.store.etcd.service import EtcdBackend, streaming_handler, unary_handler
-from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range
+from wherry.store.etcd.service import (
+    EtcdBackend,
+    Send,
+    status_handler,
+    streaming_handler,
+    unary_handler,
+)
+from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue
 from wherry.store.members.membership import TRANSFER_TIMEOUT, MemberError
-from wherry.store.mvcc.log_commands import NOSPACE
+from wherry.store.mvcc.log_commands import NOSPACE, Alarm
 from wherry.store.mvcc.snapshot import StateReplacedError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.state_machine import NoResult
@@ -31,7 +36,7 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
     def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @unary_handler
+    @status_handler
     async def Status(self, _request: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
         """Return this member's status: leader, Raft term and indexes, data size and alarms."""
         replica = self.backend.replica
@@ -61,7 +66,8 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
     async def Alarm(self, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
         """List, raise or clear alarms. Under NOSPACE only deletions are written."""
         if request.action == rpc_pb2.AlarmRequest.GET:
-            await self.backend.store.range(Range(b"\0", count_only=True))
+            await self.backend.catch_up()
+            revision = self.backend.replica.state.revision
             raised = [
                 one
                 for one in self.backend.replica.alarms()
@@ -73,11 +79,12 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
             active = request.action == rpc_pb2.AlarmRequest.ACTIVATE
             known = (request.memberID, request.alarm) in self.backend.replica.alarms()
             raised = [(request.memberID, request.alarm)] if active or known else []
-            if request.alarm in (NOSPACE, rpc_pb2.CORRUPT):
-                await self.backend.store.set_alarm(request.memberID, request.alarm, active=active)
-                log.warning("alarm", extra={"member": f"{request.memberID:x}", "active": active})
+            revision = await self.backend.store.apply(
+                lambda origin: Alarm(origin, request.memberID, request.alarm, active)
+            )
+            log.warning("alarm", extra={"member": f"{request.memberID:x}", "active": active})
         return rpc_pb2.AlarmResponse(
-            header=self.backend.header(),
+            header=self.backend.header(revision),
             alarms=[
                 rpc_pb2.AlarmMember(memberID=one, alarm=rpc_pb2.AlarmType.Value(_ALARMS[kind]))
                 for one, kind in raised
@@ -117,14 +124,14 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
 
     @streaming_handler
     async def Snapshot(
-        self, _request: rpc_pb2.SnapshotRequest
-    ) -> AsyncIterator[rpc_pb2.SnapshotResponse]:
+        self, _request: rpc_pb2.SnapshotRequest, send: Send[rpc_pb2.SnapshotResponse]
+    ) -> None:
         """Send a snapshot: the bytes of a `.snap` file, for `wherry store snapshot restore`."""
-        await self.backend.store.range(Range(b"\0", count_only=True))
+        await self.backend.catch_up()
         header = self.backend.header()
         async with contextlib.aclosing(snapshot_bytes(self.backend.replica)) as pieces:
             async for data in pieces:
-                yield rpc_pb2.SnapshotResponse(header=header, blob=data)
+                await send(rpc_pb2.SnapshotResponse(header=header, blob=data))
 
     @unary_handler
     async def MoveLeader(self, request: rpc_pb2.MoveLeaderRequest) -> rpc_pb2.MoveLeaderResponse:

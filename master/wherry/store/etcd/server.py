@@ -7,7 +7,6 @@ and `messages.py` hold what the services share.
 """
 
 import ipaddress
-from collections.abc import AsyncIterator
 from typing import Any, Final
 
 import grpc
@@ -17,19 +16,18 @@ from wherry.store.etcd.cluster_service import ClusterService
 from wherry.store.etcd.election import ElectionService
 from wherry.store.etcd.kv import KVService
 from wherry.store.etcd.lease import LeaseService
+from wherry.store.etcd.local_client import LocalClient
 from wherry.store.etcd.lock import LockService
 from wherry.store.etcd.maintenance import MaintenanceService
 from wherry.store.etcd.service import Context, EtcdBackend, EtcdOptions
-from wherry.store.etcd.watch import WatchSession
+from wherry.store.etcd.watch import WatchService
 from wherry.store.replica import Replica
 from wherry.store.rpc.certificate_reload import server_credentials
-from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.framed_connections import split_host_port
 from wherry.wire.etcd import (
     auth_pb2,
     election_pb2_grpc,
     lock_pb2_grpc,
-    rpc_pb2,
     rpc_pb2_grpc,
 )
 
@@ -47,7 +45,7 @@ _AUTH_METHODS: Final = tuple(
 class EtcdServer:
     """Serves etcd's v3 gRPC API for one member of the store."""
 
-    def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
+    def __init__(self, replica: Replica, store: LocalClient, options: EtcdOptions) -> None:
         if options.tls is None and not _is_loopback(options.listen):
             raise ConfigError(
                 f"{options.listen} is not a loopback address: etcd's API needs certificates there"
@@ -76,7 +74,7 @@ class EtcdServer:
         self._bind(server)
         await server.start()
         try:
-            await server.wait_for_termination()
+            await backend.run()
         finally:
             await server.stop(_DRAIN_S)
 
@@ -89,22 +87,6 @@ class EtcdServer:
                 server.add_secure_port(listen, server_credentials(tls))
         except (RuntimeError, OSError) as error:
             raise ConfigError(f"cannot listen on {listen}: {error}") from error
-
-
-class WatchService(rpc_pb2_grpc.WatchServicer):
-    """etcd's Watch service; a `WatchSession` serves each stream."""
-
-    def __init__(self, backend: EtcdBackend) -> None:
-        self.backend = backend
-
-    async def Watch(
-        self, request_iterator: AsyncIterator[rpc_pb2.WatchRequest], context: Context
-    ) -> AsyncIterator[rpc_pb2.WatchResponse]:
-        """Serve one gRPC Watch stream, which may carry any number of watches."""
-        await self.backend.authorize(context)
-        session = WatchSession(self.backend.replica.hub, self.backend.header)
-        async for response in session.serve(request_iterator):
-            yield response
 
 
 def _is_loopback(listen: str) -> bool:

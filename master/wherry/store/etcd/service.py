@@ -1,27 +1,35 @@
-"""Shared by all services of etcd's API: authentication, headers, errors.
+"""Shared by all services of etcd's API: admission, headers, errors.
 
 Codes and texts of errors are etcd's, for its clients look at them.
+
+A client that sends the metadata `hasleader: true` would rather go to another member than wait at
+one that cannot serve it. As in etcd, its new calls are refused as soon as the member knows no
+leader, and its open streams end when the member is cut off (`cut_off.py`).
 """
 
+import asyncio
+import contextlib
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 import grpc
 
 from wherry.api.errors import TooLargeError, UnavailableError
 from wherry.pki.tls import TlsFiles
+from wherry.store.cut_off import CutOffDetector
+from wherry.store.etcd.local_client import LocalClient
 from wherry.store.kv import (
     CompactedError,
     FutureRevisionError,
     KeyNotFoundError,
     LeaseNotFoundError,
     NoSpaceError,
+    Range,
 )
 from wherry.store.mvcc.log_commands import LeaseExistsError
 from wherry.store.replica import Replica
-from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.framed_connections import PeerIdentity
 from wherry.store.rpc.server import may_use_store
 from wherry.wire.etcd import rpc_pb2
@@ -29,7 +37,10 @@ from wherry.wire.etcd import rpc_pb2
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 Context = grpc.aio.ServicerContext[Any, Any]
+Send = Callable[[Response], Awaitable[None]]
+NO_LEADER: Final = (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
 _KNOWN_CERTIFICATES: Final = 256
+_FIRST_CATCH_UP_S: Final = 10.0  # a call waits for it as long as for a quorum
 _ERRORS: Final[Mapping[type[Exception], tuple[grpc.StatusCode, str]]] = {
     CompactedError: (
         grpc.StatusCode.OUT_OF_RANGE,
@@ -75,30 +86,66 @@ def grpc_status_for(error: Exception) -> tuple[grpc.StatusCode, str] | None:
 
 @dataclass(frozen=True, slots=True)
 class EtcdOptions:
-    """The listener's settings, and the members that `member list` shows.
+    """The server's settings, and the members that `member list` shows.
 
     Attributes:
         listen: `host:port`.
         tls: Certificates; None is allowed on loopback only.
         peers: Peer address of each member, by name.
+        progress_s: The interval of progress notifications for quiet watches.
     """
 
     listen: str
     tls: TlsFiles | None
     peers: Mapping[str, str]
+    progress_s: float = 60.0
 
 
 class EtcdBackend:
     """The state that etcd's services share: replica, store client and authorized certificates."""
 
-    def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
+    def __init__(self, replica: Replica, store: LocalClient, options: EtcdOptions) -> None:
         self.replica = replica
         self.store = store
         self.options = options
         self._known: dict[bytes, bool] = {}
+        self._cut_off = CutOffDetector(replica)
+        self._streams_requiring_leader: set[asyncio.Timeout] = set()
+        self._has_caught_up = asyncio.Event()
+
+    async def run(self) -> None:
+        """Catch up with the cluster once, and end streams that lose their leader; until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._cut_off.run(self._end_streams_requiring_leader))
+            while not self._has_caught_up.is_set():
+                with contextlib.suppress(UnavailableError):
+                    await self.catch_up()
+
+    async def catch_up(self) -> None:
+        """Wait until this replica has applied every acknowledged write."""
+        await self.store.range(Range(b"\0", count_only=True))
+        self._has_caught_up.set()
+
+    async def wait_for_first_catch_up(self) -> None:
+        """Wait until this replica has applied at least what it had applied before its restart.
+
+        A replica starts from its last snapshot, and applies its log when a leader has confirmed
+        it. Until then its revision is older than those that it has told its clients, and a watch
+        from "now" would get old events.
+
+        Raises:
+            UnavailableError: it has not caught up in time.
+        """
+        if self._has_caught_up.is_set():
+            return
+        try:
+            async with asyncio.timeout(_FIRST_CATCH_UP_S):
+                await self._has_caught_up.wait()
+        except TimeoutError as error:
+            raise UnavailableError("the member has not caught up since its start") from error
 
     def header(self, revision: int | None = None) -> rpc_pb2.ResponseHeader:
-        """Return etcd's response header: cluster id, member id, revision and term."""
+        """Return etcd's response header with `revision`, by default the replica's current one."""
         return rpc_pb2.ResponseHeader(
             cluster_id=self.replica.cluster_number,
             member_id=self.replica.member_id,
@@ -123,41 +170,127 @@ class EtcdBackend:
         if not allowed:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 
+    async def admit(self, context: Context) -> None:
+        """Authorize a call, and abort it if it asks for a leader that this member lacks."""
+        await self.authorize(context)
+        lacks_leader = self.replica.node.active_leader is None or self._cut_off.is_cut_off
+        if lacks_leader and _asks_for_leader(context):
+            await context.abort(*NO_LEADER)
+
+    @contextlib.asynccontextmanager
+    async def ending_when_cut_off(self, context: Context) -> AsyncIterator[None]:
+        """Cancel the block when this member is cut off, if the call asks for a leader.
+
+        Raises:
+            RefusedError: the block was cancelled.
+        """
+        scope = asyncio.timeout(None)
+        try:
+            async with scope:
+                if _asks_for_leader(context):
+                    self._streams_requiring_leader.add(scope)
+                yield
+        except TimeoutError as error:
+            if not scope.expired():
+                raise
+            raise RefusedError(*NO_LEADER) from error
+        finally:
+            self._streams_requiring_leader.discard(scope)
+
+    def _end_streams_requiring_leader(self) -> None:
+        now = asyncio.get_running_loop().time()
+        while self._streams_requiring_leader:
+            self._streams_requiring_leader.pop().reschedule(now)
+
+
+def _asks_for_leader(context: Context) -> bool:
+    return any(
+        key == "hasleader" and value == "true" for key, value in context.invocation_metadata() or ()
+    )
+
+
+async def _abort_for(error: Exception, context: Context) -> NoReturn:
+    """End a call with etcd's status for `error`; raise `error` again if it is a bug."""
+    told = grpc_status_for(error)
+    if told is None:
+        raise error
+    await context.abort(*told)
+
+
+def _sender(context: Context) -> Send[Any]:
+    """Return the function that sends a stream's responses; call this in the handler's task.
+
+    A send fails when the client has gone, a moment before grpc cancels the handler. That is no
+    error, so the handler is cancelled at once.
+    """
+    handler = asyncio.current_task()
+
+    async def send(response: Any) -> None:
+        try:
+            await context.write(response)
+        except grpc.aio.BaseError:
+            if handler is None:
+                raise
+            handler.cancel()
+            await asyncio.get_running_loop().create_future()
+
+    return send
+
+
+def status_handler(
+    method: Callable[[Any, Request], Awaitable[Response]],
+) -> Callable[[Any, Request, Context], Awaitable[Response]]:
+    """Wrap a unary method that describes the member, and is answered from its start on."""
+
+    @functools.wraps(method)
+    async def call(self: Any, request: Request, context: Context) -> Response:
+        try:
+            await self.backend.admit(context)
+            return await method(self, request)
+        except _TOLD as error:
+            await _abort_for(error, context)
+
+    return call
+
 
 def unary_handler(
     method: Callable[[Any, Request], Awaitable[Response]],
 ) -> Callable[[Any, Request, Context], Awaitable[Response]]:
-    """Wrap a unary method: authorize the client, and turn the store's errors into gRPC statuses."""
+    """Wrap a unary method: admit the client, and turn the store's errors into gRPC statuses.
+
+    A call that was admitted never ends with "no leader": clients conclude from that error that
+    their write was not proposed.
+    """
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> Response:
-        await self.backend.authorize(context)
         try:
+            await self.backend.admit(context)
+            await self.backend.wait_for_first_catch_up()
             return await method(self, request)
         except _TOLD as error:
-            told = grpc_status_for(error)
-            if told is None:
-                raise
-            return await context.abort(*told)
+            await _abort_for(error, context)
 
     return call
 
 
 def streaming_handler(
-    method: Callable[[Any, Request], AsyncIterator[Response]],
-) -> Callable[[Any, Request, Context], AsyncIterator[Response]]:
-    """Wrap a streaming method: authorize the client, and turn store errors into gRPC statuses."""
+    method: Callable[[Any, Request, Send[Response]], Awaitable[None]],
+) -> Callable[[Any, Request, Context], Any]:
+    """Wrap a streaming method as `unary_handler` does, and end it if it loses a required leader.
+
+    The method sends its responses through its last argument. It is no generator, because grpc
+    abandons a generator when its client cancels, and the garbage collector must then clean up.
+    """
 
     @functools.wraps(method)
-    async def call(self: Any, request: Request, context: Context) -> AsyncIterator[Response]:
-        await self.backend.authorize(context)
+    async def call(self: Any, request: Request, context: Context) -> None:
         try:
-            async for response in method(self, request):
-                yield response
+            await self.backend.admit(context)
+            async with self.backend.ending_when_cut_off(context):
+                await self.backend.wait_for_first_catch_up()
+                await method(self, request, _sender(context))
         except _TOLD as error:
-            told = grpc_status_for(error)
-            if told is None:
-                raise
-            await context.abort(*told)
+            await _abort_for(error, context)
 
     return call
