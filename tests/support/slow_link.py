@@ -54,3 +54,17 @@ class SlowLink:
         loop = asyncio.get_running_loop()
         loop.call_later(size / self.bytes_per_s + self.delay_s, arrived)
         loop.call_later(size / self.bytes_per_s, self._send_next)
+
+
+class SlowTowards(SlowLink):
+    """An uplink that is slow only on the way to one host."""
+
+    def __init__(self, host, bits_per_s, delay_s=0.0):
+        super().__init__(bits_per_s, delay_s)
+        self._host = host
+
+    def carry(self, connection, size, arrived, part_arrived=lambda: None):
+        if connection.peer_host == self._host:
+            super().carry(connection, size, arrived, part_arrived)
+        else:
+            arrived()

@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 import grpc
 import pytest
 
+from support.slow_link import SlowTowards
 from support.store.streams import SimStreams
 from support.store.world import SOCKET, StoreWorld
 from support.virtual_loop import run
@@ -246,6 +247,21 @@ def test_new_calls_that_ask_for_a_leader_are_refused_while_there_is_none() -> No
     play(story)
 
 
+def test_a_member_that_is_far_behind_its_leader_counts_as_having_none() -> None:
+    async def story(cluster: Cluster) -> None:
+        member = cluster.follower
+        stream = await member.watch(watch(), hasleader=True)
+        cluster.world.streams.uplinks[cluster.leader.name] = SlowTowards(member.name, 1e5)
+        for _ in range(20):
+            await cluster.leader.kv.Put(pb.PutRequest(key=b"/k", value=bytes(20_000)), Call())
+        await eventually(lambda: stream.status == NO_LEADER, within_s=10)
+        assert member.replica.node.active_leader == cluster.leader.name
+        with pytest.raises(AbortedError, match=NO_LEADER):
+            await member.read_locally(hasleader=True)
+
+    play(story)
+
+
 def test_a_watch_that_asks_for_a_leader_outlasts_an_election() -> None:
     async def story(cluster: Cluster) -> None:
         stream = await cluster.follower.watch(watch(), hasleader=True)
@@ -424,6 +440,19 @@ def test_the_header_of_a_write_names_its_own_revision_though_others_follow(role:
     play(story)
 
 
+def test_a_follower_tells_no_older_revision_than_that_of_a_write_it_answered() -> None:
+    async def story(cluster: Cluster) -> None:
+        member = cluster.follower
+        cluster.world.streams.uplinks[cluster.leader.name] = SlowTowards(member.name, 2e6)
+        for _ in range(3):
+            written = await member.kv.Put(pb.PutRequest(key=b"/k", value=bytes(100_000)), Call())
+            status = await member.maintenance.Status(pb.StatusRequest(), Call())
+            (stored,) = (await member.read_locally()).kvs
+            assert status.header.revision == stored.mod_revision == written.header.revision
+
+    play(story)
+
+
 def test_a_renewal_names_a_revision_at_which_the_lease_existed() -> None:
     async def story(cluster: Cluster) -> None:
         member = cluster.leader
@@ -455,11 +484,10 @@ def test_a_restarted_member_tells_no_older_revision_than_before() -> None:
         world.start(name)
         member = cluster.follower = Member(world, name)
         stream = await member.watch(watch())
-        with pytest.raises(AbortedError, match="request timed out"):
-            await member.read_locally()
+        status = member.maintenance.Status(pb.StatusRequest(), Call())
+        answers = await asyncio.gather(status, member.read_locally(), return_exceptions=True)
+        assert set(map(str, answers)) == {"UNAVAILABLE: etcdserver: request timed out"}
         assert stream.responses == []
-        status = await member.maintenance.Status(pb.StatusRequest(), Call())
-        assert list(status.errors) == ["etcdserver: no leader"]
         world.streams.heal()
         stream, read = await asyncio.gather(member.watch(watch()), member.read_locally())
         await asyncio.sleep(SETTLE_S)

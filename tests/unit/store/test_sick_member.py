@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from support.slow_link import SlowLink
+from support.slow_link import SlowLink, SlowTowards
 from support.store.world import SOCKET, StoreWorld
 from support.virtual_loop import run
 from support.waiting import eventually
@@ -15,20 +15,6 @@ from wherry.store.raft import message as msg
 from wherry.store.rpc import messages
 
 NAMES = ("a", "b", "c")
-
-
-class SlowTowards(SlowLink):
-    """An uplink that is slow only on the way to one host."""
-
-    def __init__(self, host, bits_per_s, delay_s=0.0):
-        super().__init__(bits_per_s, delay_s)
-        self._host = host
-
-    def carry(self, connection, size, arrived, part_arrived=lambda: None):
-        if connection.peer_host == self._host:
-            super().carry(connection, size, arrived, part_arrived)
-        else:
-            arrived()
 
 
 async def started(names=NAMES):

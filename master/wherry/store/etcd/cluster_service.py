@@ -14,7 +14,6 @@ from wherry.store.etcd.service import (
     NO_LEADER,
     EtcdBackend,
     RefusedError,
-    status_handler,
     unary_handler,
 )
 from wherry.store.members.membership import (
@@ -38,7 +37,7 @@ class ClusterService(rpc_pb2_grpc.ClusterServicer):
     def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @status_handler
+    @unary_handler
     async def MemberList(self, request: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
         """List the members."""
         if request.linearizable:

@@ -11,7 +11,6 @@ from wherry.store.etcd.cluster_service import member_change_error
 from wherry.store.etcd.service import (
     EtcdBackend,
     Send,
-    status_handler,
     streaming_handler,
     unary_handler,
 )
@@ -36,7 +35,7 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
     def __init__(self, backend: EtcdBackend) -> None:
         self.backend = backend
 
-    @status_handler
+    @unary_handler
     async def Status(self, _request: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
         """Return this member's status: leader, Raft term and indexes, data size and alarms."""
         replica = self.backend.replica

@@ -131,7 +131,7 @@ class EtcdBackend:
 
         A replica starts from its last snapshot, and applies its log when a leader has confirmed
         it. Until then its revision is older than those that it has told its clients, and a watch
-        from "now" would get old events.
+        from "now" would get old events. etcd serves nothing in that state, not even `Status`.
 
         Raises:
             UnavailableError: it has not caught up in time.
@@ -235,22 +235,6 @@ def _sender(context: Context) -> Send[Any]:
             await asyncio.get_running_loop().create_future()
 
     return send
-
-
-def status_handler(
-    method: Callable[[Any, Request], Awaitable[Response]],
-) -> Callable[[Any, Request, Context], Awaitable[Response]]:
-    """Wrap a unary method that describes the member, and is answered from its start on."""
-
-    @functools.wraps(method)
-    async def call(self: Any, request: Request, context: Context) -> Response:
-        try:
-            await self.backend.admit(context)
-            return await method(self, request)
-        except _TOLD as error:
-            await _abort_for(error, context)
-
-    return call
 
 
 def unary_handler(
