@@ -473,25 +473,39 @@ def test_a_renewal_names_a_revision_at_which_the_lease_existed() -> None:
     play(story)
 
 
+async def restart_follower(cluster: Cluster) -> Member:
+    world, name = cluster.world, cluster.follower.name
+    cluster.follower.task.cancel()
+    await world.kill(name)
+    world.start(name)
+    cluster.follower = Member(world, name)
+    return cluster.follower
+
+
 def test_a_restarted_member_tells_no_older_revision_than_before() -> None:
     async def story(cluster: Cluster) -> None:
-        world, name = cluster.world, cluster.follower.name
         for _ in range(3):
             written = await cluster.follower.put()
-        await cluster.isolate_follower()
-        cluster.follower.task.cancel()
-        await world.kill(name)
-        world.start(name)
-        member = cluster.follower = Member(world, name)
-        stream = await member.watch(watch())
+        member = await restart_follower(cluster)
         status = member.maintenance.Status(pb.StatusRequest(), Call())
-        answers = await asyncio.gather(status, member.read_locally(), return_exceptions=True)
-        assert set(map(str, answers)) == {"UNAVAILABLE: etcdserver: request timed out"}
+        stream, *answers = await asyncio.gather(
+            member.watch(watch()), status, member.read_locally()
+        )
+        await eventually(lambda: stream.responses)
+        assert [one.header.revision for one in (*answers, *stream.responses)] == [written] * 3
+
+    play(story)
+
+
+def test_a_member_that_restarts_without_a_quorum_tells_its_status_but_begins_no_watch() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.isolate_follower()
+        member = await restart_follower(cluster)
+        stream = await member.watch(watch())
+        async with asyncio.timeout(5):
+            status = await member.maintenance.Status(pb.StatusRequest(), Call())
+        assert list(status.errors) == ["etcdserver: no leader"]
+        await eventually(lambda: stream.status == "UNAVAILABLE: etcdserver: request timed out")
         assert stream.responses == []
-        world.streams.heal()
-        stream, read = await asyncio.gather(member.watch(watch()), member.read_locally())
-        await asyncio.sleep(SETTLE_S)
-        assert read.header.revision == written
-        assert [one.header.revision for one in stream.responses] == [written]
 
     play(story)

@@ -40,7 +40,8 @@ Context = grpc.aio.ServicerContext[Any, Any]
 Send = Callable[[Response], Awaitable[None]]
 NO_LEADER: Final = (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
 _KNOWN_CERTIFICATES: Final = 256
-_FIRST_CATCH_UP_S: Final = 10.0  # a call waits for it as long as for a quorum
+_STREAM_CATCH_UP_S: Final = 10.0  # as long as a request waits for a quorum
+_CALL_CATCH_UP_S: Final = 3.0  # etcdctl gives a command 5 s
 _ERRORS: Final[Mapping[type[Exception], tuple[grpc.StatusCode, str]]] = {
     CompactedError: (
         grpc.StatusCode.OUT_OF_RANGE,
@@ -126,23 +127,18 @@ class EtcdBackend:
         await self.store.range(Range(b"\0", count_only=True))
         self._has_caught_up.set()
 
-    async def wait_for_first_catch_up(self) -> None:
+    async def wait_for_first_catch_up(self, within_s: float) -> bool:
         """Wait until this replica has applied at least what it had applied before its restart.
 
         A replica starts from its last snapshot, and applies its log when a leader has confirmed
         it. Until then its revision is older than those that it has told its clients, and a watch
-        from "now" would get old events. etcd serves nothing in that state, not even `Status`.
-
-        Raises:
-            UnavailableError: it has not caught up in time.
+        from "now" would get old events. Return False if it has not caught up in time.
         """
-        if self._has_caught_up.is_set():
-            return
-        try:
-            async with asyncio.timeout(_FIRST_CATCH_UP_S):
-                await self._has_caught_up.wait()
-        except TimeoutError as error:
-            raise UnavailableError("the member has not caught up since its start") from error
+        if not self._has_caught_up.is_set():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(within_s):
+                    await self._has_caught_up.wait()
+        return self._has_caught_up.is_set()
 
     def header(self, revision: int | None = None) -> rpc_pb2.ResponseHeader:
         """Return etcd's response header with `revision`, by default the replica's current one."""
@@ -243,14 +239,15 @@ def unary_handler(
     """Wrap a unary method: admit the client, and turn the store's errors into gRPC statuses.
 
     A call that was admitted never ends with "no leader": clients conclude from that error that
-    their write was not proposed.
+    their write was not proposed. A member that cannot catch up after its start still answers what
+    needs no quorum, such as `Status`, because an operator asks exactly then.
     """
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> Response:
         try:
             await self.backend.admit(context)
-            await self.backend.wait_for_first_catch_up()
+            await self.backend.wait_for_first_catch_up(_CALL_CATCH_UP_S)
             return await method(self, request)
         except _TOLD as error:
             await _abort_for(error, context)
@@ -272,7 +269,8 @@ def streaming_handler(
         try:
             await self.backend.admit(context)
             async with self.backend.ending_when_cut_off(context):
-                await self.backend.wait_for_first_catch_up()
+                if not await self.backend.wait_for_first_catch_up(_STREAM_CATCH_UP_S):
+                    raise UnavailableError("the member has not caught up since its start")
                 await method(self, request, _sender(context))
         except _TOLD as error:
             await _abort_for(error, context)

@@ -16,6 +16,7 @@ from typing import Final
 from wherry.api.errors import UnavailableError
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.compacted_data_purge import purge_compacted
+from wherry.store.cut_off import CutOffDetector
 from wherry.store.kv import CompactedError, FutureRevisionError, WatchBatch
 from wherry.store.members.changes import members_answer
 from wherry.store.members.membership import ReplaceMember
@@ -40,7 +41,6 @@ _LEAST_PROGRESS_S: Final = 0.01
 MAX_OUTSTANDING: Final = 4096  # requests of one connection; then it is not read from
 _STALLED_S: Final = 30.0  # who takes no byte of a snapshot for so long is sent away
 _SHARED_EVENTS: Final = 64  # a frame with more is not kept for other watchers
-_CUT_OFF_S: Final = 3.0  # a replica without a leader for so long sends its watchers elsewhere
 
 
 class StoreServer:
@@ -67,7 +67,7 @@ class StoreServer:
         async with asyncio.TaskGroup() as tasks:
             self.tasks = tasks
             tasks.create_task(self.replica.run())
-            tasks.create_task(self._watch_leader())
+            tasks.create_task(CutOffDetector(self.replica).run(self._cancel_watches))
             try:
                 for endpoint in self._listen:
                     listener = await self._network.listen(endpoint, self._accept)
@@ -112,17 +112,9 @@ class StoreServer:
         """Whether this client's connection was authorized and is still open."""
         return client in self._connections
 
-    async def _watch_leader(self) -> None:
-        """End the watches while there is no leader: a cut-off replica would let them wait for ever."""
-        loop = asyncio.get_running_loop()
-        seen = loop.time()
-        while True:
-            await asyncio.sleep(0.5)
-            if self.replica.ready:
-                seen = loop.time()
-            elif loop.time() - seen > _CUT_OFF_S:
-                for client in list(self._connections):
-                    client.cancel_watches()
+    def _cancel_watches(self) -> None:
+        for client in list(self._connections):
+            client.cancel_watches()
 
 
 class ClientConnection:
