@@ -42,7 +42,7 @@ goes on with it. Who is not there (yet, or any more) is somebody else of those w
 """
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from random import Random
 
@@ -63,18 +63,19 @@ class Fault:
         return f"{self.at_s:.3f} {words} for {self.for_s:.3f}"
 
 
-def parse(text: str) -> list[Fault]:
-    """Read faults, one a line or separated by `;`.
+def parse(text: str, kinds: Collection[str] = ()) -> list[Fault]:
+    """Read faults, one a line or separated by `;`. Their `kinds` are by default this module's.
 
     Raises:
         ValueError: a line is not one.
     """
+    kinds = kinds or _KINDS | DEEDS | _SLOW
     faults = []
     for line in text.replace(";", "\n").splitlines():
         words = line.partition("#")[0].split()
         if not words:
             continue
-        if len(words) < 4 or words[-2] != "for" or words[1] not in _KINDS | DEEDS | _SLOW:
+        if len(words) < 4 or words[-2] != "for" or words[1] not in kinds:
             raise ValueError(f"not a fault: {line!r}; expected TIME KIND [ARGUMENT...] for SECONDS")
         faults.append(Fault(float(words[0]), words[1], tuple(words[2:-2]), float(words[-1])))
     return faults

@@ -10,17 +10,22 @@ Held at every step: replicas do the same in the same order (`history.py`); what 
 is what was written (`load.py`); one leader a term; no process fails that was not made
 to. In the end all replicas are equal, no lease is left, and `verdict.py` looks at what
 clients were told.
+
+That is the property of safety. A plan may ask for liveness instead: `liveness_run.py`.
 """
 
 import asyncio
+import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
-from support.store.faults import Fault, generate, newcomers, with_deeds, with_slow_machines
+from support.store import slow_faults
+from support.store.faults import Fault, generate, newcomers, render, with_deeds, with_slow_machines
 from support.store.history import Canon, TappedMachine
 from support.store.injector import Injector
+from support.store.liveness_run import run_liveness
 from support.store.load import Keeper, LoadClient, Observer, Record
 from support.store.network import SimNetwork
 from support.store.probes import Probes
@@ -52,6 +57,8 @@ class Plan:
         length_s: Virtual seconds during which things go wrong.
         faults: None: made from the seed.
         deeds: Whether the owner's deeds are among those; for them a lone member gets fellows.
+        liveness: Whether the run looks for stalls. It then has a client at each member, and the
+            faults of `slow_faults.py`.
     """
 
     seed: int
@@ -60,6 +67,7 @@ class Plan:
     length_s: float = LENGTH_S
     faults: tuple[Fault, ...] | None = None
     deeds: bool = True
+    liveness: bool = False
 
     def names(self) -> tuple[str, ...]:
         """The members."""
@@ -69,12 +77,24 @@ class Plan:
         """What goes wrong."""
         if self.faults is not None:
             return self.faults
+        if self.liveness:
+            return tuple(slow_faults.generate(Random(f"slow faults {self.seed}"), self.names()))
         rng = Random(f"faults {self.seed}")
         clients = [f"c{number}" for number in range(self.clients)]
         faults = generate(rng, self.names(), clients, self.length_s)
         if self.deeds:
             faults = with_deeds(rng, faults, self.names(), self.length_s)
         return tuple(with_slow_machines(rng, faults, self.names(), self.length_s))
+
+    def command(self) -> str:
+        """Return the one command that runs this plan again."""
+        words = ["scripts/soak", "store", "--only", "liveness" if self.liveness else "safety"]
+        words += ["--start", str(self.seed), "--seeds", "1", "--members", str(self.members)]
+        if self.clients != CLIENTS and not self.liveness:
+            words += ["--clients", str(self.clients)]
+        if self.faults is not None:
+            words += ["--faults", render(self.faults)]
+        return shlex.join(words)
 
 
 @dataclass
@@ -91,6 +111,7 @@ class Outcome:
     watched: int = 0
     terms: int = 0
     faults: Counter[str] = field(default_factory=Counter)
+    in_time: Counter[str] = field(default_factory=Counter)  # requests that had a deadline, by kind
     sent: Counter[str] = field(default_factory=Counter)
     trace: tuple[str, ...] = field(default=(), repr=False)  # hashes of all that was sent, and when
 
@@ -113,7 +134,7 @@ class Outcome:
 class Fuzz:
     """See the module. `tweak` may break the store on purpose, to test this test."""
 
-    def __init__(self, plan: Plan, tweak: Callable[[StoreWorld], None] = lambda _: None) -> None:
+    def __init__(self, plan: Plan, tweak: Callable[[StoreWorld], None], log: list[str]) -> None:
         self.plan = plan
         self.canon = Canon()
         self.record = Record()
@@ -121,6 +142,7 @@ class Fuzz:
         self.machines: dict[str, TappedMachine] = {}
         self.shown = 0
         self._tweak = tweak
+        self._log = log
 
     async def main(self) -> Outcome:
         """Run; an `AssertionError` says what does not hold."""
@@ -138,7 +160,7 @@ class Fuzz:
         for clock in self.world.clocks.values():
             clock.rate = rng.uniform(0.97, 1.03)
         self.world.on_start = self._tap
-        self.injector = Injector(self.world, self.network)
+        self.injector = Injector(self.world, self.network, self._log)
         solid = self.injector.solid
         self.probes = Probes(
             self.world, self.network, solid.__contains__, self.injector.problems.append
@@ -266,8 +288,8 @@ class Fuzz:
             record.watched,
             len(self.leader_of),
             self.injector.done,
-            Counter(self.network.sent),
-            (self.network.trace.hexdigest(), self.world.streams.trace.hexdigest()),
+            sent=Counter(self.network.sent),
+            trace=(self.network.trace.hexdigest(), self.world.streams.trace.hexdigest()),
         )
 
 
@@ -278,20 +300,28 @@ def fuzz(plan: Plan, tweak: Callable[[StoreWorld], None] = lambda _: None) -> Ou
         AssertionError: something does not hold; it says what, and the command that replays it.
     """
     try:
-        return run(Fuzz(plan, tweak).main())
+        return _run(plan, tweak, [])
     except (Exception, CrashError) as error:
-        command = f"scripts/soak store --start {plan.seed} --seeds 1 --members {plan.members}"
-        raise AssertionError(f"seed {plan.seed}: {reason(error)}\nreplay: {command}") from error
+        why = f"seed {plan.seed}: {reason(error)}"
+        raise AssertionError(f"{why}\nreplay: {plan.command()}") from error
 
 
 def run_with_log(plan: Plan) -> tuple[str | None, list[str]]:
     """Run one plan; return why it fails, and what happened."""
-    one = Fuzz(plan)
+    log: list[str] = []
     try:
-        run(one.main())
+        _run(plan, lambda _: None, log)
     except (Exception, CrashError) as error:
-        return reason(error), one.injector.log
-    return None, one.injector.log
+        return reason(error), log
+    return None, log
+
+
+def _run(plan: Plan, tweak: Callable[[StoreWorld], None], log: list[str]) -> Outcome:
+    if not plan.liveness:
+        return run(Fuzz(plan, tweak, log).main())
+    done = run_liveness(plan.seed, plan.names(), plan.schedule(), tweak, log)
+    kinds = Counter(fault.kind for fault in plan.schedule())
+    return Outcome(terms=done.terms, faults=kinds, in_time=done.in_time, trace=(done.trace,))
 
 
 def reason(error: BaseException) -> str:

@@ -38,13 +38,13 @@ _NO_FAILURE = ("repeat", "delay", "hide", "clock", "handover")  # these need not
 class Injector:
     """See the module. `problems` are what no fault explains."""
 
-    def __init__(self, world: StoreWorld, network: SimNetwork) -> None:
+    def __init__(self, world: StoreWorld, network: SimNetwork, log: list[str]) -> None:
         self.world = world
         self.network = network
         self.problems: list[str] = []
         self.done: Counter[str] = Counter()  # what really happened, by kind
         self.solid: set[str] = set()  # members that remember what they promised
-        self.log: list[str] = []
+        self.log = log
         self._down: Counter[str] = Counter()  # faults that keep a member from running
         self._hidden: Counter[tuple[str, str]] = Counter()
         self._network_faults: list[tuple[Fault, set[tuple[str, str]]]] = []

@@ -31,7 +31,7 @@ class Minimiser:
         plan = replace(plan, faults=plan.schedule())
         if not self._still(plan):
             raise ValueError(f"seed {plan.seed} does not fail")
-        for clients in range(1, plan.clients):
+        for clients in () if plan.liveness else range(1, plan.clients):
             if self._still(replace(plan, clients=clients)):
                 plan = replace(plan, clients=clients)
                 break

@@ -5,6 +5,8 @@
     streams.cut("m1", "m2")     their connections hang: nothing arrives, nothing ends
     streams.kill("m1")          all of m1's connections end, its listeners are gone
     streams.uplinks["m1"] = SlowLink(2e6)     what m1 sends to other hosts takes its time
+    streams.links["m1", "m2"] = SlowLink(2e6)     the same, for what it sends to m2
+    streams.lag_s["m1", "m2"] = 0.5               that takes so much longer
 
 Endpoints are names: whatever string is listened on. `unix://` ones are found on the same host
 only. Frames of one connection arrive in order, as on TCP.
@@ -12,6 +14,7 @@ only. Frames of one connection arrive in order, as on TCP.
 
 import asyncio
 import hashlib
+import zlib
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -38,6 +41,8 @@ class SimStreams:
         self._cut: set[frozenset[str]] = set()
         self._made = 0
         self.uplinks: dict[str, SlowLink] = {}
+        self.links: dict[tuple[str, str], SlowLink] = {}
+        self.lag_s: dict[tuple[str, str], float] = {}
         self.trace = hashlib.sha256()  # of every frame, and when it was sent
 
     def number(self) -> int:
@@ -149,9 +154,10 @@ class SimConnection:
         if self.other is None or not self.streams.passes(self.host, self.peer_host):
             return
         loop = asyncio.get_running_loop()
-        self.streams.trace.update(f"{loop.time()} {self.number} ".encode() + frame)
+        self.streams.trace.update(f"{loop.time()} {self.number} {zlib.crc32(frame)} ".encode())
         if not self._on_link and self.host != self.peer_host:
-            self._link = self.streams.uplinks.get(self.host)
+            link = self.streams.links.get((self.host, self.peer_host))
+            self._link = link or self.streams.uplinks.get(self.host)
         if self._link is None:
             self._deliver(self.other, frame)
         else:
@@ -166,6 +172,7 @@ class SimConnection:
     def _deliver(self, other: "SimConnection", frame: bytes) -> None:
         loop = asyncio.get_running_loop()
         delay_s = self.streams.rng.uniform(*self.streams.delay_s)
+        delay_s += self.streams.lag_s.get((self.host, self.peer_host), 0.0)
         self._arrives_at = max(self._arrives_at + 1e-6, loop.time() + delay_s)  # in order
         loop.call_at(self._arrives_at, other.arrive, frame)
 

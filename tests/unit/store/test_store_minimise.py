@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from support.soak.store import command, main
+from support.soak.store import main
 from support.store.faults import Fault, parse
 from support.store.fuzz import Plan
 from support.store.minimise import Minimiser, describe, why_it_fails
@@ -63,10 +63,12 @@ def test_a_good_plan_does_not_fail() -> None:
 def test_replay_command_contains_seed_members_and_faults() -> None:
     faults = (Fault(1.0, "crash", ("a",), 0.5), Fault(2.0, "partition", ("a|bc",), 1.0))
     plan = Plan(7, 3, faults=faults)
-    assert command(replace(plan, faults=None)).endswith(
-        "soak store --start 7 --seeds 1 --members 3"
+    assert (
+        replace(plan, faults=None)
+        .command()
+        .endswith("soak store --only safety --start 7 --seeds 1 --members 3")
     )
-    text = command(replace(plan, clients=1))
+    text = replace(plan, clients=1).command()
     assert text.endswith(
         "--clients 1 --faults '1.000 crash a for 0.500; 2.000 partition a|bc for 1.000'"
     )
