@@ -8,7 +8,7 @@ in tests/store.md; `test_store_mutations.py` fails when one survives.
 
 import contextlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,15 +24,17 @@ from wherry.store.members import membership
 from wherry.store.mvcc.log_commands import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
-from wherry.store.raft import core, snapshot, wal, wal_format, wal_write
+from wherry.store.raft import core, health, snapshot, wal, wal_format, wal_write
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import FollowerTerm, RaftCore
 from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
+from wherry.store.rpc.attempts import OverdueAttempts, abandon
 
-SEEDS = 60  # every mutation without a scenario is caught in more than a third of them
+SEEDS = 60  # every mutation without a scenario is caught in more than a tenth of them
+_FIRST_PLAN = Plan(0)
 
 
 class Patch:
@@ -57,14 +59,14 @@ class Mutation:
         patch: Takes it away.
         scenario: What notices; None: the simulator, by chance.
         tweak: Takes it away where the simulated world stands for the real one.
-        members: Of the simulated clusters.
+        plan: The simulator's first run; further ones have the seeds that follow.
     """
 
     name: str
     patch: Callable[[Patch], None] = lambda _: None
     scenario: Callable[[], None] | None = None
     tweak: Callable[[StoreWorld], None] = lambda _: None
-    members: int = 3
+    plan: Plan = _FIRST_PLAN
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
@@ -87,9 +89,9 @@ class Mutation:
     def caught_by_chance(self, seeds: int) -> tuple[int, str] | None:
         """Return the first of so many seeds with which the simulator alone fails, and as what."""
         with self.applied():
-            for seed in range(seeds):
+            for seed in range(self.plan.seed, self.plan.seed + seeds):
                 try:
-                    fuzz(Plan(seed, self.members), self.tweak)
+                    fuzz(replace(self.plan, seed=seed), self.tweak)
                 except AssertionError as error:
                     return seed, str(error).partition("\n")[0]
         return None
@@ -389,6 +391,26 @@ def _expire_anew_granted(patch: Patch) -> None:
     patch.set(MvccState, "_expire_leases", any_serial)
 
 
+# ---- what keeps the store from stalling
+
+
+def _slow_leader_stays(patch: Patch) -> None:
+    patch.set(health.LeaderHealth, "judge_disk", lambda *_, **__: None)
+
+
+def _ready_behind(patch: Patch) -> None:
+    """Any word of the leader makes a follower ready, whatever it lacks."""
+
+    def record(self: health.CommitEvidence, _commit: int, _applied: int, now: float) -> None:
+        self.current_at = now
+
+    patch.set(health.CommitEvidence, "record_announcement", record)
+
+
+def _earlier_answer_dropped(patch: Patch) -> None:
+    patch.set(OverdueAttempts, "add", lambda _self, _endpoint, answer: abandon(answer))
+
+
 MUTATIONS = (
     Mutation("vote not persisted", _vote_in_memory, disks.a_voter_crashes_and_is_asked_again),
     Mutation("ack before fsync", _ack_before_sync, disks.a_follower_that_acknowledged_loses_power),
@@ -514,5 +536,12 @@ MUTATIONS = (
         scenarios.a_lease_ends_after_it_was_granted_anew,
     ),
     Mutation("a replica that is not alone shows its revision", _shown_by_anybody),
-    Mutation("a revision is shown after it was answered", _shown_late, members=1),
+    Mutation("a revision is shown after it was answered", _shown_late, plan=Plan(0, members=1)),
+    Mutation("a leader with a slow disk stays", _slow_leader_stays, plan=Plan(12, liveness=True)),
+    Mutation("a follower that is far behind is ready", _ready_behind, plan=Plan(28, liveness=True)),
+    Mutation(
+        "the answer to an earlier attempt is dropped",
+        _earlier_answer_dropped,
+        plan=Plan(7, members=1, liveness=True),
+    ),
 )
