@@ -395,7 +395,7 @@ def _expire_anew_granted(patch: Patch) -> None:
 
 
 def _slow_leader_stays(patch: Patch) -> None:
-    patch.set(health.LeaderHealth, "judge_disk", lambda *_, **__: None)
+    patch.set(health.DiskHealth, "judge", lambda *_, **__: None)
 
 
 def _ready_behind(patch: Patch) -> None:

@@ -6,7 +6,8 @@ import pytest
 
 from wherry.store.raft.health import (
     CommitEvidence,
-    LeaderHealth,
+    DiskHealth,
+    LinkHealth,
     NotReady,
     Voter,
     judge_follower,
@@ -22,24 +23,24 @@ def handover_time(leader_s, followers_s, *, pause_s=0.0, silent=(), reached=True
 
     `leader_s` has the time of each of the leader's fsyncs, and `followers_s` one for each follower.
     """
-    health, quorum = LeaderHealth(election_s, 0.0), (len(followers_s) + 1) // 2 + 1
+    health, quorum = DiskHealth(election_s, 0.0), (len(followers_s) + 1) // 2 + 1
     names = "bcde"[: len(followers_s)]
-    reaches = dict.fromkeys(names, 0.001) if reached else {}
+    reaches = set(names) if reached else ()
     began = 0.0
     for index, own_s in enumerate(leader_s, 1):
         for step in range(round(min(own_s, 60) / STEP_S) + 1):
             waited_s = step * STEP_S
             voters = [
-                Voter(name, index if waited_s >= took_s else index - 1, 0.0, 0.001, reaches)
+                Voter(name, index if waited_s >= took_s else index - 1, 0.0, reaches)
                 if name not in silent
                 else Voter(name, 0, 5.0)
                 for name, took_s in zip(names, followers_s, strict=True)
             ]
             now = began + waited_s
-            if health.judge_disk(voters, quorum, last=index, durable=index - 1, now=now):
+            if health.judge(voters, quorum, last=index, durable=index - 1, now=now):
                 return round(now, 1)
         began += own_s + pause_s
-        assert not health.judge_disk(voters, quorum, last=index, durable=index, now=began)
+        assert not health.judge(voters, quorum, last=index, durable=index, now=began)
     return None
 
 
@@ -69,39 +70,45 @@ def test_leader_hands_over_when_its_disk_is_much_slower(leader_s, followers_s, o
     assert handover_time(leader_s, followers_s, **options) == pytest.approx(expected, abs=0.11)
 
 
-def linked(to_b_s, to_c_s, between_s):
-    if between_s is None:
-        return [Voter("b", round_trip_s=to_b_s), Voter("c", round_trip_s=to_c_s)]
-    return [
-        Voter("b", round_trip_s=to_b_s, reaches={"c": between_s}),
-        Voter("c", round_trip_s=to_c_s, reaches={"b": between_s * 1.1}),
-    ]
-
-
 @pytest.mark.parametrize(
-    ("voters", "successor"),
+    ("probes_s", "bytes_ahead", "trial_s", "seems_slow", "successor"),
     [
-        pytest.param(linked(0.6, 0.6, 0.001), "b", id="slow leader"),
-        pytest.param(linked(0.3, 0.3, 0.001), None, id="distant leader"),
-        pytest.param(linked(0.001, 2, 2), None, id="slow follower"),
-        pytest.param(linked(1, 1, 1), None, id="all equally slow"),
-        pytest.param(linked(2, 2, None), None, id="followers tell nothing"),
-        pytest.param(linked(math.inf, math.inf, 0.001), None, id="not measured yet"),
-        pytest.param([], None, id="alone"),
+        pytest.param([0.6, 0.6], 0, 0.003, True, "b", id="slow link or CPU"),
+        pytest.param([HANGS, HANGS], 0, 0.003, True, "b", id="no answer yet"),
+        pytest.param([0.3, 0.3], 0, 0.003, False, None, id="distant leader"),
+        pytest.param([0.001, 1.5], 0, 0.003, True, None, id="one pause"),
+        pytest.param([1, 1, 0.001], 0, 0.003, False, None, id="fast again"),
+        pytest.param([1, 1], 0, 1, True, None, id="all equally distant"),
+        pytest.param([7] * 4, 900_000, 0.003, True, "b", id="only its link is narrow"),
+        pytest.param([7] * 4, 900_000, 0.26, True, None, id="all equally narrow"),
+        pytest.param([2, 2], 0, None, True, None, id="no trial yet"),
+        pytest.param([], 0, 0.003, False, None, id="no probe yet"),
     ],
 )
-def test_leader_hands_over_when_its_round_trips_are_much_longer(voters, successor):
-    handover = LeaderHealth(0.5, 0.0).judge_links(voters, 2, 10.0)
+def test_leader_hands_over_when_its_link_is_much_slower(
+    probes_s, bytes_ahead, trial_s, seems_slow, successor
+):
+    """The follower c never answers, which does not matter: b and the leader are a quorum."""
+    health, now = LinkHealth(), 2.0 * len(probes_s)
+    for number, took_s in enumerate(probes_s):
+        health.record_probe(bytes_ahead, 2 * number)
+        if 2 * number + took_s <= now:
+            health.record_answer("b", 2 * number, 2 * number + took_s)
+    voters = [Voter("b", trials_s=[trial_s] if trial_s else []), Voter("c")]
+    assert health.seems_slow(voters, 2, now) is seems_slow
+    handover = health.judge(voters, 2, now)
     assert (handover and handover.to) == successor
+    assert health.judge(voters, 2, now) is None
 
 
-@pytest.mark.parametrize(
-    ("sent_bytes", "times"), [(0, [6, 12, 18, 24, 30]), (1_000_000, [20, 26]), (10**9, [])]
-)
-def test_round_trips_count_neither_under_the_leaders_own_load_nor_twice(sent_bytes, times):
-    health, voters = LeaderHealth(0.5, 0.0), linked(2, 2, 0.001)
-    health.sent_bytes += sent_bytes
-    assert [now for now in range(2, 32, 2) if health.judge_links(voters, 2, now)] == times
+@pytest.mark.parametrize(("late_s", "successor"), [(2.7, "b"), (0.01, None), (-0.05, None)])
+def test_leader_hands_over_when_it_gets_the_cpu_in_rare_slices(late_s, successor):
+    health = LinkHealth()
+    for now in (10, 13):
+        health.record_probe(0, now, heartbeat_at=now - late_s)
+        health.record_answer("b", now, now + 0.01)
+    handover = health.judge([Voter("b", trials_s=[0.003]), Voter("c")], 2, 13.1)
+    assert (handover and handover.to) == successor
 
 
 @pytest.mark.parametrize(

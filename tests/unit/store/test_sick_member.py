@@ -99,6 +99,21 @@ def test_leader_whose_link_slows_down_step_by_step_hands_over():
     run(main())
 
 
+@pytest.mark.parametrize("narrow", ["the leader's", "all"])
+def test_leader_hands_over_if_only_its_own_link_is_narrow(narrow):
+    async def main():
+        world, leader, follower, _ = await started()
+        for name in NAMES if narrow == "all" else [leader]:
+            world.streams.uplinks[name] = SlowLink(1e6)
+        client = world.client(follower)
+        for _ in range(8):
+            await client.txn([], [Put(b"/key", bytes(200_000))])
+        assert (world.leader() == leader) == (narrow == "all")
+        await world.stop()
+
+    run(main())
+
+
 @pytest.mark.parametrize("names", [("a",), NAMES], ids=["alone", "through a follower"])
 def test_write_that_takes_longer_than_an_attempt_is_acknowledged_and_logged_once(names):
     async def main():

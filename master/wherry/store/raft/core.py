@@ -97,7 +97,7 @@ from wherry.store.raft.divergence import (
     first_conflict_index,
     lacks_membership_change,
 )
-from wherry.store.raft.entry import CONFIGURATION, NOOP, Entry
+from wherry.store.raft.entry import CONFIGURATION, NOOP, batch_from, bytes_between
 from wherry.store.raft.latency_monitor import LatencyMonitor
 from wherry.store.raft.log_matching import (
     AlreadyMatched,
@@ -106,7 +106,7 @@ from wherry.store.raft.log_matching import (
     match_entries,
 )
 from wherry.store.raft.read_rounds import ReadReply, ReadRounds
-from wherry.store.raft.snapshot import SnapshotHeader
+from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotHeader
 from wherry.store.raft.state_machine import NoResult, RaftConfig
 from wherry.store.raft.syncobj import CoreOwner, Member, SyncObjMember, loop_time
 from wherry.store.raft.timers import LeadershipTransfer, PingTimer, RollbackGuard
@@ -188,7 +188,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._loop = asyncio.get_running_loop()  # /metrics reads `active_leader` in another thread
         self._evidence_s = max(health.EVIDENCE_S, config.election_min_s)
         self._evidence = health.CommitEvidence(self._evidence_s)
-        self._leader_health = health.LeaderHealth(config.election_min_s, loop_time())
+        self._disk_health = health.DiskHealth(config.election_min_s, loop_time())
+        self._link_health = health.LinkHealth()
         # Members.
         addresses = dict(zip(config.members, config.peers, strict=False))
         first = with_peer_addresses(decode(wal.base or initial_membership(config)), addresses)
@@ -297,7 +298,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             and self.commit_index >= self._noop_index
         )
 
-    def transfer_leadership(self, to: str | None = None) -> bool:
+    def transfer_leadership(self, to: str | None = None, extra_s: float = 0.0) -> bool:
         """Start a leadership transfer to the voter `to`, or to the most up-to-date voter.
 
         Return False if this member does not lead or no voter qualifies. Nothing is appended during
@@ -312,7 +313,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         if not self.is_leader or not ready:
             return False
         successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
-        self._transfer = LeadershipTransfer(successor.id, loop_time() + self._election_min_s)
+        ends_at = loop_time() + self._election_min_s + extra_s
+        self._transfer = LeadershipTransfer(successor.id, ends_at)
         self._drive_leader_transfer()
         return True
 
@@ -334,12 +336,35 @@ class RaftCore(SyncObjMember, Generic[R]):
         is_in_doubt = has_probed or self._latencies.is_disk_slow
         if not (is_in_doubt and self.is_leader) or self._transfer is not None:
             return
-        judge, voters = self._leader_health, self._voter_health(now)
-        handover = judge.judge_disk(
-            voters, self._quorum, last=self.last_index, durable=self._wal.durable_index, now=now
-        ) or judge.judge_links(voters, self._quorum, now)
-        if handover is not None and self.transfer_leadership(handover.to):
+        voters, durable = self._voter_health(now), self._wal.durable_index
+        handover = self._disk_health.judge(
+            voters, self._quorum, last=self.last_index, durable=durable, now=now
+        ) or self._link_health.judge(voters, self._quorum, now)
+        if handover is not None and self.transfer_leadership(handover.to, handover.extra_s):
             log.warning("transferring leadership: %s", handover.why)
+
+    def _probe(self, now: float) -> None:
+        """Probe all members; a leader that has written, or seems slow, also times its queue."""
+        seems_slow = False
+        if self.is_leader and self._other_voters:
+            link = self._link_health
+            seems_slow = link.seems_slow(self._voter_health(now), self._quorum, now)
+            if seems_slow or link.probed_index != self.last_index:
+                link.probed_index = self.last_index
+                link.record_probe(self._unacknowledged_bytes(), now, self._heartbeat_at)
+                self._monitor.send_queued_probes(sorted(self._other_voter_names), now)
+        self._monitor.probe(self._peers, self._other_voter_names, now, wants_trial=seems_slow)
+        self._update_check_quorum_timeout()
+        self._store_election_timeout(now)
+
+    def _unacknowledged_bytes(self) -> int:
+        """Return about how many bytes of entries and snapshots are under way to all members."""
+        return sum(
+            bytes_between(self._wal.entries, self._match_index[node] + 1, self._next_index[node])
+            if self._next_index[node] > self._wal.entries[0][1]
+            else PIECE_BYTES
+            for node in self._connected_members & set(self._peers.values())
+        )
 
     def _voter_health(self, now: float) -> list[health.Voter]:
         """Return what this leader knows of the other voters, except those with a new disk."""
@@ -363,9 +388,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._guard.record_round(now)
         is_probe_due = now >= self._monitor.probe_at
         if is_probe_due:
-            self._monitor.probe(self._peers, self._other_voter_names, now)
-            self._update_check_quorum_timeout()
-            self._store_election_timeout(now)
+            self._probe(now)
         alone = self.is_leader and not self._other_voters
         # A sole voter's durable entries are all committed. Others need the record soon, to detect
         # divergence; but on a slow disk, the next entry would wait for its fsync.
@@ -424,6 +447,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         """
         if isinstance(message, msg.Probe | msg.ProbeReply):
             self._monitor.receive(name, message, loop_time())
+            if isinstance(message, msg.ProbeReply) and message.is_queued:
+                self._link_health.record_answer(name, message.sent_at, loop_time())
             return self._monitor.probe_at <= loop_time()
         node = self._peers.get(name) or Member(name)
         before = self._replication_position(node)
@@ -949,7 +974,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         """Send new entries to a follower; nextIndex moves past those that are under way."""
         next_index, held = self._next_index[node], self._highest_index_held(node)
         while True:
-            entries = self._entry_batch(next_index)
+            entries = batch_from(self._wal.entries, next_index, _MAX_APPEND_BYTES)
             prev_term = self._wal.term_at(next_index - 1)
             if prev_term is None:
                 raise AssertionError(f"nextIndex of {node.id} is {next_index}: not in the log")
@@ -971,20 +996,9 @@ class RaftCore(SyncObjMember, Generic[R]):
             if next_index > self.last_index:
                 return
 
-    def _entry_batch(self, start: int) -> list[Entry]:
-        entries = self._wal.entries
-        first = start - entries[0][1]
-        size, count = 0, 0
-        while first + count < len(entries) and size < _MAX_APPEND_BYTES:
-            size += len(entries[first + count][0])
-            count += 1
-        self._leader_health.sent_bytes += size
-        return entries[first : first + count]
-
     def _send_snapshot(self, node: Member) -> None:
         self._reads.number += 1  # by which `SnapshotTransfers` knows what an answer refers to
         chunk = self._transfers.next_chunk(str(node.id), self.term, self._reads.number, loop_time())
-        self._leader_health.sent_bytes += len(chunk.data) if chunk else 0
         message = chunk or msg.Heartbeat(self.term, self._reads.number)
         self._send(node, msgspec.structs.replace(message, held=self._highest_index_held(node)))
 
@@ -1067,10 +1081,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         rooms = {str(node.id): said for node, said in self._rooms.items()}
         rooms[self._config.name] = self.room
         up = [one.key for one in voters if one.id in active]
-        full = tuple(
-            sorted(name for name in up if rooms.get(name, msg.DiskSpaceLevel.ENOUGH) >= room)
-        )
-        return full if len(up) - len(full) <= len(voters) // 2 else ()
+        is_full = {name: rooms.get(name, msg.DiskSpaceLevel.ENOUGH) >= room for name in up}
+        return health.full_disks_needed(is_full, len(voters) // 2 + 1)
 
     @property
     def members_catching_up(self) -> tuple[str, ...]:
@@ -1201,7 +1213,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._spoken = {}
         self._unsure = set()
         self._guard.is_caught_up = True
-        self._leader_health = health.LeaderHealth(self._config.election_min_s, loop_time())
+        self._disk_health = health.DiskHealth(self._config.election_min_s, loop_time())
+        self._link_health = health.LinkHealth()
         for node in self._peers.values():
             self._init_peer_progress(node)  # PySyncObj does this for voters only
         own = self.configuration.find_by_name(self._config.name)

@@ -1,4 +1,4 @@
-"""The type of a Raft log entry, and the type bytes of no-op and membership entries. Pure."""
+"""A Raft log entry, the type bytes of no-op and membership entries, and sizes of entries. Pure."""
 
 from typing import Final
 
@@ -7,3 +7,19 @@ Entry = tuple[bytes, int, int]
 
 NOOP: Final = b"\x01"
 CONFIGURATION: Final = b"\x11"  # first byte of an entry that says who the members are
+
+
+def batch_from(entries: list[Entry], start: int, max_bytes: int) -> list[Entry]:
+    """Return the entries from the index `start` on, up to the one that reaches `max_bytes`."""
+    first = start - entries[0][1]
+    size, count = 0, 0
+    while first + count < len(entries) and size < max_bytes:
+        size += len(entries[first + count][0])
+        count += 1
+    return entries[first : first + count]
+
+
+def bytes_between(entries: list[Entry], start: int, end: int) -> int:
+    """Return the size of those entries in the list whose index is from `start` to before `end`."""
+    first = entries[0][1]
+    return sum(len(entry[0]) for entry in entries[max(0, start - first) : max(0, end - first)])

@@ -14,10 +14,16 @@ up the time that it is late, and hands over when that exceeds what an election w
     2 ms        hangs             0.1 s        after 1.6 s
     3 s         3 s               9.1 s        no
 
-**A slow link or CPU** shows in the round trips, which the members tell each other. The leader hands
-over to a follower that reaches a quorum three times as fast, and more than 0.5 s faster. But on
-equally narrow links only the leader's queue is full, because only the leader sends entries. So round
-trips do not count while a link of 500 kbit/s would still be busy with what the leader has sent.
+**A slow link or CPU** delays a probe that the leader sends behind its entries. But so do the entries
+themselves on a narrow link, and only the leader sends any. So a leader whose probe took over 0.5 s asks
+the followers for a *trial*: each sends the others 32 KB, and tells how long that took. The leader
+scales that to the bytes that were ahead of its probe. It hands over if two probes in a row took three
+times as long, plus 0.5 s.
+
+    the leader's probes   bytes ahead   trial    limit    hands over
+    2 s                   0             3 ms     0.51 s   yes: its link or its CPU is slow
+    7 s                   900 KB        3 ms     0.75 s   yes: only its link is narrow
+    7 s                   900 KB        260 ms   22 s     no: all links are narrow
 
 **Readiness** needs recent evidence. A follower has applied a commit index that the leader announced
 within the last 3 s, and the leader answers it. A leader has heard a quorum within that time.
@@ -32,7 +38,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from wherry.store.raft.latency import Latencies
+from wherry.store.raft.latency import TRIAL_BYTES, Latencies
 
 HUNG_DISK_S: Final = 20.0
 """A member whose fsync takes longer stops leading and acknowledging, whatever its peers do."""
@@ -46,9 +52,8 @@ _PATIENCE_TIMEOUTS: Final = 3  # configured election timeouts that a leader may 
 _PATIENCE_WRITES: Final = 10  # ... or so many writes of the followers: the fsyncs of two elections
 _LATE_HALF_LIFE_S: Final = 10.0
 _BATCH_S: Final = 0.1  # entries that are appended within this time are timed as one
-_LINK_PAUSE_S: Final = 6.0  # until the round trips are measured anew
-_NARROW_BYTES_PER_S: Final = 62_500
-_LONGEST_QUEUE_S: Final = 60.0
+_SLOW_PROBES: Final = 2
+_KEPT_PROBES: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,37 +63,41 @@ class Voter:
     Attributes:
         matched: The last entry that it has acknowledged.
         silent_s: How long ago the leader last heard it.
-        round_trip_s: Between it and the leader; infinite if unknown.
-        reaches: Its round trips to the voters besides the leader; earlier releases tell none.
+        reaches: The voters besides the leader that answer it; earlier releases tell none.
+        trials_s: How long its trial with each of them took.
     """
 
     name: str
     matched: int = 0
     silent_s: float = 0.0
-    round_trip_s: float = math.inf
-    reaches: Mapping[str, float] = field(default_factory=dict)
+    reaches: Collection[str] = ()
+    trials_s: Collection[float] = ()
 
 
 def describe_voters(
     matched: Mapping[str, int], silent_s: Mapping[str, float], latencies: Latencies
 ) -> list[Voter]:
-    """Return the voters that `matched` names, with the round trips to them and among them."""
-    round_trips_s = latencies.round_trips_s
+    """Return the voters that `matched` names, with what they have told of their links."""
     voters = []
     for name, index in matched.items():
-        told = latencies.reached_by(name)
-        reaches = {other: seconds for other, seconds in told.items() if other in matched}
-        own_s = round_trips_s.get(name, math.inf)
-        voters.append(Voter(name, index, silent_s[name], own_s, reaches))
+        reaches = latencies.reached_by(name).keys() & matched.keys()
+        trials_s = [each for other, each in latencies.trials_of(name).items() if other in reaches]
+        voters.append(Voter(name, index, silent_s[name], reaches, trials_s))
     return voters
 
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """A leader's decision to transfer leadership; `to` is None for the most up-to-date voter."""
+    """A leader's decision to transfer leadership.
+
+    Attributes:
+        to: The successor; None for the most up-to-date voter.
+        extra_s: How much longer than usual the successor may need to get the whole log.
+    """
 
     to: str | None
     why: str
+    extra_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -100,24 +109,16 @@ class _Batch:
     acknowledged_s: list[float] = field(default_factory=list)
 
 
-class LeaderHealth:
-    """Compares a leader with its followers during one term; `election_s` is the configured timeout.
-
-    Attributes:
-        sent_bytes: The leader adds the entries and snapshots that it sends; `judge_links` takes them.
-    """
+class DiskHealth:
+    """Compares a leader's disk with its followers'; `election_s` is the configured timeout."""
 
     def __init__(self, election_s: float, now: float) -> None:
         self._election_s = election_s
         self._unsynced: deque[_Batch] = deque()
         self._late_s = 0.0
-        self._disk_judged_at = now
-        self._links_due_at = now + _LINK_PAUSE_S
-        self._links_judged_at = now
-        self._queue_s = 0.0
-        self.sent_bytes = 0
+        self._judged_at = now
 
-    def judge_disk(
+    def judge(
         self, voters: Sequence[Voter], quorum: int, *, last: int, durable: int, now: float
     ) -> Handover | None:
         """Decide on the leader's disk, which has the entries up to `durable` of a log up to `last`.
@@ -125,8 +126,8 @@ class LeaderHealth:
         Call it after each append, acknowledgement and fsync.
         """
         self._time_batches(voters, last, durable, now)
-        elapsed_s = now - self._disk_judged_at
-        self._disk_judged_at = now
+        elapsed_s = now - self._judged_at
+        self._judged_at = now
         needed = _acknowledgements_needed(voters, quorum, self._election_s)
         oldest = self._unsynced[0] if self._unsynced else None
         if oldest is None or len(oldest.acknowledged_s) < needed:
@@ -164,33 +165,6 @@ class LeaderHealth:
     def _forgive(self, elapsed_s: float) -> None:
         self._late_s *= 0.5 ** (elapsed_s / _LATE_HALF_LIFE_S)
 
-    def judge_links(self, voters: Sequence[Voter], quorum: int, now: float) -> Handover | None:
-        """Decide on the leader's round trips, which a slow link or a slow CPU lengthens."""
-        self._wait_for_own_queue(now)
-        if now < self._links_due_at or not voters:
-            return None
-        own_s = _quorum_round_trip_s([voter.round_trip_s for voter in voters], quorum)
-        best_s, best = min(
-            (_quorum_round_trip_s(voter.reaches.values(), quorum), voter.name) for voter in voters
-        )
-        if math.isinf(own_s) or own_s <= _MUCH_SLOWER * best_s + _LINK_MARGIN_S:
-            return None
-        self._links_due_at = now + _LINK_PAUSE_S
-        return Handover(
-            best,
-            f"this member's link or CPU is slow: its round trip to a quorum takes {own_s:.2f} s, "
-            f"and that of {best} takes {best_s:.2f} s",
-        )
-
-    def _wait_for_own_queue(self, now: float) -> None:
-        queue_s = self._queue_s + self.sent_bytes / _NARROW_BYTES_PER_S
-        queue_s -= now - self._links_judged_at
-        self._queue_s = min(max(0.0, queue_s), _LONGEST_QUEUE_S)
-        self._links_judged_at = now
-        self.sent_bytes = 0
-        if self._queue_s > _LINK_MARGIN_S:
-            self._links_due_at = now + _LINK_PAUSE_S
-
 
 def _acknowledgements_needed(voters: Sequence[Voter], quorum: int, election_s: float) -> int:
     """Return how many followers must have an entry to show that a quorum is fast without the leader.
@@ -203,9 +177,78 @@ def _acknowledgements_needed(voters: Sequence[Voter], quorum: int, election_s: f
     return max(1, quorum - len(silent & reached))
 
 
-def _quorum_round_trip_s(round_trips_s: Collection[float], quorum: int) -> float:
-    """Return how long a member with these round trips waits for a quorum that includes itself."""
-    ascending = [0.0, *sorted(round_trips_s)]
+@dataclass(slots=True)
+class _QueuedProbe:
+    sent_at: float
+    bytes_ahead: int
+    late_s: float
+    answers_s: dict[str, float] = field(default_factory=dict)
+
+    def took_s(self, voters: Collection[str], quorum: int) -> float:
+        """Return how long a quorum needed to answer; infinite if none has."""
+        return _quorum_s([each for name, each in self.answers_s.items() if name in voters], quorum)
+
+
+class LinkHealth:
+    """Compares a leader's link and CPU with its followers', during one term."""
+
+    def __init__(self) -> None:
+        self._probes: deque[_QueuedProbe] = deque(maxlen=_KEPT_PROBES)
+        self.probed_index = 0  # the log's last entry at the last probe
+
+    def record_probe(self, bytes_ahead: int, now: float, heartbeat_at: float = 0.0) -> None:
+        """Record a probe. If the heartbeat that was due at `heartbeat_at` is late, that time counts.
+
+        A process that gets the CPU in rare slices, as under a quota, has its answers within the slice.
+        """
+        late_s = max(0.0, now - heartbeat_at) if heartbeat_at else 0.0
+        self._probes.append(_QueuedProbe(now, bytes_ahead, late_s))
+
+    def record_answer(self, member: str, sent_at: float, now: float) -> None:
+        """Record an answer, which also stands for earlier probes: these may have been lost."""
+        for probe in self._probes:
+            if probe.sent_at <= sent_at:
+                probe.answers_s.setdefault(member, now - probe.sent_at)
+
+    def seems_slow(self, voters: Sequence[Voter], quorum: int, now: float) -> bool:
+        """Whether the followers should make a trial."""
+        return bool(self._slow_probes_s(voters, quorum, 0.0, now))
+
+    def judge(self, voters: Sequence[Voter], quorum: int, now: float) -> Handover | None:
+        trials = [(_quorum_s(voter.trials_s, quorum), voter.name) for voter in voters]
+        trial_s, best = min(trials, default=(math.inf, ""))
+        slow_s = self._slow_probes_s(voters, quorum, trial_s, now)
+        if len(slow_s) < _SLOW_PROBES:
+            return None
+        self._probes.clear()
+        return Handover(
+            best,
+            f"this member's link or CPU is slow: a probe to a quorum took {max(slow_s):.2f} s, "
+            f"and {best} sent {TRIAL_BYTES >> 10} KB to a quorum in {trial_s:.2f} s",
+            extra_s=2 * max(slow_s),
+        )
+
+    def _slow_probes_s(
+        self, voters: Sequence[Voter], quorum: int, trial_s: float, now: float
+    ) -> list[float]:
+        """Return the times of the probes that were too slow since the last one that was not."""
+        names = {voter.name for voter in voters}
+        slow_s: list[float] = []
+        for probe in self._probes:
+            followers_s = trial_s * max(1.0, probe.bytes_ahead / TRIAL_BYTES)
+            limit_s = _MUCH_SLOWER * followers_s + _LINK_MARGIN_S
+            took_s = probe.took_s(names, quorum)
+            waited_s = probe.late_s + min(took_s, now - probe.sent_at)
+            if waited_s > limit_s:
+                slow_s.append(waited_s)
+            elif math.isfinite(took_s):
+                slow_s.clear()
+        return slow_s
+
+
+def _quorum_s(times_s: Collection[float], quorum: int) -> float:
+    """Return how long a member waits for a quorum that includes itself, if the others take so long."""
+    ascending = [0.0, *sorted(times_s)]
     return ascending[quorum - 1] if len(ascending) >= quorum else math.inf
 
 
@@ -261,3 +304,9 @@ def judge_leader(voters: Sequence[Voter], quorum: int, evidence_s: float) -> Not
     """Judge a leader, which may need ten seconds to step down if some member's disk is slow."""
     heard = 1 + sum(voter.silent_s <= evidence_s for voter in voters)
     return NotReady.NO_QUORUM if heard < quorum else None
+
+
+def full_disks_needed(is_full: Mapping[str, bool], quorum: int) -> tuple[str, ...]:
+    """Return those of the active voters whose disk is full, unless the others are a quorum."""
+    full = tuple(sorted(name for name in is_full if is_full[name]))
+    return full if len(is_full) - len(full) < quorum else ()

@@ -23,6 +23,8 @@ from typing import Final
 
 MAX_ELECTION_S: Final = 5.0
 PROBE_S: Final = 2.0
+TRIAL_BYTES: Final = 32 << 10
+"""The size of the probes with which followers try their links to each other."""
 _ROUND_TRIPS: Final = 10
 _FSYNCS: Final = 5
 _ROUND_TRIP_SAMPLES: Final = 3
@@ -42,6 +44,7 @@ class _Peer:
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=_ROUND_TRIP_SAMPLES))
     fsync_s: float = 0.0
     reaches: Mapping[str, float] | None = None  # None until it probes; releases before 0.5 never do
+    trials_s: Mapping[str, float] = field(default_factory=dict)
 
 
 class Latencies:
@@ -128,6 +131,14 @@ class Latencies:
         """Return the round trips that `member` has told of."""
         peer = self._peers.get(member)
         return {} if peer is None or peer.reaches is None else peer.reaches
+
+    def record_told_trials(self, member: str, trials_s: Mapping[str, float]) -> None:
+        if member in self._peers:
+            self._peers[member].trials_s = trials_s
+
+    def trials_of(self, member: str) -> Mapping[str, float]:
+        """Return how long `member` has lately needed to send `TRIAL_BYTES` to each of the others."""
+        return self._peers[member].trials_s if member in self._peers else {}
 
     def adapt(self, voters: Collection[str], now: float) -> None:
         """Compute `election_s` anew; `voters` are the other members that an election may need."""

@@ -1,14 +1,17 @@
 """Measures the round trips to the other members, and warns of slow links and disks."""
 
 import logging
+import math
 from collections.abc import Callable, Collection
 from typing import Final
 
 from wherry.store.raft import message as msg
-from wherry.store.raft.latency import PROBE_S, Latencies
+from wherry.store.raft.latency import PROBE_S, TRIAL_BYTES, Latencies
 
 log = logging.getLogger(__name__)
 
+_TRIAL_PAUSE_S: Final = 5.0
+_TRIAL_VALID_S: Final = 10.0
 _WARN_FSYNC_S: Final = 1.0  # as etcd
 _WARN_FACTOR: Final = 1.5
 """A change of the election timeout by this factor is logged."""
@@ -28,6 +31,9 @@ class LatencyMonitor:
         self._send = send
         self._logged_election_s = latencies.election_s
         self.probe_at = 0.0
+        self._members: Collection[str] = ()
+        self._trial_at = -math.inf
+        self._trials_s: dict[str, float] = {}
         self.on_fsync: Callable[[float], None] = lambda _seconds: None
         self.on_round_trip: Callable[[str, float], None] = lambda _member, _seconds: None
 
@@ -41,7 +47,9 @@ class LatencyMonitor:
         self.latencies.on_connected(member, now)
         self.probe_at = now
 
-    def probe(self, members: Collection[str], voters: Collection[str], now: float) -> None:
+    def probe(
+        self, members: Collection[str], voters: Collection[str], now: float, *, wants_trial: bool
+    ) -> None:
         """Adapt the election timeout, and probe `members`, which thereby learn of it at once."""
         latencies = self.latencies
         latencies.adapt(voters, now)
@@ -51,20 +59,47 @@ class LatencyMonitor:
             for name, seconds in latencies.round_trips_s.items()
             if latencies.unanswered_s(name, now) < PROBE_S / 2
         }
+        trials_s = dict(self._trials_s) if now - self._trial_at < _TRIAL_VALID_S else {}
+        probe = msg.Probe(
+            now, latencies.fsync_s, latencies.election_s, reaches, trials_s, wants_trial
+        )
+        self._members = tuple(members)
         for member in members:
-            self._send(member, msg.Probe(now, latencies.fsync_s, latencies.election_s, reaches))
+            self._send(member, probe)
         self._log_election_timeout()
+
+    def send_queued_probes(self, members: Collection[str], now: float, size: int = 0) -> None:
+        """Probe `members` behind the entries that are under way to them."""
+        latencies = self.latencies
+        probe = msg.Probe(now, latencies.fsync_s, latencies.election_s, padding=bytes(size))
+        for member in members:
+            self._send(member, probe)
 
     def receive(self, member: str, message: msg.Probe | msg.ProbeReply, now: float) -> None:
         if isinstance(message, msg.Probe):
-            self.latencies.record_probe(
-                member, message.fsync_s, message.election_s, message.round_trips_s
-            )
-            self._send(member, msg.ProbeReply(message.sent_at))
+            self._answer_probe(member, message, now)
+        elif not message.is_queued:
+            self._record_round_trip(member, message.sent_at, now)
+        elif message.sent_at == self._trial_at:
+            self._trials_s[member] = now - message.sent_at
+            self.probe_at = now  # the leader waits for this
+
+    def _answer_probe(self, member: str, probe: msg.Probe, now: float) -> None:
+        self._send(member, msg.ProbeReply(probe.sent_at, is_queued=probe.padding is not None))
+        if probe.padding is not None:
             return
+        self.latencies.record_probe(member, probe.fsync_s, probe.election_s, probe.round_trips_s)
+        self.latencies.record_told_trials(member, probe.trials_s)
+        if probe.wants_trial and now - self._trial_at > _TRIAL_PAUSE_S:
+            self._trial_at = now
+            self._trials_s = {}
+            others = [name for name in self._members if name != member]
+            self.send_queued_probes(others, now, TRIAL_BYTES)
+
+    def _record_round_trip(self, member: str, sent_at: float, now: float) -> None:
         is_new = member not in self.latencies.round_trips_s
-        if self.latencies.record_reply(member, message.sent_at, now):
-            self.on_round_trip(member, now - message.sent_at)
+        if self.latencies.record_reply(member, sent_at, now):
+            self.on_round_trip(member, now - sent_at)
             if is_new:  # the first samples follow each other without a pause
                 self.probe_at = now
 

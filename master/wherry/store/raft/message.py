@@ -186,18 +186,26 @@ class Ping(msgspec.Struct, frozen=True, array_like=True, tag=14):
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """Measures the round trip, and tells the sender's fsync time, election timeout and round trips."""
+    """Measures the round trip, and tells the sender's fsync time, election timeout and round trips.
+
+    With `padding` it is a *queued probe*: it waits behind entries, and tells nothing. A leader that
+    seems slow `wants_trial`. Its followers then send each other padded probes, and tell `trials_s`.
+    """
 
     sent_at: float
     fsync_s: float
     election_s: float
     round_trips_s: dict[str, float] = {}  # to the members that answer it
+    trials_s: dict[str, float] = {}
+    wants_trial: bool = False
+    padding: bytes | None = None
 
 
 class ProbeReply(msgspec.Struct, frozen=True, array_like=True, tag=16):
     """Returns a `Probe`'s time."""
 
     sent_at: float
+    is_queued: bool = False
 
 
 Message = (

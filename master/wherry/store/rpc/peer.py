@@ -163,10 +163,11 @@ class NetworkLink:
         connection = self._outgoing.get(member)
         if connection is None:
             return False
-        if not _is_bulk(message) and member in self._control:
+        if member not in self._control:
+            if isinstance(message, Ping | Probe | ProbeReply):
+                return False
+        elif not _is_bulk(message):
             connection = self._control[member]
-        elif isinstance(message, Ping | Probe | ProbeReply):
-            return False
         bulky = isinstance(message, SnapshotChunk) or (
             isinstance(message, Append) and bool(message.entries)
         )
@@ -434,6 +435,8 @@ def _is_bulk(message: Message) -> bool:
     """Whether a message is large, or must stay in order with large ones."""
     if isinstance(message, Payload):
         return len(message.data) > _SMALL_PAYLOAD_BYTES
+    if isinstance(message, Probe):
+        return message.padding is not None
     return isinstance(message, Append | SnapshotChunk | Heartbeat)
 
 
