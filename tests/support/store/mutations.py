@@ -400,11 +400,7 @@ def _slow_leader_stays(patch: Patch) -> None:
 
 def _ready_behind(patch: Patch) -> None:
     """Any word of the leader makes a follower ready, whatever it lacks."""
-
-    def record(self: health.CommitEvidence, _commit: int, _applied: int, now: float) -> None:
-        self.current_at = now
-
-    patch.set(health.CommitEvidence, "record_announcement", record)
+    patch.set(health, "judge_follower", lambda **_: None)
 
 
 def _earlier_answer_dropped(patch: Patch) -> None:
