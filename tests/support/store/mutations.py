@@ -33,7 +33,7 @@ from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
 from wherry.store.rpc.attempts import OverdueAttempts, abandon
 
-SEEDS = 60  # every mutation without a scenario is caught in more than a tenth of them
+SEEDS = 60  # the rarest mutation without a scenario is caught by about one seed in twelve
 _FIRST_PLAN = Plan(0)
 
 
