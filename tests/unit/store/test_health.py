@@ -77,7 +77,8 @@ def test_leader_hands_over_when_its_disk_is_much_slower(leader_s, followers_s, o
         pytest.param([HANGS, HANGS], 0, 0.003, True, "b", id="no answer yet"),
         pytest.param([0.3, 0.3], 0, 0.003, False, None, id="distant leader"),
         pytest.param([0.001, 1.5], 0, 0.003, True, None, id="one pause"),
-        pytest.param([1, 1, 0.001], 0, 0.003, False, None, id="fast again"),
+        pytest.param([1, 0, 0, 1], 0, 0.003, True, "b", id="behind each large write"),
+        pytest.param([1, 1, 0, 0, 0, 0, 0], 0, 0.003, False, None, id="fast again"),
         pytest.param([1, 1], 0, 1, True, None, id="all equally distant"),
         pytest.param([7] * 4, 900_000, 0.003, True, "b", id="only its link is narrow"),
         pytest.param([7] * 4, 900_000, 0.26, True, None, id="all equally narrow"),
@@ -89,7 +90,7 @@ def test_leader_hands_over_when_its_link_is_much_slower(
     probes_s, bytes_ahead, trial_s, seems_slow, successor
 ):
     """The follower c never answers, which does not matter: b and the leader are a quorum."""
-    health, now = LinkHealth(), 2.0 * len(probes_s)
+    health, now = LinkHealth(0.5), 2.0 * len(probes_s)
     for number, took_s in enumerate(probes_s):
         health.record_probe(bytes_ahead, 2 * number)
         if 2 * number + took_s <= now:
@@ -103,7 +104,7 @@ def test_leader_hands_over_when_its_link_is_much_slower(
 
 @pytest.mark.parametrize(("late_s", "successor"), [(2.7, "b"), (0.01, None), (-0.05, None)])
 def test_leader_hands_over_when_it_gets_the_cpu_in_rare_slices(late_s, successor):
-    health = LinkHealth()
+    health = LinkHealth(0.5)
     for now in (10, 13):
         health.record_probe(0, now, heartbeat_at=now - late_s)
         health.record_answer("b", now, now + 0.01)

@@ -41,6 +41,25 @@ def test_fsync_stall_causes_no_election(stalled, stall_s, caplog):
     assert "slow fdatasync" in caplog.text
 
 
+def test_first_stall_of_all_disks_at_once_causes_no_election():
+    """The disks were fast, so the fsync runs in the event loop, and no member hears another."""
+
+    async def main():
+        world, leader, *_ = await with_slow_disks(0.0)
+        term = node(leader).term
+        for member in world.members.values():
+            member.disk.slow_s = 3
+        for value in (20, 21):
+            results = []
+            node(leader).propose(b"%08d" % value, results.append)
+            await eventually(lambda results=results: results, within_s=10)
+            assert value in leader.machine.seen
+        assert {node(member).term for member in world.alive()} == {term}
+        await world.stop()
+
+    run(main())
+
+
 @pytest.mark.parametrize("fsync_s", [0.0, 0.03], ids=["inline", "in a thread"])
 def test_leader_whose_disk_hangs_gives_way_within_two_seconds(fsync_s):
     async def main():

@@ -4,7 +4,7 @@
     core.py      one member: elections, replication, changes of members, commands, reads
     syncobj.py     PySyncObj below it: the only module that imports it
     log_matching.py     pure: what a follower does with entries
-    read_rounds.py     pure: the reads that wait for a round of heartbeats
+    read_rounds.py     the reads that wait for a round of heartbeats
     divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other
     link.py      how they reach each other (mTLS streams)

@@ -189,7 +189,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._evidence_s = max(health.EVIDENCE_S, config.election_min_s)
         self._evidence = health.CommitEvidence(self._evidence_s)
         self._disk_health = health.DiskHealth(config.election_min_s, loop_time())
-        self._link_health = health.LinkHealth()
+        self._link_health = health.LinkHealth(config.election_min_s)
         # Members.
         addresses = dict(zip(config.members, config.peers, strict=False))
         first = with_peer_addresses(decode(wal.base or initial_membership(config)), addresses)
@@ -431,6 +431,16 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._transport.disconnected(Member(name))
         self._transfers.stop(name)
         self._latencies.on_disconnected(name)
+
+    def on_blocked(self, seconds: float) -> None:
+        """Do not count a long fsync in the event loop as silence of the others.
+
+        When shared storage stalls, all members stand still at once, and none has heard another.
+        """
+        if seconds > self._config.heartbeat_s:
+            self._election_deadline += seconds
+            for node in self._last_response:
+                self._last_response[node] += seconds
 
     def on_partial_message(self, name: str) -> None:
         """Count the first bytes of a large message as contact with the member `name`."""
@@ -1214,7 +1224,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._unsure = set()
         self._guard.is_caught_up = True
         self._disk_health = health.DiskHealth(self._config.election_min_s, loop_time())
-        self._link_health = health.LinkHealth()
+        self._link_health = health.LinkHealth(self._config.election_min_s)
         for node in self._peers.values():
             self._init_peer_progress(node)  # PySyncObj does this for voters only
         own = self.configuration.find_by_name(self._config.name)

@@ -17,8 +17,8 @@ up the time that it is late, and hands over when that exceeds what an election w
 **A slow link or CPU** delays a probe that the leader sends behind its entries. But so do the entries
 themselves on a narrow link, and only the leader sends any. So a leader whose probe took over 0.5 s asks
 the followers for a *trial*: each sends the others 32 KB, and tells how long that took. The leader
-scales that to the bytes that were ahead of its probe. It hands over if two probes in a row took three
-times as long, plus 0.5 s.
+scales that to the bytes that were ahead of its probe. It hands over if two of its last five probes took
+three times as long, plus 0.5 s. A longer configured election timeout takes the place of these 0.5 s.
 
     the leader's probes   bytes ahead   trial    limit    hands over
     2 s                   0             3 ms     0.51 s   yes: its link or its CPU is slow
@@ -47,7 +47,6 @@ EVIDENCE_S: Final = 3.0
 
 _MUCH_SLOWER: Final = 3
 _DISK_MARGIN_S: Final = 0.1
-_LINK_MARGIN_S: Final = 0.5
 _PATIENCE_TIMEOUTS: Final = 3  # configured election timeouts that a leader may be late ...
 _PATIENCE_WRITES: Final = 10  # ... or so many writes of the followers: the fsyncs of two elections
 _LATE_HALF_LIFE_S: Final = 10.0
@@ -192,7 +191,8 @@ class _QueuedProbe:
 class LinkHealth:
     """Compares a leader's link and CPU with its followers', during one term."""
 
-    def __init__(self) -> None:
+    def __init__(self, election_s: float) -> None:
+        self._margin_s = election_s
         self._probes: deque[_QueuedProbe] = deque(maxlen=_KEPT_PROBES)
         self.probed_index = 0  # the log's last entry at the last probe
 
@@ -231,18 +231,15 @@ class LinkHealth:
     def _slow_probes_s(
         self, voters: Sequence[Voter], quorum: int, trial_s: float, now: float
     ) -> list[float]:
-        """Return the times of the probes that were too slow since the last one that was not."""
+        """Return the times of the probes that were too slow, also of those that still wait."""
         names = {voter.name for voter in voters}
         slow_s: list[float] = []
         for probe in self._probes:
             followers_s = trial_s * max(1.0, probe.bytes_ahead / TRIAL_BYTES)
-            limit_s = _MUCH_SLOWER * followers_s + _LINK_MARGIN_S
-            took_s = probe.took_s(names, quorum)
-            waited_s = probe.late_s + min(took_s, now - probe.sent_at)
+            limit_s = _MUCH_SLOWER * followers_s + self._margin_s
+            waited_s = probe.late_s + min(probe.took_s(names, quorum), now - probe.sent_at)
             if waited_s > limit_s:
                 slow_s.append(waited_s)
-            elif math.isfinite(took_s):
-                slow_s.clear()
         return slow_s
 
 

@@ -329,6 +329,7 @@ class RaftNode(Generic[R]):
         syncer = self._syncer = WalSyncer(wal, self._disk, self.latencies)
         transfers = SnapshotTransfers(self._disk)
         core: RaftCore[R] = RaftCore(config, wal, transfers, self, self._rng, syncer, self.monitor)
+        wal.on_blocked = core.on_blocked
         if header is not None:
             core.resume_from_snapshot(header)
             core.drop_entries_before(header.index)

@@ -1,4 +1,4 @@
-"""The leader's ReadIndex requests, and the rounds of heartbeats that confirm them (thesis, 6.4). Pure.
+"""The leader's ReadIndex requests, and the rounds of heartbeats that confirm them (thesis, 6.4).
 
 A read may be answered at the commit index that the leader had when it began, once a majority has
 shown that the leader still led afterwards. Each message of the leader carries the number of the

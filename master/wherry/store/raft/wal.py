@@ -104,6 +104,7 @@ class Wal:
         self.written_ms = 0  # when entries were written last, to the second; 0: unknown
         self.syncs = 0
         self.on_fsync: Callable[[float], None] = lambda _seconds: None
+        self.on_blocked: Callable[[float], None] = lambda _seconds: None  # by the fsync of `sync`
         self._writing: WalWrite | None = None
         self._writing_index = 0  # what `durable_index` is after that write
         self._buffered_entry_bytes = 0
@@ -298,6 +299,7 @@ class Wal:
             self.finish_write(self._writing)
         if write := self.begin_write():
             self.finish_write(write)
+            self.on_blocked(write.fsync_s)
 
     def begin_write(self) -> WalWrite | None:
         """Return the write of all buffered records; None if there are none, or one is under way."""
