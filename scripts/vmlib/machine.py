@@ -67,7 +67,7 @@ class Machine:
         """
         network.plug(self._layout, self.guest)
         try:
-            self._boot_new(set_up, resume=(self._layout.image / qemu.MEMORY).exists())
+            self._boot_new(set_up, resume=qemu.can_resume(self._layout.image, self._cpus))
         except KernelPanicError as panic:
             self.pull_the_plug()
             console = self._layout.console(self.guest)
@@ -142,6 +142,7 @@ class Machine:
         disk = image / BOOTED_DISK
         shutil.move(self._layout.disk(self.guest), disk)
         run(["qemu-img", "rebase", "-u", "-F", "raw", "-b", DISK, str(disk)])
+        (image / qemu.MEMORY_CPUS).write_text(f"{self._cpus}\n")
         memory.rename(image / qemu.MEMORY)
 
     def pull_the_plug(self) -> None:

@@ -9,6 +9,7 @@ processor does not have, and page tables of four levels instead of five.
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from vmlib.layout import Guest, Layout
@@ -18,6 +19,8 @@ MEMORY_MB: Final = 1536
 
 MEMORY: Final = "paused.memory"
 """The file of an image that holds the memory of a machine that has booted."""
+MEMORY_CPUS: Final = "paused.cpus"
+"""The file with the number of that machine's processors; without it there were two."""
 
 _KERNEL: Final = "root=/dev/vda rw console=ttyS0 net.ifnames=0 biosdevname=0"
 _EMULATED: Final = (
@@ -88,6 +91,13 @@ def command(
         *("-device", "vmgenid,guid=auto"),
         *(("-incoming", f"exec:cat {layout.image / MEMORY}") if resume else ()),
     ]
+
+
+def can_resume(image: Path, cpus: int) -> bool:
+    """Whether the image has the memory of a machine with as many processors; QEMU loads no other."""
+    counted = image / MEMORY_CPUS
+    saved_cpus = int(counted.read_text()) if counted.exists() else 2
+    return (image / MEMORY).exists() and saved_cpus == cpus
 
 
 def panic(console: str) -> str | None:

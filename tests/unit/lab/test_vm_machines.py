@@ -133,3 +133,13 @@ def test_leftover_check_ignores_new_packages_their_files_and_caches() -> None:
         "- packages: docker.io 1",
         "+ rules: table ip nat {",
     ]
+
+
+@pytest.mark.parametrize(("saved_cpus", "resuming"), [("1\n", [1]), ("2\n", [2]), (None, [2])])
+def test_kept_memory_is_used_only_with_as_many_processors(tmp_path, saved_cpus, resuming):
+    """A long suite has one core, and `scripts/vm` by hand has two."""
+    if saved_cpus:
+        (tmp_path / qemu.MEMORY_CPUS).write_text(saved_cpus)
+    assert not any(qemu.can_resume(tmp_path, cpus) for cpus in (1, 2))
+    (tmp_path / qemu.MEMORY).touch()
+    assert [cpus for cpus in (1, 2) if qemu.can_resume(tmp_path, cpus)] == resuming
