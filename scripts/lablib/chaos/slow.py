@@ -63,7 +63,9 @@ async def slow_disk(experiment: Experiment) -> None:
         async with _keeping_leader(experiment) as leader:
             await check_changes(experiment, leader)
             async with _stalled(experiment, leader, STALL_S):
-                await asyncio.sleep(3 * STALL_S)
+                # One fsync stalls. After several in a row, the leader would rightly hand over.
+                await asyncio.sleep(2 * DISK.most_s)
+            await asyncio.sleep(3 * STALL_S)
         leader = await stores.settled_leader(experiment)
         term = await _term(experiment, leader)
         async with experiment.checking(Clause.HUNG_DISK, leader):
