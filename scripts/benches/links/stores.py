@@ -18,6 +18,7 @@ from lablib.slow.link import LinkShape
 SLOW_DISK = DiskDelays(0.05, 0.5, stall_s=3, stall_chance=0.02)
 FAST_S = 0.5
 STEP_S = 15.0
+WRITE_PAUSE_S = 0.1  # bounds the load; it waits for nothing
 
 
 @dataclass(frozen=True)
@@ -98,7 +99,7 @@ def slow_down_leader(fsyncs_s: tuple[float, ...], cluster: Cluster) -> Recovery:
             took_s = cluster.put_s(name, "key", "value")
             if began is not None:
                 writes.append((time.perf_counter() - began, took_s))
-            time.sleep(0.1)
+            time.sleep(WRITE_PAUSE_S)
     DiskDelays().save(cluster.disk_delays(leader))
     for number, (ended_s, took_s) in enumerate(writes):
         if took_s is not None and took_s < FAST_S:
@@ -114,7 +115,8 @@ def compare_failing_disks(report: Report) -> None:
             both = side_by_side(clusters, partial(slow_down_leader, fsyncs_s))
         line = f"the leader's fsync rises to {', '.join(f'{each:g}' for each in fsyncs_s)} s"
         add_times(report, f"{line}, fast again", [each.after_s for each in both])
-        add_counts(report, f"{line}, slow afterwards", [each.slow for each in both], "writes")
+        slow = [each.slow for each in both]
+        add_counts(report, f"{line}, slow afterwards", slow, "writes", "<= 0")
         failed = [each.failed for each in both]
         add_counts(report, f"{line}, failed afterwards", failed, "writes", "<= 0")
 

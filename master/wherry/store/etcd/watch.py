@@ -64,9 +64,8 @@ class WatchSession:
         self._send = send
         self._sending = asyncio.Lock()
         self._watches: dict[int, _Watch] = {}
-        self._due: dict[
-            _Watch, None
-        ] = {}  # those that may have events, in the order of their turns
+        # The watches that may have events, in the order of their turns.
+        self._due: dict[_Watch, None] = {}
         self._has_due = asyncio.Event()
         self._ended = asyncio.Event()
         self._next_id = 0

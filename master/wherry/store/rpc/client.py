@@ -146,9 +146,8 @@ class StoreClient:
                 if answer is not None:
                     return answer, attempts
                 left_s = deadline - loop.time()
-                if failure and (
-                    left_s > 0 or not why
-                ):  # the deadline may have cut the attempt short
+                # An attempt that the deadline cut short tells nothing.
+                if failure and (left_s > 0 or not why):
                     why = failure
                 if left_s <= 0:
                     raise UnavailableError(
