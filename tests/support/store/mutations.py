@@ -26,6 +26,7 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.store.raft import core, health, snapshot, wal, wal_format, wal_write
 from wherry.store.raft import message as msg
+from wherry.store.raft.acks import AckQueue
 from wherry.store.raft.core import FollowerTerm, RaftCore
 from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
 from wherry.store.raft.node import RaftNode
@@ -119,7 +120,7 @@ def _ack_before_sync(patch: Patch) -> None:
 
 
 def _ack_during_sync(patch: Patch) -> None:
-    patch.set(RaftCore, "_limit_ack_to_durable", lambda _self, _node, ack: ack)
+    patch.set(AckQueue, "_limit_to_durable", lambda _self, _leader, ack, _durable: ack)
 
 
 def _commit_during_sync(patch: Patch) -> None:

@@ -4,6 +4,8 @@
     core.py      one member: elections, replication, changes of members, commands, reads
     syncobj.py     PySyncObj below it: the only module that imports it
     log_matching.py     pure: what a follower does with entries
+    acks.py      what a follower owes its leader
+    proposals.py     the commands that wait for the log, and for their results
     read_rounds.py     the reads that wait for a round of heartbeats
     divergence.py    pure: whether a member's history is not its cluster's
     message.py   what members say to each other

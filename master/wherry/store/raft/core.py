@@ -65,7 +65,6 @@ election timeout), `health.py` (handing over, readiness) and `timers.py` decide.
 import asyncio
 import logging
 import math
-from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from random import Random
@@ -90,6 +89,7 @@ from wherry.store.members.membership import (
 )
 from wherry.store.raft import health
 from wherry.store.raft import message as msg
+from wherry.store.raft.acks import AckQueue
 from wherry.store.raft.divergence import (
     DivergedError,
     cluster_moved_on_error,
@@ -105,6 +105,7 @@ from wherry.store.raft.log_matching import (
     RejectEntries,
     match_entries,
 )
+from wherry.store.raft.proposals import MAX_BATCH, Proposals, Reply
 from wherry.store.raft.read_rounds import ReadReply, ReadRounds
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotHeader
 from wherry.store.raft.state_machine import NoResult, RaftConfig
@@ -118,14 +119,10 @@ log = logging.getLogger(__name__)
 R = TypeVar("R")
 
 COMMAND: Final = b"\x10"  # our type byte; PySyncObj's own are 0 to 3
-_MAX_BATCH: Final = 1024  # commands appended, and entries applied, in one tick
-_MAX_BATCH_BYTES: Final = 2 << 20
 _TAIL_BYTES: Final = 16 << 20  # behind the newest snapshot, for members that are a little late
 _MAX_APPEND_BYTES: Final = 512 << 10  # a broken connection loses the message that is under way
 _SOLE_VOTER_DEFERRALS: Final = 12
 _LOOK_S: Final = 0.1  # how often the leader tries to replace and promote members with new disks
-_MAX_QUEUE_BYTES: Final = 64 << 20
-Reply = Callable[[R | NoResult], None]
 MembersReply = Callable[[tuple[MemberInfo, ...] | MemberError | NoResult], None]
 
 
@@ -139,16 +136,6 @@ class FollowerTerm:
 
     member: str
     term: int
-
-
-@dataclass(frozen=True, slots=True)
-class _UnsyncedAck:
-    """A follower's log matches up to before `next_index`, but was durable only to `durable_index`."""
-
-    leader: Member
-    term: int
-    next_index: int
-    durable_index: int
 
 
 def initial_membership(config: RaftConfig) -> bytes:
@@ -177,9 +164,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._syncer = syncer
         self._monitor = monitor
         # Commands and reads.
-        self._commands: deque[tuple[bytes, Reply[R]]] = deque()
-        self._queued_bytes = 0
-        self._waiting: dict[int, tuple[int, Reply[R]]] = {}
+        self._proposals = Proposals[R]()
         self._reads = ReadRounds()
         self._told = 0  # the commit index that was last sent to followers
         self._standing = (False, 0)  # whether this member leads, in which term
@@ -208,8 +193,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         # Entries and acknowledgements.
         self._transfers = transfers
         self._heard_read: tuple[int, int] = (0, 0)  # term, number: returned in acks
-        self._acks: dict[tuple[Member, bool], msg.Ack] = {}
-        self._unsynced_ack: _UnsyncedAck | None = None
+        self._acks = AckQueue()
         self._rewound_in: dict[Member, int] = {}  # the round in which nextIndex last went back
         self._pings: dict[Member, PingTimer] = {}
         self._matched = (Member(""), 0, 0)  # with whose log of which term this one matches how far
@@ -264,13 +248,10 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
         """Queue a command for the log; `reply` gets its result once applied, or a `NoResult`."""
-        if not self.is_leader:
-            reply(NoResult.NOT_LEADER)
-        elif self._queued_bytes > _MAX_QUEUE_BYTES:
-            reply(NoResult.BUSY)
+        if self.is_leader:
+            self._proposals.add(command, reply)
         else:
-            self._commands.append((command, reply))
-            self._queued_bytes += len(command)
+            reply(NoResult.NOT_LEADER)
 
     def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> bool:
         """Run ReadIndex: give `reply` the index to apply before a linearizable read.
@@ -514,8 +495,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         self.applied = index
         self.commit_index = max(self.commit_index, index)
         self._wal.commit = self.commit_index
-        for each in [i for i in self._waiting if i <= index]:
-            self._waiting.pop(each)[1](NoResult.UNKNOWN)
+        self._proposals.give_up_appended(up_to=index)
         return True
 
     def drop_entries_before(self, index: int) -> None:
@@ -554,16 +534,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._abort_pending_change()
         if not self.is_leader:
             self._postpone_campaign()
-        waiting, self._waiting = self._waiting, {}
-        for _, reply in waiting.values():
-            reply(NoResult.UNKNOWN)
+        self._proposals.give_up_appended()
         self._refuse_queued()
 
     def _refuse_queued(self) -> None:
         """Refuse queued requests, so that their clients send them to the new leader."""
-        commands, self._commands, self._queued_bytes = self._commands, deque(), 0
-        for _, reply in commands:
-            reply(NoResult.NOT_LEADER)
+        self._proposals.refuse_queued()
         self._reads.refuse_all()
 
     # ---- elections
@@ -867,43 +843,21 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _queue_ack(
         self, node: Member, next_index: int, *, success: bool, reset: bool, read: int | None = None
     ) -> None:
-        """Queue an acknowledgement, to be sent after this round's sync; merge it with earlier ones.
-
-        The highest success and the lowest `next_index` of a rejection are kept. `read` is the
-        round that is answered, by default the latest.
-        """
+        """Queue an acknowledgement of the round `read`, by default the latest."""
         if read is None:
             read = self._heard_read[1] if self._heard_read[0] == self.term else 0
-        queued = self._acks.get((node, reset))
-        if queued is not None and queued.term == self.term:
-            if reset:
-                next_index = min(next_index, queued.next_index)
-            elif queued.success:
-                next_index, success = max(next_index, queued.next_index), True
-        self._acks[node, reset] = msg.Ack(
+        ack = msg.Ack(
             self.term, read, next_index, success, reset, self._wal.fresh, self.member_id, self.room
         )
+        self._acks.add(node.id, ack)
 
     def _flush_acks(self) -> None:
-        waiting = self._unsynced_ack
-        if waiting is not None and waiting.durable_index != self._wal.durable_index:
-            self._unsynced_ack = None
-            if waiting.term == self.term:
-                self._queue_ack(waiting.leader, waiting.next_index, success=True, reset=False)
-        if not self._acks or self._syncer.stalled_s > health.HUNG_DISK_S:
-            return
-        acks, self._acks = self._acks, {}
-        for (node, _), ack in sorted(acks.items(), key=lambda item: not item[1].reset):
-            if ack.term == self.term:
-                self._send(node, self._limit_ack_to_durable(node, ack))
-
-    def _limit_ack_to_durable(self, node: Member, ack: msg.Ack) -> msg.Ack:
-        """Return `ack` without the entries that are not on the disk; these are acknowledged later."""
-        durable = self._wal.durable_index
-        if not ack.success or ack.next_index <= durable + 1:
-            return ack
-        self._unsynced_ack = _UnsyncedAck(node, ack.term, ack.next_index, durable)
-        return msgspec.structs.replace(ack, next_index=durable + 1)
+        term, durable = self.term, self._wal.durable_index
+        if synced := self._acks.take_synced(term, durable):
+            self._queue_ack(Member(synced.leader), synced.next_index, success=True, reset=False)
+        if self._syncer.stalled_s <= health.HUNG_DISK_S:
+            for leader, ack in self._acks.take(term, durable):
+                self._owner.send_message(leader, ack)
 
     # ---- leader
 
@@ -1321,7 +1275,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         log.warning("this member's directory is an older copy: %s; it catches up", why)
         self._wal.mark_data_lost(new_id)
         self._guard.is_caught_up = False
-        self._acks, self._unsynced_ack = {}, None
+        self._acks = AckQueue()
         self._pre_term, self._pre_votes = 0, {}
 
     @property
@@ -1410,22 +1364,18 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._finish_reads()
         if appended and self._other_voters:
             self._owner.tick_after_sending()
-        elif appended or (self._commands and not self._transfer):
+        elif appended or (self._proposals.has_queued and not self._transfer):
             self._sync_log()
             self._owner.schedule_tick()
 
     def _append_queued(self) -> int:
         if self._transfer is not None:
             return 0
-        index, term, size, count = self.last_index, self.term, 0, 0
-        while self._commands and count < _MAX_BATCH and size < _MAX_BATCH_BYTES:
-            command, reply = self._commands.popleft()
-            count += 1
-            size += len(command)
-            self._wal.append(COMMAND + command, index + count, term)
-            self._waiting[index + count] = (term, reply)
-        self._queued_bytes -= size
-        return count
+        first, term = self.last_index + 1, self.term
+        batch = self._proposals.take_batch(first, term)
+        for index, command in enumerate(batch, first):
+            self._wal.append(COMMAND + command, index, term)
+        return len(batch)
 
     def _limit_commit_to_durable(self) -> None:
         """Take back what PySyncObj has just committed beyond this leader's own disk.
@@ -1447,8 +1397,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         entries = self._wal.entries
         first = applied + 1 - entries[0][1]
-        for command, index, term in entries[first : first + min(_MAX_BATCH, commit - applied)]:
-            waiting = self._waiting.pop(index, None)
+        for command, index, term in entries[first : first + min(MAX_BATCH, commit - applied)]:
             kind = command[:1]
             if kind == COMMAND:
                 result: R | NoResult = self._owner.apply(command[1:])
@@ -1460,8 +1409,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             else:
                 raise AssertionError(f"entry {index} has a command of type {kind!r}")
             self.applied = index
-            if waiting is not None:
-                waiting[1](result if waiting[0] == term else NoResult.UNKNOWN)
+            self._proposals.finish(index, term, result)
         if self.applied < commit:
             self._owner.schedule_tick()
 

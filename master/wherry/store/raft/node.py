@@ -20,19 +20,14 @@ from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, Change, MemberConfiguration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import (
-    FollowerTerm,
-    MembersReply,
-    RaftCore,
-    Reply,
-    initial_membership,
-)
+from wherry.store.raft.core import FollowerTerm, MembersReply, RaftCore, initial_membership
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.health import NotReady
 from wherry.store.raft.latency import Latencies
 from wherry.store.raft.latency_monitor import LatencyMonitor
 from wherry.store.raft.link import PeerLink
+from wherry.store.raft.proposals import Reply
 from wherry.store.raft.read_rounds import ReadReply
 from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
