@@ -12,6 +12,7 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.kv import Put, Range
 from wherry.store.raft import message as msg
+from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages
 
 NAMES = ("a", "b", "c")
@@ -211,6 +212,29 @@ def test_ping_commits_what_a_follower_has_while_the_next_entry_is_under_way():
             await asyncio.wait([small], timeout=2)
             assert small.done()
             assert not large.done()
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("size", [1, 100_000])
+def test_client_that_was_refused_during_an_election_does_not_wait_for_the_sick_member(size):
+    async def main():
+        world, leader, sick, _ = await started()
+        client = world.client(leader, endpoints=[SOCKET, f"{sick}:2381"])
+        replica, clock = world.replicas[leader], asyncio.get_running_loop().time
+
+        def refuse_once(_command, reply):
+            del replica.propose
+            reply(NoResult.NOT_LEADER)
+
+        for delay_s in (0, 4):  # the first write connects to both members
+            world.streams.uplinks[sick] = SlowLink(1e9, delay_s)
+            replica.propose = refuse_once
+            began = clock()
+            await client.txn([], [Put(b"/key", bytes(size))])
+            assert clock() - began < 1
+            await asyncio.sleep(1)
         await world.stop()
 
     run(main())

@@ -6,18 +6,26 @@ client that asks elsewhere goes on listening, and takes the first answer that co
 
 import asyncio
 from collections.abc import Collection, Coroutine
-from typing import Any
+from typing import Any, Final
 
 from wherry.store.rpc import messages
+
+_PATIENCE_S: Final = 3.0
+_PATIENCE_AFTER_REFUSAL_S: Final = 0.5
 
 Attempted = tuple[messages.Answer | None, str]
 """An answer and "", or None and the reason why there is none."""
 
 
 class OverdueAttempts:
-    """Holds the pending answer of each endpoint that has a request, and needs no copy of it."""
+    """Holds the pending answer of each endpoint that has a request, and needs no copy of it.
+
+    Attributes:
+        patience_s: After so long without an answer, an attempt is overdue.
+    """
 
     def __init__(self) -> None:
+        self.patience_s = _PATIENCE_S
         self._pending: dict[str, asyncio.Future[messages.Answer]] = {}
 
     @property
@@ -26,6 +34,10 @@ class OverdueAttempts:
 
     def add(self, endpoint: str, answer: asyncio.Future[messages.Answer]) -> None:
         self._pending[endpoint] = answer
+
+    def record_refusal(self) -> None:
+        """Return sooner to a store that refused during an election: the next may be the sick one."""
+        self.patience_s = _PATIENCE_AFTER_REFUSAL_S
 
     async def race(self, attempt: Coroutine[Any, Any, Attempted]) -> Attempted:
         """Run another attempt, until it ends or an overdue one is answered."""

@@ -64,10 +64,8 @@ from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
 
-_ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere as well
 _LONGEST_PAUSE_S: Final = 0.2
 _LARGE_BYTES: Final = 32 << 10
-_PING_S: Final = 1.0
 _PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
 _MakeCommand = Callable[[CommandOrigin], Command]
@@ -137,8 +135,9 @@ class StoreClient:
                     answer, failure = await overdue.wait(min(_LONGEST_PAUSE_S, deadline - now))
                 else:
                     attempts += 1
+                    patience = now + overdue.patience_s
                     attempt = self._try_endpoint(
-                        endpoint, make_request, deadline, now + _ATTEMPT_S, allowance_s, overdue
+                        endpoint, make_request, deadline, patience, allowance_s, overdue
                     )
                     answer, failure = await (
                         overdue.race(attempt) if overdue.endpoints else attempt
@@ -181,13 +180,16 @@ class StoreClient:
                     channel = await self._endpoints.channel(endpoint)
             overdue_at = min(deadline, patience) + allowance_s
             pending = channel.send_request(make_request, max(deadline, overdue_at), overdue_at)
-            answer = await (_await_while_led(channel, pending) if allowance_s else pending)
+            answer = await (
+                _await_while_led(channel, pending, overdue.patience_s) if allowance_s else pending
+            )
         except (OSError, TimeoutError, UnavailableError) as error:
             if isinstance(error, OverdueError):
                 overdue.add(endpoint, error.answer)
             self._endpoints.mark_failed(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
         if refusal := retry_reason(answer):
+            overdue.record_refusal()
             self._endpoints.mark_failed(endpoint, 0.1)
             return None, f"{endpoint}: {refusal}"
         return answer, ""
@@ -401,19 +403,20 @@ class StoreClient:
 
 
 async def _await_while_led(
-    channel: Channel, pending: asyncio.Future[messages.Answer]
+    channel: Channel, pending: asyncio.Future[messages.Answer], patience_s: float
 ) -> messages.Answer:
     """Wait for an answer; raise `OverdueError` once the store ignores a ping, or has no leader."""
     loop = asyncio.get_running_loop()
+    pause_s = patience_s / 3
     why = ""
     try:
         while not why:
-            await asyncio.wait([pending], timeout=_PING_S)
+            await asyncio.wait([pending], timeout=pause_s)
             if pending.done():
                 break
             try:
                 status = await channel.send_request(
-                    messages.Status, loop.time() + _ATTEMPT_S - _PING_S
+                    messages.Status, loop.time() + patience_s - pause_s
                 )
             except (TimeoutError, UnavailableError):
                 why = "no answer"
