@@ -6,7 +6,6 @@ installs. They are started as controller-runtime's envtest starts them.
 
 import os
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from support import ports
 from wherry.pki.tls import TlsFiles
 from wherry.testing.credentials import Pki
 
@@ -57,12 +57,6 @@ def program(name: str) -> str:
         if b"wherry.testing.envtest" in file.read(4096):
             raise SystemExit(f"{found} is Wherry's stand-in: name the real one's folder instead")
     return found
-
-
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as held:
-        servers = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [each.getsockname()[1] for each in servers]
 
 
 @contextmanager
@@ -115,7 +109,7 @@ def kubernetes(
     directory: Path, files: TlsFiles, flags: Sequence[str] = (), *, fsync: bool = False
 ) -> Iterator[Server]:
     """Run etcd, then kube-apiserver, with data and logs in `directory`."""
-    client, peer, secure = free_ports(3)
+    client, peer, secure = ports.claim(3)
     store = f"http://127.0.0.1:{client}"
     etcd = [
         program("etcd"),
@@ -154,7 +148,7 @@ def wherry(
     directory: Path, files: TlsFiles, source: Path | None = None, flags: Sequence[str] = ()
 ) -> Iterator[Server]:
     """Run Wherry's API server over a store in memory; `source` is another checkout to run."""
-    secure, grpc = free_ports(2)
+    secure, grpc = ports.claim(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://"]
     argv += [*_serving(files, secure), f"--grpc-port={grpc}", *flags]
     ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"

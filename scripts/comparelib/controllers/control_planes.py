@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from comparelib import servers
+from support.ports import claim
 from wherry.testing.credentials import Pki, write_private
 
 _GATES = "--feature-gates=DeploymentReplicaSetTerminatingReplicas=true"
@@ -53,7 +54,7 @@ def started(source: Path | None) -> Iterator[ControlPlanes]:
             f"--cluster-signing-cert-file={admin.ca}",
             f"--cluster-signing-key-file={ca_key}",
         ]
-        their_port, our_port = servers.free_ports(2)
+        their_port, our_port = claim(2)
         real = [
             *(servers.program("kube-controller-manager"), *shared, _GATES),
             *(f"--kubeconfig={config}", f"--root-ca-file={admin.ca}", "--leader-elect=false"),

@@ -21,6 +21,7 @@ from support.apiserver.extension_server import server_tls, serving
 from support.apiserver.oidc_provider import Provider
 from support.pki import drafts
 from support.pki.certificates import TestPki
+from support.ports import claim
 from support.programs import missing
 from support.waiting import until
 from wherry.api.errors import UnavailableError
@@ -105,7 +106,7 @@ def foreign_server(ca):
 
 @contextmanager
 def wherry(directory, files, flags):
-    port, grpc = servers.free_ports(2)
+    port, grpc = claim(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://", *flags]
     argv += [*servers._serving(files, port), f"--grpc-port={grpc}"]
     with servers.healthy(

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.serialization import PrivateFormat
 from comparelib import servers
 from support.pki.client_chains import ACCEPTED, REFUSED, TRUSTED
 from support.pki.drafts import Draft, key_pem, private_key
+from support.ports import claim
 from support.programs import missing
 from support.waiting import until
 from wherry.testing.credentials import Pki
@@ -77,7 +78,7 @@ def bind(server, tls, role, *subjects):
 @contextmanager
 def public_issuer(folder, files):
     """Run another Wherry, whose issuer is its own URL; yield that, and a token for `cloud`."""
-    port, grpc_port = servers.free_ports(2)
+    port, grpc_port = claim(2)
     url, server = f"https://127.0.0.1:{port}", servers.Server(port, ())
     argv = [sys.executable, "-m", "wherry.cli", "apiserver", "--store=memory://"]
     argv += ["--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]

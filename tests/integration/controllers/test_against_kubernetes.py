@@ -17,7 +17,8 @@ def compare(*flags):
     if servers.find("kube-controller-manager") is None:
         missing("kube-controller-manager", "run scripts/programs")
     argv = [sys.executable, "-P", "-m", "comparelib", "controllers", *flags]
-    env = os.environ | {"PYTHONPATH": str(ROOT / "scripts")}
+    path = os.pathsep.join(str(ROOT / folder) for folder in ("scripts", "tests"))
+    env = os.environ | {"PYTHONPATH": path}
     return subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
 
 
