@@ -11,6 +11,7 @@ from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase, ready
 from support.waiting import eventually
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.runtime.cri.grpc_errors import wait_for_exit
@@ -382,6 +383,26 @@ def test_a_shutdown_waits_for_ordinary_then_critical_pods(total, critical, story
                 lambda: logind.locked and ready(bench.api.objects(NODE)[0]), within_s=15
             )
             task.cancel()
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_rejection_that_comes_during_a_checkpoint_is_saved_before_the_pod_is_stopped() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", containers=[one("web")])
+        await bench.until(ready)
+        (worker,) = bench.agent.workers()
+        shutdown, saved = Rejection("Terminated", "shutdown", 30), []
+
+        async def save_on_a_slow_disk(_pod, rejection=None) -> None:
+            worker.reject(shutdown)
+            await asyncio.sleep(1)
+            saved.append(rejection)
+
+        bench.agent._parts.checkpoint.save_pod = save_on_a_slow_disk
+        worker.wake()
+        await eventually(lambda: bench.runtime.told, within_s=10)
+        assert saved[-1] == shutdown
 
     play(scenario, runtime=Stubborn)
 

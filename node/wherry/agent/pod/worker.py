@@ -223,8 +223,7 @@ class PodWorker:
         """Sync the pod until no action is left; return the time of the next sync, or None."""
         while True:
             await self._refresh_runtime_state()
-            if self._pod is not None:
-                await self._node.checkpoint.save_pod(self._pod, self._rejection)
+            await self._save_checkpoint()
             self._interrupt.clear()  # the snapshot covers all requests until now
             snapshot = self._update_probes_and_snapshot()
             plan = sync_pod(snapshot)
@@ -243,6 +242,17 @@ class PodWorker:
             if not plan.actions:
                 return await self._maintain_idle_pod(snapshot, plan)
             await self._perform(plan)
+
+    async def _save_checkpoint(self) -> None:
+        """Save the pod, and again if it was rejected meanwhile.
+
+        The next step stops a rejected pod. After a reboot, only the checkpoint tells why.
+        """
+        while self._pod is not None:
+            rejection = self._rejection
+            await self._node.checkpoint.save_pod(self._pod, rejection)
+            if rejection is self._rejection:
+                return
 
     async def _refresh_runtime_state(self) -> None:
         if (found := await self.cache.refresh()) is not self.runtime:
