@@ -65,7 +65,7 @@ def pod(name: str, node: str, dns_policy: str) -> dict[str, Any]:
         "spec": {
             "nodeSelector": {"kubernetes.io/hostname": node},
             "dnsPolicy": dns_policy,
-            "terminationGracePeriodSeconds": 30,
+            "terminationGracePeriodSeconds": cluster.SLOW_GRACE_S,
             "containers": [
                 {
                     "name": "web",
@@ -203,7 +203,15 @@ def pods_survive_a_reboot(on: Cluster, machine: Machine) -> None:
     machine.reboot()
     _back(on, machine, before)
     kept = inside(on, name, "cat", "/data/file", "/data/hook")
-    _check(kept == "kept\nstopped in order\n", f"the emptyDir of {name} holds {kept!r}")
+    if kept != "kept\nstopped in order\n":
+        raise LabError(f"the emptyDir of {name} holds {kept!r}", details=last_shutdown(machine))
+
+
+def last_shutdown(machine: Machine) -> str:
+    """What logind said before the last reboot, and the agent's latest warnings."""
+    logind = "journalctl --boot=-1 --unit=systemd-logind --lines=10 --output=short-iso"
+    warnings = f"grep -h '^[WE] ' {cluster.STATE}/logs/*agent*.log | tail -n 20"
+    return machine.attempt("sh", "-c", f"{logind}; {warnings}").stdout
 
 
 def pods_survive_a_power_loss(on: Cluster, machine: Machine) -> None:

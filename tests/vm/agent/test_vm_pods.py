@@ -5,13 +5,14 @@ import re
 
 import pytest
 
-from vmlib.checks import PODS_S, Cluster
+from vmlib.checks import PODS_S, Cluster, last_shutdown
+from vmlib.cluster import SLOW_GRACE_S
 
 PROFILE = "profile no-tmp flags=(attach_disconnected) {\n file,\n signal,\n deny /tmp/** w,\n}\n"
 SHUTDOWN = """
 mkdir -p /etc/systemd/logind.conf.d
-printf '[Login]\\nInhibitDelayMaxSec=130\\n' > /etc/systemd/logind.conf.d/wherry.conf
-echo 'kubelet-arg: shutdown-grace-period=2m' >> /var/lib/wherry/machine.yaml
+printf '[Login]\\nInhibitDelayMaxSec=370\\n' > /etc/systemd/logind.conf.d/wherry.conf
+echo 'kubelet-arg: shutdown-grace-period=6m' >> /var/lib/wherry/machine.yaml
 systemctl restart systemd-logind wherry
 until systemd-inhibit --list | grep -q wherry; do sleep 1; done
 """
@@ -59,7 +60,8 @@ def test_user_namespace_root_maps_to_an_unprivileged_host_uid(cluster: Cluster) 
 
 def test_a_reboot_waits_for_pods(cluster: Cluster) -> None:
     machine = cluster.machines[0]
-    run(cluster, "slow", "trap 'sleep 10; exit 7' QUIT")  # the image's stop signal
+    script = "trap 'sleep 10; exit 7' QUIT"  # the image's stop signal
+    run(cluster, "slow", script, terminationGracePeriodSeconds=SLOW_GRACE_S)
     machine.run("sh", "-ec", SHUTDOWN, timeout_s=PODS_S)
     machine.run("sed", "-i", "/shutdown-grace-period/d", "/var/lib/wherry/machine.yaml")
     machine.reboot()
@@ -67,6 +69,7 @@ def test_a_reboot_waits_for_pods(cluster: Cluster) -> None:
         "wait", "nodes", "--all", "--for=condition=Ready", f"--timeout={PODS_S}s", timeout_s=PODS_S
     )
     status = json.loads(cluster.kubectl("get", "pod", "slow", "-o", "json"))["status"]
+    print(last_shutdown(machine))
     assert (status["phase"], status["reason"]) == ("Failed", "Terminated")
     assert status["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 7
     cluster.kubectl("delete", "pods", "--all-namespaces", "--field-selector=status.phase=Failed")
