@@ -65,7 +65,7 @@ def pod(name: str, node: str, dns_policy: str) -> dict[str, Any]:
         "spec": {
             "nodeSelector": {"kubernetes.io/hostname": node},
             "dnsPolicy": dns_policy,
-            "terminationGracePeriodSeconds": cluster.SLOW_GRACE_S,
+            "terminationGracePeriodSeconds": 30,
             "containers": [
                 {
                     "name": "web",

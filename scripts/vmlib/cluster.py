@@ -30,9 +30,6 @@ SLOW_MASTER: Final = (
     "--kube-controller-manager-arg=node-monitor-grace-period=5m",
 )
 """On an emulated processor a leader that fills its caches misses its Lease, and starts over for ever."""
-SLOW_GRACE_S: Final = 360
-"""How long the reboot of an emulated machine waits for pods: one call of runc takes seconds there."""
-_DROP_INS: Final = "/etc/systemd/system/wherry.service.d"
 _REGISTRY_S: Final = 60
 _TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine
 
@@ -134,7 +131,6 @@ def provision_master(layout: Layout, machine: Machine) -> None:
         LabError: provisioning failed.
     """
     flags = SLOW_MASTER if machine.emulated else ()
-    _allow_slow_reboot(machine)
     machine.provision("master.sh", _settings(machine.guest), *flags)
     for file, name in ((layout.kubeconfig, "admin.kubeconfig"), (layout.token, "join.token")):
         file.touch(0o600)
@@ -148,17 +144,10 @@ def provision_node(layout: Layout, machine: Machine, master: str) -> None:
         LabError: provisioning failed.
     """
     machine.run("sh", "-c", f"umask 077; cat > {_TOKEN}", stdin=layout.token.read_text())
-    _allow_slow_reboot(machine)
     machine.provision(
         "node.sh",
         {**_settings(machine.guest), "WHERRY_MASTER": master, "WHERRY_TOKEN_FILE": _TOKEN},
     )
-
-
-def _allow_slow_reboot(machine: Machine) -> None:
-    if machine.emulated:
-        setting = f"[Service]\nEnvironment=WHERRY_REBOOT_GRACE_PERIOD={SLOW_GRACE_S}s\n"
-        machine.run("sh", "-c", f"mkdir -p {_DROP_INS}; cat > {_DROP_INS}/slow.conf", stdin=setting)
 
 
 def wait_for_nodes(layout: Layout, names: Sequence[str], *, timeout_s: float = READY_S) -> None:

@@ -21,7 +21,6 @@ def nfs_is_mounted_and_outlives_its_pod(on: Cluster, machine: Machine) -> None:
     made["metadata"]["labels"] = {}
     made["spec"]["volumes"] = [{"name": "data", "nfs": {"server": "127.0.0.1", "path": _EXPORT}}]
     made["spec"]["containers"][0]["command"] = ["sh", "-c", "echo kept > /data/file; sleep 3600"]
-    made["spec"]["terminationGracePeriodSeconds"] = 1  # the shell ignores the stop signal
     on.kubectl("apply", "-f", "-", stdin=json.dumps(made))
     until(lambda: machine.run("ls", _EXPORT), "the pod's file", timeout_s=PODS_S, interval_s=5)
     on.kubectl("delete", "pod", "-n", NAMESPACE, "nfs", timeout_s=PODS_S)

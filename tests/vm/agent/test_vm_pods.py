@@ -6,13 +6,12 @@ import re
 import pytest
 
 from vmlib.checks import PODS_S, Cluster, last_shutdown
-from vmlib.cluster import SLOW_GRACE_S
 
 PROFILE = "profile no-tmp flags=(attach_disconnected) {\n file,\n signal,\n deny /tmp/** w,\n}\n"
 SHUTDOWN = """
 mkdir -p /etc/systemd/logind.conf.d
-printf '[Login]\\nInhibitDelayMaxSec=370\\n' > /etc/systemd/logind.conf.d/wherry.conf
-echo 'kubelet-arg: shutdown-grace-period=6m' >> /var/lib/wherry/machine.yaml
+printf '[Login]\\nInhibitDelayMaxSec=130\\n' > /etc/systemd/logind.conf.d/wherry.conf
+echo 'kubelet-arg: shutdown-grace-period=2m' >> /var/lib/wherry/machine.yaml
 systemctl restart systemd-logind wherry
 until systemd-inhibit --list | grep -q wherry; do sleep 1; done
 """
@@ -61,7 +60,7 @@ def test_user_namespace_root_maps_to_an_unprivileged_host_uid(cluster: Cluster) 
 def test_a_reboot_waits_for_pods(cluster: Cluster) -> None:
     machine = cluster.machines[0]
     script = "trap 'sleep 10; exit 7' QUIT"  # the image's stop signal
-    run(cluster, "slow", script, terminationGracePeriodSeconds=SLOW_GRACE_S)
+    run(cluster, "slow", script)
     machine.run("sh", "-ec", SHUTDOWN, timeout_s=PODS_S)
     machine.run("sed", "-i", "/shutdown-grace-period/d", "/var/lib/wherry/machine.yaml")
     machine.reboot()
