@@ -20,10 +20,12 @@ inside() {
     APT_CONFIG=/run/apt.conf chroot "$tree" "$@"
 }
 
-# Where this machine's apt gets the packages of a release.
+# mirror [-security]: where this machine's apt gets its own release. Debian's other releases are there too.
 mirror() {
+  local release
+  release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
   # shellcheck disable=SC2016  # apt expands it
-  apt-get indextargets --format '$(REPO_URI)' "Codename: $1" 'Created-By: Packages' | sort -u | head -1
+  apt-get indextargets --format '$(REPO_URI)' "Codename: $release${1:-}" 'Created-By: Packages' | sort -u | head -1
 }
 
 install_packages() {
@@ -33,7 +35,7 @@ install_packages() {
 # Let apt in the tree reach this machine's mirror, until close_tree.
 open_tree() {
   local tree=$1 debs=$2 release=$3 security
-  security=$(mirror bookworm-security)
+  security=$(mirror -security)
   # /run is not part of the disk: this machine's own settings of apt go there, proxies included.
   mount -t tmpfs tmpfs "$tree/run"
   mount -t proc proc "$tree/proc"
@@ -46,8 +48,8 @@ open_tree() {
   cat /etc/resolv.conf > "$tree/run/resolv.conf"
   ln -sf /run/resolv.conf "$tree/etc/resolv.conf"
   cp /etc/hosts "$tree/etc/hosts"
-  { echo "deb $(mirror bookworm) $release main"
-    echo "deb $(mirror bookworm) $release-updates main"
+  { echo "deb $(mirror) $release main"
+    echo "deb $(mirror) $release-updates main"
     [ -z "$security" ] || echo "deb $security $release-security main"
   } > "$tree/etc/apt/sources.list"
   printf '#!/bin/sh\nexit 101\n' > "$tree/usr/sbin/policy-rc.d"   # no service starts while it is installed
@@ -67,8 +69,8 @@ close_tree() {
 
 make_server() {
   local tree=$1 debs=$2 release=$3 debian
-  debian=$(mirror bookworm)
-  [ -n "$debian" ] || { echo "apt knows no mirror of Debian 12 (bookworm)" >&2; exit 1; }
+  debian=$(mirror)
+  [ -n "$debian" ] || { echo "apt knows no mirror of Debian: run apt-get update" >&2; exit 1; }
   mkdir -p "$debs"
   debootstrap --variant=minbase --cache-dir="$debs" \
     --include=ca-certificates,systemd,systemd-sysv,udev,dbus,kmod "$release" "$tree" "$debian"
