@@ -29,6 +29,7 @@ BOOTED_DISK: Final = "booted.qcow2"
 NOT_COPIED: Final = (".git", ".venv", ".vagrant", "out")
 """What stays behind, as in the Vagrantfile."""
 _CACHES: Final = ("*_cache", ".hypothesis")
+_RESTARTING: Final = b"reboot: Restarting system"
 _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
@@ -190,12 +191,24 @@ class Machine:
     def reboot(self) -> None:
         """Have systemd reboot it, and wait until it is back.
 
+        Only the console is watched until the kernel restarts. A login costs an emulated machine
+        seconds, and those would be taken from the grace period of its pods.
+
         Raises:
             LabError: it does not come back.
         """
-        before = self.boot_id()
+        before, console = self.boot_id(), self._layout.console(self.guest)
+        restarts = console.read_bytes().count(_RESTARTING)
         self.attempt("systemctl", "reboot")
         self.disconnect()
+        until(
+            lambda: console.read_bytes().count(_RESTARTING) > restarts,
+            f"the shutdown of {self.guest.name}",
+            timeout_s=BOOT_S,
+            interval_s=1,
+            alive=self._check_running,
+            details=lambda: tail(console),
+        )
         self.wait_until_up(before)
 
     def boot_id(self) -> str:
