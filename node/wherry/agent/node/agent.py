@@ -22,6 +22,7 @@ from wherry.agent.node.admission import admit
 from wherry.agent.node.heartbeat import NodeHeartbeat
 from wherry.agent.node.host_ports import HostPortGate
 from wherry.agent.node.node_and_lease import NodeIdentity, NodeState, runtime_problem
+from wherry.agent.node.runtime_grace import RuntimeGrace
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
 from wherry.agent.pod.actions import NodeDependencies
@@ -136,6 +137,8 @@ class Agent:
         self._pleg = Pleg(parts.runtime, self._workers, self._stop_orphan_pod, rng)
         self._tasks: asyncio.TaskGroup | None = None
         self._node_state: NodeState | None = None
+        self._runtime_health = RuntimeHealth()
+        self._runtime_grace = RuntimeGrace()
         self._began = clock.monotonic()
         self._overlayfs = OverlayCheck(parts.runtime)
         self._isolation = IsolationPlugin(api, parts.runtime, config.settings)
@@ -406,6 +409,7 @@ class Agent:
     async def _observe_node_state(self) -> NodeState:
         """Collect the data for the Node's status, even if the container runtime does not answer."""
         runtime, machine = self._parts.runtime, self._parts.machine
+        asked_s = self._clock.monotonic()
         try:
             health, version = await runtime.health(), await runtime.version()
             images = await runtime.list_images()
@@ -416,11 +420,12 @@ class Agent:
             health, version, images = RuntimeHealth(str(error)), RuntimeVersion("unknown", ""), []
             if self._node_state is not None:
                 version, images = self._node_state.version, list(self._node_state.images)
+        self._runtime_health = health
         state = NodeState(
             machine.info(),
             self._parts.offer(),
             version,
-            health,
+            self._runtime_grace.reported_health(health, asked_s, self._clock.monotonic()),
             images,
             features=self._isolation.features,
             shutting_down=self.shutting_down,
@@ -440,7 +445,7 @@ class Agent:
             return None
         if why := self._node_state.overlayfs_problem:
             return f"no pod can start on this node: {why}"
-        health = self._node_state.health
+        health = self._runtime_health
         starting = self._clock.monotonic() - self._began < SETTLE_S
         return None if starting and not health.runtime_message else runtime_problem(health)
 
