@@ -5,6 +5,7 @@ the API server's imports.
 """
 
 import atexit
+import difflib
 import gc
 import importlib
 import os
@@ -37,6 +38,9 @@ class _LazyCommandGroup(click.Group):
         if cmd_name in INSTEAD and not ctx.resilient_parsing:
             ctx.fail(f"No such command {cmd_name!r}. {INSTEAD[cmd_name]}")
         if cmd_name not in SUBCOMMANDS:
+            similar = difflib.get_close_matches(cmd_name, SUBCOMMANDS, n=1)
+            if similar and not ctx.resilient_parsing and not cmd_name.startswith("-"):
+                ctx.fail(f"No such command {cmd_name!r}. Did you mean {similar[0]!r}?")
             return None
         command: click.Command = importlib.import_module(SUBCOMMANDS[cmd_name].module).command
         help_text.install_help_context(command)

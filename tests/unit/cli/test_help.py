@@ -94,9 +94,14 @@ def test_completion_in_bash_imports_no_command(tmp_path):
 
 @pytest.mark.parametrize(
     ("name", "remedy"),
-    [("start", "wherry up"), ("stop", "systemctl stop wherry"), ("completion", "docs completion")],
+    [
+        ("start", "wherry up"),
+        ("stop", "systemctl stop wherry"),
+        ("completion", "docs completion"),
+        ("stauts", "Did you mean 'status'?"),
+    ],
 )
-def test_commands_of_other_tools_fail_with_a_suggested_alternative(name, remedy):
+def test_misspelt_commands_and_those_of_other_tools_fail_with_a_suggested_alternative(name, remedy):
     done = CliRunner().invoke(wherry, [name])
     assert done.exit_code == 2
     assert f"No such command '{name}'. " in done.output
