@@ -5,12 +5,12 @@ import os
 import re
 import sys
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, TextIO
 
 import click
 
-from lablib import access, bringup, mounts, network, state, status, teardown
+from lablib import access, bringup, mounts, network, state, status, teardown, user_tools
 from lablib import demo as demo_of
 from lablib.addons import enable as addons
 from lablib.addons.ingress import ingress_image
@@ -19,7 +19,6 @@ from lablib.errors import LabError
 from lablib.etcdctl import etcdctl_command
 from lablib.images import on_demand
 from lablib.images.applications import APPLICATIONS
-from lablib.kubectl import Kubectl
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime, validate_lab
 from lablib.processes import Processes
@@ -155,6 +154,9 @@ def up(
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)
+    with steps.step("kubectl of Debian 13, and kubectl why"):
+        tools = user_tools.provide(layout, steps.note)
+    steps.note(f"export PATH={tools}:$PATH")
     steps.note(f"export KUBECONFIG={layout.kubeconfig}")
 
 
@@ -195,9 +197,17 @@ def kubeconfig(layout: Layout) -> None:
 @_layout
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def kubectl(layout: Layout, arguments: tuple[str, ...]) -> None:
-    """Run Debian's kubectl against the lab: scripts/lab kubectl -- get nodes."""
+    """Run the lab's kubectl: scripts/lab kubectl -- get nodes."""
     access.follow(layout)
-    _become(Kubectl.of(layout).command(*arguments))
+    # By variable, because kubectl finds no plug-in after a flag.
+    environment = _user_environment(layout)
+    _become([str(layout.data / "bin/kubectl"), *arguments], environment)
+
+
+def _user_environment(layout: Layout) -> dict[str, str]:
+    tools = user_tools.provide(layout, partial(click.echo, err=True))
+    path = os.environ.get("PATH", os.defpath)
+    return {"KUBECONFIG": str(layout.kubeconfig), "PATH": f"{tools}:{path}"}
 
 
 @cli.command("exec", context_settings={"ignore_unknown_options": True})
@@ -207,7 +217,7 @@ def kubectl(layout: Layout, arguments: tuple[str, ...]) -> None:
 def exec_(layout: Layout, host: str, command: tuple[str, ...]) -> None:
     """Run a command on a host: scripts/lab exec node-1 -- ip route."""
     at = layout.host(host)
-    environment = {"KUBECONFIG": str(layout.kubeconfig)}
+    environment = _user_environment(layout)
     if at.role is Role.NODE:
         environment["CONTAINERD_ADDRESS"] = str(layout.containerd_socket(at))
     _become(in_netns(layout.netns(at), mounts.inside(layout, at, command)), environment)

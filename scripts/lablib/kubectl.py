@@ -1,9 +1,10 @@
 """kubectl: the builds that this machine has, and calls of one of them.
 
-The lab always has Debian's 1.20: from the package where it can be installed, unpacked into
-the cache where another vendor's `kubectl` package is in its way.
+The lab's user gets Debian 13's 1.32. The lab's own checks use Debian 12's 1.20, the oldest that
+Wherry supports: from the installed package on Debian 12, and elsewhere unpacked into the cache.
 """
 
+import fcntl
 import functools
 import json
 import os
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from lablib.images import debian
+from lablib.images.apt_index import IMAGES_RELEASE, writable_cache
 from lablib.layout import CACHE, Layout
 from lablib.shell import attempt, run
 
@@ -64,7 +66,7 @@ def others() -> list[Path]:
 
 @functools.cache  # asked for before every call
 def debian_build(cache: Path = CACHE) -> Path:
-    """Debian's kubectl; fetched and unpacked if the package is not installed.
+    """Debian 12's kubectl; fetched and unpacked if the package is not installed.
 
     Raises:
         LabError: it cannot be fetched.
@@ -72,18 +74,35 @@ def debian_build(cache: Path = CACHE) -> Path:
     installed = Path("/usr/bin/kubectl")
     if _owner(installed) == PACKAGE:
         return installed
-    unpacked = cache / "tools" / PACKAGE
-    program = unpacked / "usr/bin/kubectl"
-    if not program.exists():
-        versions = debian.candidates([PACKAGE])
-        package = debian.download(versions, cache / "debs")[PACKAGE]
-        fresh = unpacked.with_suffix(".new")
-        shutil.rmtree(fresh, ignore_errors=True)
-        fresh.parent.mkdir(parents=True, exist_ok=True)
-        run(["dpkg-deb", "--extract", str(package), str(fresh)])
-        shutil.rmtree(unpacked, ignore_errors=True)
-        fresh.rename(unpacked)
-    return program
+    return _unpacked(PACKAGE, IMAGES_RELEASE, cache)
+
+
+def current_build(cache: Path = CACHE) -> Path:
+    """Debian 13's kubectl, which runs on Debian 12 too; fetched and unpacked once.
+
+    Raises:
+        LabError: it cannot be fetched.
+    """
+    return _unpacked("kubectl", "trixie", cache)
+
+
+def _unpacked(package: str, release: str, cache: Path) -> Path:
+    inside = Path("tools", package, "usr/bin/kubectl")
+    if (cache / inside).exists():
+        return cache / inside
+    cache = writable_cache() if cache == CACHE else cache
+    (tools := cache / "tools").mkdir(parents=True, exist_ok=True)
+    with (tools / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (cache / inside).exists():
+            versions = debian.candidates([package], release)
+            file = debian.download(versions, cache / "debs", release)[package]
+            fresh = tools / f"{package}.new"
+            shutil.rmtree(fresh, ignore_errors=True)
+            run(["dpkg-deb", "--extract", str(file), str(fresh)])
+            shutil.rmtree(tools / package, ignore_errors=True)
+            fresh.rename(tools / package)
+    return cache / inside
 
 
 @dataclass(frozen=True, slots=True)

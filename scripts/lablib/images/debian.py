@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from lablib.errors import LabError
+from lablib.images.apt_index import IMAGES_RELEASE, index_of
 from lablib.shell import run
 
 _ADVICE: Final = "the images are made from Debian packages: check `apt-get update`"
@@ -14,14 +15,14 @@ _LIBRARY: Final = re.compile(r"Depends: (?!libllvm|libapache2|\S+-perl\b)(z?lib\
 """Not those that are large and optional: PostgreSQL's JIT compiler, modules of Apache and Perl."""
 
 
-def candidates(packages: Iterable[str]) -> dict[str, str]:
+def candidates(packages: Iterable[str], release: str = IMAGES_RELEASE) -> dict[str, str]:
     """The version of each package that apt would install.
 
     Raises:
         LabError: apt does not know one of them.
     """
     wanted = sorted(set(packages))
-    text = run(["apt-cache", "show", "--no-all-versions", *wanted], advice=_ADVICE)
+    text = _apt_cache(release, "show", "--no-all-versions", *wanted)
     found: dict[str, str] = {}
     for stanza in text.split("\n\n"):
         fields = dict(re.findall(r"^(Package|Version): (\S+)$", stanza, re.MULTILINE))
@@ -41,7 +42,7 @@ def libraries(packages: Sequence[str]) -> set[str]:
     Raises:
         LabError: apt knows none of them.
     """
-    text = run(["apt-cache", "depends", "--recurse", "--important", *packages], advice=_ADVICE)
+    text = _apt_cache(IMAGES_RELEASE, "depends", "--recurse", "--important", *packages)
     needs = {
         stanza.partition("\n")[0]: _LIBRARY.findall(stanza)
         for stanza in re.split(r"\n(?=\S)", text)
@@ -53,7 +54,9 @@ def libraries(packages: Sequence[str]) -> set[str]:
     return found
 
 
-def download(versions: dict[str, str], directory: Path) -> dict[str, Path]:
+def download(
+    versions: dict[str, str], directory: Path, release: str = IMAGES_RELEASE
+) -> dict[str, Path]:
     """Fetch these packages into `directory` (those already there are kept); where each is.
 
     Raises:
@@ -64,15 +67,15 @@ def download(versions: dict[str, str], directory: Path) -> dict[str, Path]:
         name for name, version in versions.items() if _find(directory, name, version) is None
     ]
     if missing:
-        wanted = [f"{name}={versions[name]}" for name in missing]
         # apt drops its privileges for downloads and could then not write here.
-        sandbox = ["-o", "APT::Sandbox::User=root"]
+        command = ["-qq", "-oAPT::Sandbox::User=root", *index_of(release).options, "download"]
         try:
-            _apt_get(["-qq", *sandbox, "download", *wanted], directory)
+            _apt_get([*command, *(f"{name}={versions[name]}" for name in missing)], directory)
         except LabError:
-            # A stale index names files that the mirror has replaced.
-            run(["apt-get", "-qq", "update"], advice=_ADVICE, timeout_s=300)
-            _apt_get(["-qq", *sandbox, "download", *wanted], directory)
+            # A stale index names versions that the mirror has replaced.
+            index_of(release).update()
+            versions = versions | candidates(missing, release)
+            _apt_get([*command, *(f"{name}={versions[name]}" for name in missing)], directory)
     found = {name: _find(directory, name, version) for name, version in versions.items()}
     lost = [name for name, path in found.items() if path is None]
     if lost:
@@ -96,6 +99,10 @@ def filesystem(package: Path) -> bytes:
 def upstream(version: str) -> str:
     """The upstream part of a Debian version: 1:1.35.0-4+deb12u1 is 1.35.0."""
     return re.sub(r"[-+~].*$", "", version.rpartition(":")[2])
+
+
+def _apt_cache(release: str, *arguments: str) -> str:
+    return run(["apt-cache", *index_of(release).options, *arguments], advice=_ADVICE)
 
 
 def _find(directory: Path, name: str, version: str) -> Path | None:

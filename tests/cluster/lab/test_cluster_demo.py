@@ -1,10 +1,12 @@
 """`up` proves that the cluster works; the command line says what it should."""
 
 import re
+import shlex
 from typing import Any
 
 import pytest
 
+from support.clients.first_commands import check_first_commands
 from support.clusters.lab import Lab
 
 PROCESSES = {
@@ -27,6 +29,10 @@ def test_lab_up_prints_demo_results_for_pods_network_and_dns(cluster: Any) -> No
     assert (
         len(re.findall(r"name echo\.demo\.svc\.cluster\.local .* on node-[12]: 10\.", printed)) == 2
     )
+
+
+def test_kubectl_of_the_lab_fits_the_server_and_has_why(lab: Lab) -> None:
+    check_first_commands(lambda line: lab("kubectl", "--", *shlex.split(line)))
 
 
 def test_status_names_every_process_once(lab: Lab) -> None:

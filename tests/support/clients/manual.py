@@ -89,7 +89,8 @@ class Shell:
     def type(self, step: Step, *, timeout_s: float = 180) -> None:
         step = self.localize(step)
         if exported := re.fullmatch(r"export (\w+)=(\S+)", step.command):
-            self.env[exported[1]] = exported[2].replace("~", self.env["HOME"])
+            value = exported[2].replace("~", self.env["HOME"])
+            self.env[exported[1]] = value.replace("$PATH", self.env["PATH"])
             return
         deadline = time.perf_counter() + timeout_s
         while True:

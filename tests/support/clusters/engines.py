@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Final
 
 from lablib import state
+from lablib.images.apt_index import debian_mirror
 from lablib.layout import CACHE
 from lablib.shell import run
 from support import ROOT
@@ -84,8 +85,7 @@ def base_archive() -> Path:
     with state.exclusive("debian-image"):
         if not archive.exists():
             CACHE.mkdir(parents=True, exist_ok=True)
-            targets = ["apt-get", "indextargets", "--format=$(REPO_URI)", "Codename: bookworm"]
-            mirror = min(run([*targets, "Created-By: Packages"]).split())
+            mirror = debian_mirror()
             index = os.environ.get("PIP_INDEX_URL", "https://pypi.org/simple")
             pip = f"[global]\\ncert = /etc/machine-ca.crt\\nindex-url = {index}\\n"
             options = [
