@@ -11,12 +11,14 @@ from typing import Final
 
 from lablib import kubectl, state
 from lablib.images import build, on_demand
+from lablib.images import kubectl as kubectl_image
 from lablib.images.recipes import Recipe
 from lablib.shell import attempt, in_netns, run
 from lablib.waiting import until
 from vmlib.layout import MASTER, OUTSIDE, REGISTRY, Guest, Layout
 from vmlib.machine import Machine
 from vmlib.programs import Programs, tail
+from wherry.machine.kubectl import fit
 
 READY_S: Final = 1800
 OUTSIDE_NAME: Final = "outside.example"
@@ -74,6 +76,7 @@ def start_registry(layout: Layout, warn: Callable[[str], None]) -> None:
         alive=partial(programs.check, "registry"),
         details=lambda: tail(layout.log("registry")),
     )
+    _push(layout, kubectl_image.layout(), fit.REPOSITORY, fit.TAG)
 
 
 def add_image(layout: Layout, recipe: Recipe) -> None:
@@ -82,11 +85,15 @@ def add_image(layout: Layout, recipe: Recipe) -> None:
     Raises:
         LabError: it cannot be built or pushed.
     """
-    copy = ["skopeo", "copy", "--quiet", "--insecure-policy", "--dest-tls-verify=false"]
     with on_demand.built(recipe) as (directory, tags):
         for tag in tags:
-            places = f"oci:{directory}:{tag}", f"docker://{REGISTRY}/{recipe.repository}:{tag}"
-            run(in_netns(layout.netns, [*copy, *places]))
+            _push(layout, directory, recipe.repository, tag)
+
+
+def _push(layout: Layout, directory: Path, repository: str, tag: str) -> None:
+    copy = ["skopeo", "copy", "--quiet", "--insecure-policy", "--dest-tls-verify=false"]
+    places = f"oci:{directory}:{tag}", f"docker://{REGISTRY}/{repository}:{tag}"
+    run(in_netns(layout.netns, [*copy, *places]))
 
 
 def start_dns(layout: Layout) -> None:

@@ -44,7 +44,10 @@ from wherry.machine.install.step_runner import StepRunner
 from wherry.machine.install.system_commands import as_root
 from wherry.machine.join.join_entry_point import join_cluster
 from wherry.machine.join.join_token import parse_token
+from wherry.machine.join.own_cluster import refuse_own_cluster
 from wherry.machine.join.rest_client import parse_address
+from wherry.machine.kubectl.fit import kubectl_advice
+from wherry.machine.kubectl.program import find_kubectl
 from wherry.machine.life_cycle import Stage
 from wherry.machine.recovery import master_restore as recovered
 from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
@@ -175,6 +178,8 @@ def command(
         etcd_objects=etcd_objects,
     )
     with as_root("install"):
+        if server is not None:
+            refuse_own_cluster(installer.data_dir, token)
         if consent.dry_run:
             _print_dry_run(installer, server, recovery, request, rehearse=rehearse)
         elif recovery is not None and rehearse:
@@ -416,20 +421,22 @@ def _run_preflight_checks(
 
 def _next_steps_lines(wanted: DesiredInstallation, facts: MachineFacts) -> Iterator[str]:
     if not wanted.master:
-        yield "this node is ready; on a master: kubectl get nodes"
+        yield "this node is ready; on a master: sudo kubectl get nodes"
         return
     port = next(port for name, _, port in wanted.listeners if name == "secure")
-    kubeconfig = shlex.quote(str(wanted.data_dir / "admin.kubeconfig"))
+    found, kubectl = find_kubectl(read_record()), "sudo kubectl"
+    if not (found and found.is_managed) or Path("~root/.kube/config").expanduser().exists():
+        kubectl += f" --kubeconfig {shlex.quote(str(wanted.data_dir / 'admin.kubeconfig'))}"
     yield f"the cluster is ready at https://{wanted.address}:{port}"
-    yield f"use it: sudo kubectl --kubeconfig {kubeconfig} get nodes"
+    yield f"use it: {kubectl} get nodes"
     if (wanted.data_dir / rehearsal.MARKER).exists():
         node = f"node {last_settings(wanted.data_dir).name} {rehearsal.NAMESPACES}=NAMESPACE,..."
         yield "this is a rehearsal: it saves nothing, and your pods wait until you ask for them"
-        yield f"start some: sudo kubectl --kubeconfig {kubeconfig} annotate --overwrite {node}"
+        yield f"start some: {kubectl} annotate --overwrite {node}"
         yield "end it: sudo wherry uninstall --purge"
     else:
         yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
         yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
-    yield from packages.manual_install_hints(
-        facts.missing_programs(wanted), facts.system, facts.manager
-    )
+    yield from packages.manual_install_hints(facts.missing_programs(wanted), facts.manager)
+    if advice := kubectl_advice(found):
+        yield f"warning: {advice}"

@@ -3,6 +3,7 @@
 import pytest
 
 from lablib.shell import run
+from support.clients.first_commands import check_first_commands
 from support.clients.manual import Step, steps, text_of
 from support.systems.installed import MARKS
 from support.vagrant.host import clone, systems_host
@@ -25,6 +26,9 @@ def test_a_clone_from_windows_gives_a_cluster_that_survives_a_reload(tmp_path):
         assert up.fits(printed)
         line = "vagrant ssh master --no-tty -c 'sudo cat /var/lib/wherry/join.token'"
         assert host.type(line, project).split(".")[1] not in printed
+        check_first_commands(
+            lambda line: host.type(f'vagrant ssh master -c "sudo kubectl {line}"', project)
+        )
         inside = "sudo kubectl --kubeconfig /var/lib/wherry/admin.kubeconfig get nodes -o name"
         assert "node/node" in host.type(f"vagrant ssh master -c '{inside}'", project)
 

@@ -144,7 +144,7 @@ class System:
         return done.stdout + done.stderr
 
     def kubectl(self, *arguments: str, stdin: str | None = None) -> str:
-        """Run Debian's kubectl on an installed master."""
+        """Run the kubectl that an installed master has."""
         return self.run("kubectl", f"--kubeconfig={ADMIN}", *arguments, stdin=stdin)
 
     def outside(self, path: str) -> Path:

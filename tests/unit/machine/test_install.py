@@ -178,8 +178,8 @@ def test_preflight_detects_a_missing_memory_cgroup(tmp_path, controllers, missin
 @pytest.mark.parametrize(
     ("release", "lacks", "names"),
     [
-        ("ID=debian", {"nft", "kubectl"}, ("nftables", "kubernetes-client")),
-        ("ID=ubuntu\nID_LIKE=debian", {"containerd", "kubectl"}, ("containerd",)),
+        ("ID=debian", {"nft"}, ("nftables",)),
+        ("ID=ubuntu\nID_LIKE=debian", {"containerd"}, ("containerd",)),
         ('ID=raspbian\nID_LIKE="debian"', {"wg"}, ("wireguard-tools",)),
         ("ID=fedora", {"iptables", "conntrack"}, ("iptables-nft", "conntrack-tools")),
     ],
@@ -214,8 +214,9 @@ def test_upgrade_rewrites_its_own_files_and_keeps_user_edited_ones() -> None:
     steps = plan_install(
         replace(WANTED, settings=None), replace(FACTS, installed=old, software=newer)
     )
-    assert paths_of(steps, do.WriteFile) == {paths.LAUNCHER}
-    assert paths_of(steps[-1].otherwise, do.WriteFile) == {paths.LAUNCHER}
+    assert paths_of(steps, do.WriteFile) == {paths.LAUNCHER, paths.KUBECTL_WHY}
+    (wait,) = (step for step in steps if isinstance(step, do.WaitReady))
+    assert paths_of(wait.otherwise, do.WriteFile) == {paths.LAUNCHER}
 
 
 def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
@@ -310,6 +311,7 @@ def test_uninstall_removes_installed_files_and_data_only_with_purge() -> None:
     program = {paths.UNIT, paths.RUNTIME_UNIT, paths.QUIET_MOUNTS, paths.COMMAND, paths.LIB}
     assert paths_of(plain, do.RemovePath) == {
         *program,
+        paths.KUBECTL_WHY,
         paths.RUN,
         paths.CNI_FILE,
         paths.CNI_ADDRESSES,
@@ -383,8 +385,10 @@ def test_empty_nft_tables_are_removed_unless_preexisting_or_filtering() -> None:
 
 
 def test_settings_are_rolled_back_if_the_service_fails_to_start() -> None:
-    assert plan_install(WANTED, FACTS)[-1] == do.WaitReady()
-    write, start, _ = plan_install(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
+    assert do.WaitReady() in plan_install(WANTED, FACTS)
+    plan = plan_install(replace(WANTED, old_settings="name: a"), FACTS)
+    (wait,) = (step for step in plan if isinstance(step, do.WaitReady))
+    write, start, _ = wait.otherwise
     assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")
 
 

@@ -72,19 +72,16 @@ def test_interrupted_restore_cannot_switch_between_rehearsal_and_real(
 
 
 @pytest.mark.parametrize(
-    ("system", "manager", "installed", "told"),
+    ("manager", "installed", "told"),
     [
-        ("debian", "apt", ("kubernetes-client", "lego", "restic"), ["helm"]),
-        ("ubuntu", "apt", ("lego", "restic"), ["kubectl", "helm"]),
-        ("fedora", "dnf", ("restic",), ["kubectl", "lego", "helm"]),
-        ("arch", None, (), ["kubectl", "lego", "restic", "helm"]),
+        ("apt", ("lego", "restic"), ["helm"]),
+        ("dnf", ("restic",), ["lego", "helm"]),
+        (None, (), ["lego", "restic", "helm"]),
     ],
 )
-def test_add_on_dependencies_are_installed_or_reported(system, manager, installed, told) -> None:
-    roles = {"master": True, "node": False, "own_runtime": False, "pip": False}
+def test_add_on_dependencies_are_installed_or_reported(manager, installed, told) -> None:
+    roles = {"node": False, "own_runtime": False, "pip": False}
     lacks = packages.missing_programs((), **roles, addons=("acme", "backup", "helm"))
-    assert (packages.packages_of(lacks, system, manager) if manager else ()) == installed
-    assert [
-        line.split()[0] for line in packages.manual_install_hints(lacks, system, manager)
-    ] == told
+    assert (packages.packages_of(lacks, manager) if manager else ()) == installed
+    assert [line.split()[0] for line in packages.manual_install_hints(lacks, manager)] == told
     assert packages.essential_programs(lacks) == []

@@ -11,6 +11,7 @@ from wherry.machine.install.file_templates import PAUSE_IMAGE
 from wherry.machine.install.firewall import Firewall
 from wherry.machine.install.packages import Manager, missing_programs
 from wherry.machine.install.record import InstalledNode, Record
+from wherry.machine.kubectl.fit import KubectlProgram
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -184,6 +185,8 @@ class MachineFacts:
         nftables: The names of the existing nftables tables and chains.
         drop_ins: The files of `paths.DROP_INS`.
         runtime_config: The text of `containerd.toml`; "" if there is none.
+        is_containerd_current: Wherry's containerd works, with the program and settings on disk.
+        kubectl: What `kubectl` runs on a master; None if there is none.
     """
 
     installed: Installed = Installed()
@@ -212,12 +215,13 @@ class MachineFacts:
     forwards: bool = False
     drop_ins: Mapping[Path, bytes] = field(default_factory=dict)
     runtime_config: str = ""
+    is_containerd_current: bool = False
+    kubectl: KubectlProgram | None = None
 
     def missing_programs(self, wanted: DesiredInstallation) -> list[str]:
         """Return the programs that the installation needs and the machine does not have."""
         return missing_programs(
             self.programs,
-            master=wanted.master,
             node=wanted.node is not None,
             own_runtime=wanted.has_own_runtime,
             pip=bool(self.software.required or self.software.extras),

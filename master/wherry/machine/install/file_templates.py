@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from pathlib import Path
 from typing import Final
 
@@ -17,12 +18,30 @@ CONTAINERD_HEAD: Final = (
 UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
 
 
-def render_launcher(environment: Path) -> str:
-    """Return the script that runs `wherry` from the virtual environment `environment`.
+def render_launcher(environment: Path, module: str = "wherry.cli.main") -> str:
+    """Return the script that runs a command's `module` from the virtual environment `environment`.
 
     Python's `-I` keeps a user's modules out.
     """
-    return f"#!{environment}/bin/python -I\nfrom wherry.cli.main import main\n\nmain()\n"
+    return f"#!{environment}/bin/python -I\nfrom {module} import main\n\nmain()\n"
+
+
+def render_kubectl_launcher(data_dir: Path) -> str:
+    """Return the script that runs kubectl, for root without a kubeconfig against this cluster.
+
+    A link at ~/.kube/config would do the same, but other programs would then write their clusters
+    into the file that `wherry uninstall --purge` deletes.
+    """
+    return f"""\
+#!/bin/sh
+{HEAD}admin={shlex.quote(str(data_dir / "admin.kubeconfig"))}
+if [ -z "${{KUBECONFIG:-}}" ] && [ ! -e ~/.kube/config ] && [ -r "$admin" ]; then
+  export KUBECONFIG="$admin"
+fi
+program={paths.KUBECTL_COPY}
+[ -x "$program" ] || program={paths.PACKAGED_KUBECTL}
+exec "$program" "$@"
+"""
 
 
 def render_modules_load() -> str:

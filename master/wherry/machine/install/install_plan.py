@@ -1,7 +1,8 @@
 """The steps that install or upgrade Wherry on a machine. Pure.
 
-A file is written only if it is missing, or has a content that the record knows. The services are
-always restarted, which costs no pod: a run that was killed may have left them on older files.
+A file is written only if it is missing, or has a content that the record knows. Wherry's processes
+are always restarted, which costs no pod: a run that was killed may have left them on older files.
+containerd is restarted only if its program or its settings have changed.
 
 An upgrade makes the new copy beside the running one, saves a snapshot, and then points the launcher
 at the new copy. The copy that it replaces stays until the next upgrade has succeeded.
@@ -18,6 +19,7 @@ from wherry.machine.install import (
     daily_backup,
     file_templates,
     firewall,
+    kubectl_plan,
     legacy_provisioning,
     packages,
     paths,
@@ -97,10 +99,12 @@ def plan_install(wanted: DesiredInstallation, facts: MachineFacts) -> list[Step]
         steps.append(RunCommand(("systemctl", "daemon-reload")))
     if wanted.dns and installed.running and "dns" in installed.data:
         steps.append(StartStandbyDns(wanted.dns))
-    if wanted.has_own_runtime:
+    if wanted.has_own_runtime and _needs_runtime_restart(facts, steps):
         steps.append(_restart_runtime(facts))
     steps += [_START, _wait_ready_step(wanted, facts, record, replaced, steps)]
     steps += daily_backup.start_timer_steps(wanted, record, installed)
+    if wanted.master:  # last, so that a start that is undone leaves no launcher of a removed copy
+        steps += _kubectl_steps(wanted, facts, record)
     kept = (software.directory, replaced or Path(record.previous))
     return steps + [RemovePath(old) for old in installed.environments if old not in kept]
 
@@ -200,7 +204,7 @@ def _software_steps(
 ) -> Iterator[Step]:
     software = facts.software
     if facts.manager:
-        names = packages.packages_of(facts.missing_programs(wanted), facts.system, facts.manager)
+        names = packages.packages_of(facts.missing_programs(wanted), facts.manager)
         if names or record.unfinished:
             yield InstallPackages(facts.manager, tuple(dict.fromkeys((*record.unfinished, *names))))
     if not software.complete:
@@ -213,6 +217,25 @@ def _software_steps(
 
 def _containerd_path(facts: MachineFacts) -> str:
     return facts.programs.get("containerd", "/usr/bin/containerd")
+
+
+def _needs_runtime_restart(facts: MachineFacts, before: Sequence[Step]) -> bool:
+    written = {step.path for step in before if isinstance(step, WriteFile)}
+    has_new_settings = bool(written & {paths.CONTAINERD_CONFIG, paths.RUNTIME_UNIT})
+    return has_new_settings or not facts.is_containerd_current
+
+
+def _kubectl_steps(
+    wanted: DesiredInstallation, facts: MachineFacts, record: Record
+) -> Iterator[Step]:
+    for step in (
+        kubectl_plan.kubectl_step(wanted, facts, record),
+        kubectl_plan.plugin_launcher(facts),
+    ):
+        if isinstance(step, WriteFile):
+            yield from _write_file_steps(step, facts.installed, record)
+        elif step is not None:
+            yield step
 
 
 def _restart_runtime(facts: MachineFacts) -> RestartService:
@@ -282,7 +305,8 @@ def _registry_mirror_steps(
     wanted: DesiredInstallation, installed: Installed, record: Record
 ) -> list[Step]:
     if wanted.mirror and not wanted.has_own_runtime:
-        return [Note("--registry-mirror has no effect: Wherry runs no containerd of its own here")]
+        effect = "has no effect on pods" if wanted.master else "has no effect"
+        return [Note(f"--registry-mirror {effect}: Wherry runs no containerd of its own here")]
     if wanted.mirror:
         return _write_file_steps(
             WriteFile(paths.MIRROR, file_templates.render_mirror_hosts(wanted.mirror)),

@@ -14,6 +14,7 @@ from typing import Final
 from wherry.machine import lock, preflight
 from wherry.machine.file_ownership import other_files, own_files
 from wherry.machine.install import file_templates, packages, paths
+from wherry.machine.install.containerd_state import is_containerd_current
 from wherry.machine.install.facts import DesiredInstallation, Installed, MachineFacts
 from wherry.machine.install.firewall import Firewall, FirewallRule, parse_ufw
 from wherry.machine.install.leftover_netfilter_rules import parse_nft_objects
@@ -21,6 +22,7 @@ from wherry.machine.install.record import Record, digest, parse_record
 from wherry.machine.install.service_control import has_systemd, services_of
 from wherry.machine.install.system_commands import find_program, output_or_none
 from wherry.machine.install.virtualenv import plan_software_copy, release_of
+from wherry.machine.kubectl.program import find_kubectl
 from wherry.machine.masters.address_files import read_masters
 from wherry.system.replaced_program import find_listener
 
@@ -127,6 +129,8 @@ def observe_machine(wanted: DesiredInstallation, now: float) -> MachineFacts:
         forwards=read_text_or_empty("/proc/sys/net/ipv4/ip_forward").strip() == "1",
         drop_ins={p: p.read_bytes() for p in paths.DROP_INS.glob("[!.]*.toml") if p.is_file()},
         runtime_config=read_text_or_empty(paths.CONTAINERD_CONFIG),
+        is_containerd_current=is_containerd_current(find_program("containerd") or ""),
+        kubectl=find_kubectl(read_record()) if wanted.master else None,
     )
 
 
@@ -152,7 +156,7 @@ def _locate_program(name: str, python: str) -> str | None:
         return (
             python if output_or_none(python, "-I", "-c", "import ensurepip") is not None else None
         )
-    return find_program(name) or (shutil.which(name) if name == "kubectl" else None)
+    return find_program(name)
 
 
 def _has_kernel_module(name: str, modules: Path) -> bool:

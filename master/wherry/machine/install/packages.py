@@ -31,7 +31,6 @@ _NODE: Final = {
 _PACKAGES: Final = {
     **_NODE,
     VENV: ("python3-venv", "python3"),
-    "kubectl": ("kubernetes-client", ""),
     "restic": ("restic", "restic"),
     "lego": ("lego", ""),
     "helm": ("", ""),
@@ -39,18 +38,17 @@ _PACKAGES: Final = {
 _OF_ADDONS: Final = {"backup": "restic", "acme": "lego", "helm": "helm"}
 """The program that each add-on runs on the masters."""
 PROGRAMS: Final = tuple(_PACKAGES)
-_OPTIONAL: Final = ("wg", VENV, AUTHORITIES, DBUS, "modprobe", "kubectl", *_OF_ADDONS.values())
+_OPTIONAL: Final = ("wg", VENV, AUTHORITIES, DBUS, "modprobe", *_OF_ADDONS.values())
 _BY_HAND: Final = {
     DBUS: "without it, the limits of whole pods are not enforced, and a shutdown does not wait for pods",
-    "kubectl": "see https://kubernetes.io/docs/tasks/tools/",
     "restic": "the add-on backup needs it in /usr/local/bin, from https://restic.net",
     "lego": "the add-on acme needs lego 4 in /usr/local/bin, from https://github.com/go-acme/lego/releases",
     "helm": "the add-on helm needs Helm 4 in /usr/local/bin, from https://helm.sh/docs/intro/install/",
 }
-_KUBECTL_OF: Final = {"ubuntu": "sudo snap install kubectl --classic"}
 _APT: Final = ("apt-get", "-q", "-o", "DPkg::Lock::Timeout=300")
-_HAS_KUBECTL: Final = ("debian",)
-"""The distributions with a package `kubectl`; Ubuntu has it as a snap, Fedora under a name for
+KUBECTL_PACKAGE: Final = "kubernetes-client"
+HAS_KUBECTL: Final = ("debian",)
+"""The distributions with that package; Ubuntu has kubectl as a snap, Fedora under a name for
 each version."""
 
 
@@ -69,7 +67,6 @@ def detect_distribution(os_release: str) -> tuple[str, Manager | None]:
 def missing_programs(
     have: Collection[str],
     *,
-    master: bool,
     node: bool,
     own_runtime: bool,
     pip: bool,
@@ -80,8 +77,6 @@ def missing_programs(
     wanted = [name for name in _NODE if node and name not in runtime]
     if pip:
         wanted.append(VENV)
-    if master:
-        wanted.append("kubectl")
     wanted += [_OF_ADDONS[name] for name in addons if name in _OF_ADDONS]
     return [name for name in wanted if name not in have]
 
@@ -91,21 +86,17 @@ def essential_programs(programs: Collection[str]) -> list[str]:
     return [name for name in programs if name not in _OPTIONAL]
 
 
-def packages_of(programs: Collection[str], system: str, manager: Manager) -> tuple[str, ...]:
-    """Return the apt or dnf packages that provide `programs` on the distribution `system`."""
-    known = [name for name in programs if name != "kubectl" or system in _HAS_KUBECTL]
-    return tuple(filter(None, (_PACKAGES[name][manager == "dnf"] for name in known)))
+def packages_of(programs: Collection[str], manager: Manager) -> tuple[str, ...]:
+    """Return the apt or dnf packages that provide `programs`."""
+    return tuple(filter(None, (_PACKAGES[name][manager == "dnf"] for name in programs)))
 
 
-def manual_install_hints(
-    programs: Collection[str], system: str, manager: Manager | None
-) -> list[str]:
+def manual_install_hints(programs: Collection[str], manager: Manager | None) -> list[str]:
     """Say how to get those of the optional `programs` for which no package is known."""
-    ways = _BY_HAND | ({"kubectl": _KUBECTL_OF[system]} if system in _KUBECTL_OF else {})
     return [
-        f"{name} is not installed: {ways[name]}"
+        f"{name} is not installed: {_BY_HAND[name]}"
         for name in programs
-        if name in ways and not (manager and packages_of([name], system, manager))
+        if name in _BY_HAND and not (manager and packages_of([name], manager))
     ]
 
 

@@ -21,6 +21,11 @@ LAUNCHER: Final = LIB / "bin" / "wherry"
 The unit avoids `COMMAND`, which may be another installer's link to a user's files.
 """
 COMMAND: Final = Path("/usr/local/bin/wherry")
+KUBECTL: Final = COMMAND.with_name("kubectl")
+"""A launcher of `KUBECTL_COPY`, or else of `PACKAGED_KUBECTL`."""
+KUBECTL_COPY: Final = LAUNCHER.with_name("kubectl")
+PACKAGED_KUBECTL: Final = Path("/usr/bin/kubectl")
+KUBECTL_WHY: Final = COMMAND.with_name("kubectl-why")
 
 SERVICE: Final = "wherry"
 RUNTIME_SERVICE: Final = "wherry-containerd"
@@ -60,7 +65,7 @@ DIRECTORIES: Final = (
 )
 """The directories that Wherry may share with other programs, children before their parents."""
 FILES: Final = (
-    *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND, QUIET_MOUNTS),
+    *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND, KUBECTL, KUBECTL_WHY, QUIET_MOUNTS),
     *(UNIT, RUNTIME_UNIT, BACKUP_UNIT, BACKUP_TIMER, MODULES, OLD_SYSCTL, LOGIND_DROP_IN),
 )
 

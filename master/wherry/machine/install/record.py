@@ -39,6 +39,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         directories: The directories that did not exist before the installation.
         packages: The system packages that Wherry has installed; it never removes one.
         unfinished: Packages whose installation was begun and may have left a service enabled.
+        kubectl_image: The image from which the copy of kubectl is; "" if there is none.
         firewall: The rules that Wherry has added.
         manages_firewall: False after `--no-firewall`.
         daily_backup: The directory of `--daily-backup`; "" if there is none.
@@ -54,6 +55,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     directories: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()
     unfinished: tuple[str, ...] = ()
+    kubectl_image: str = ""
     firewall: tuple[FirewallRule, ...] = ()
     manages_firewall: bool = True
     daily_backup: str = ""

@@ -42,6 +42,8 @@ from wherry.machine.install.system_commands import (
     run,
     run_uninterruptible,
 )
+from wherry.machine.kubectl.fit import IMAGE
+from wherry.machine.kubectl.installed_copy import install_copy
 from wherry.machine.trial_pod import run_smoke_test
 from wherry.process.files import atomic_write
 from wherry.process.health import probe_not_ready_reason
@@ -118,6 +120,8 @@ class StepRunner:
                 self._write_tracked_file(path, text.encode(), mode)
             case steps.InstallPackages(manager, names):
                 self._install_packages(manager, names)
+            case steps.InstallKubectl():
+                self._install_kubectl(step)
             case steps.CopySoftware(what):
                 virtualenv.create_environment(what, self._warn)
             case steps.FetchExtras(directory, requirements):
@@ -202,6 +206,20 @@ class StepRunner:
             self._run_or_warn(partial(run, "systemctl", "start", "dbus"), needed=False)
         known = tuple(dict.fromkeys((*self._record.packages, *names)))
         self._save_record(replace(self._record, packages=known, unfinished=()))
+
+    def _install_kubectl(self, step: steps.InstallKubectl) -> None:
+        """Provide kubectl as well as possible; the cluster works without it."""
+        try:
+            install_copy(step.mirror)
+            self._save_record(replace(self._record, kubectl_image=IMAGE))
+        except ConfigError as error:
+            self._say(str(error))
+            if (package := step.package) is not None:
+                self._say(steps.describe(package))
+                self._run_or_warn(partial(self._perform_step, package), needed=False)
+                self._save_record(replace(self._record, unfinished=()))
+        if paths.KUBECTL_COPY.exists() or paths.PACKAGED_KUBECTL.exists():
+            self._perform_step(step.launcher)
 
     def _copy_cni_plugins(self) -> None:
         """Copy the distribution's CNI plug-ins to /opt/cni/bin, keeping files that others wrote.

@@ -9,6 +9,7 @@ from wherry.machine.install.facts import SmokeTestSettings, SoftwareEnvironment
 from wherry.machine.install.firewall import FirewallRule
 from wherry.machine.install.packages import Manager
 from wherry.machine.install.record import InstalledNode, Record
+from wherry.machine.kubectl.fit import IMAGE
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +70,20 @@ class InstallPackages:
 
     manager: Manager
     names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class InstallKubectl:
+    """Copy kubectl out of its image, and write its `launcher` if there is a program to run.
+
+    Attributes:
+        package: What to install if the image cannot be pulled.
+        mirror: The registry to ask on a machine without containerd's settings; "" for none.
+    """
+
+    launcher: WriteFile
+    package: InstallPackages | None = None
+    mirror: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,6 +196,7 @@ Step = (
     | RunCommand
     | WriteFile
     | InstallPackages
+    | InstallKubectl
     | CopySoftware
     | FetchExtras
     | CopyCniPlugins
@@ -215,6 +231,8 @@ def describe(step: Step) -> str:
             return f"write {path}"
         case InstallPackages(_, names):
             return f"install the packages {' '.join(names)}"
+        case InstallKubectl(launcher):
+            return f"take kubectl from {IMAGE}, and write {launcher.path}"
         case CopySoftware(software):
             fetch = f", and fetch {len(software.required)} with pip" if software.required else ""
             what = f"Wherry {software.release} and {len(software.distributions)} Python packages"

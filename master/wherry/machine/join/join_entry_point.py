@@ -18,7 +18,7 @@ from wherry.machine.join.node import JoinNode
 from wherry.machine.join.rest_client import RestClientFactory, parse_address
 from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine
 from wherry.machine.masters.address_files import read_masters, read_or_empty
-from wherry.machine.remedy_messages import StartMachine
+from wherry.machine.remedy_messages import StartedBy, StartMachine
 from wherry.machine.settings.files import adopt_machine_yaml
 
 
@@ -75,8 +75,9 @@ def _join_node(directory: Path, node: JoinNode, name: str, address: str) -> str:
     _refuse_in_use(directory, name)
     if any((directory / "store").glob("*.wal")):
         raise ConfigError(
-            f"{directory} holds a master's store, which would no longer be started: choose another "
-            "--dir, or remove the master first and then its store directory (see 'wherry docs masters')"
+            f"{directory} holds a master's store, which would no longer be started: remove the "
+            "master first and then its store directory (see 'wherry docs masters'), or choose "
+            "another data directory"
         )
     host = _run_join(node.run(name or _host_name(), address), directory).host
     return f"{host.name} is a node now; start it: {StartMachine(service_of(directory))}"
@@ -113,6 +114,10 @@ def _refuse_in_use(directory: Path, name: str) -> None:
     """Raise ConfigError if a command holds the data directory, unless it is this same node."""
     running = lock.current_holder(directory)
     if running and ("master" in running.roles or running.name != (name or _host_name())):
+        if (service := service_of(directory)).manager is StartedBy.SYSTEMD:
+            raise ConfigError(
+                f"{directory} is in use by {running}: stop that first ({service.command('stop')})"
+            )
         raise ConfigError(lock.in_use_message(directory, running))
 
 

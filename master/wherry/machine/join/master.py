@@ -173,8 +173,8 @@ class JoinMaster:
         if have and not self._token.matches_ca(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate ca': "
-                f"move {self._directory / 'pki'} aside and join again, or choose another --dir. The "
-                "rest of the directory may hold volumes, and can stay"
+                f"move {self._directory / 'pki'} aside and join again, or choose another data "
+                "directory. The rest of the directory may hold volumes, and can stay"
             )
         self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -142,8 +142,8 @@ class JoinNode:
         if have and not self._token.matches_ca(have):
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or the cluster has another CA "
-                f"now: remove {self._ca_path} and join again, or choose another --dir. The "
-                "rest of the directory holds this node's volumes, and must stay"
+                f"now: remove {self._ca_path} and join again, or choose another data directory. "
+                "The rest of the directory holds this node's volumes, and must stay"
             )
         if not have:
             self._pairs.directory.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -31,6 +31,7 @@ from wherry.machine.settings.flags import MachineSettings, build_settings
 from wherry.machine.settings.last_start import last_settings, read_last_start
 from wherry.machine.status.daily_backup import daily_backup_state
 from wherry.machine.status.etcd import EtcdStatus
+from wherry.machine.status.kubectl import fetch_kubectl_row
 from wherry.machine.status.masters import EndpointProbe, MasterStatus
 from wherry.machine.status.probes import (
     fetch_settings_comparison,
@@ -133,6 +134,7 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         ingress=await _probe_ingress(directory, masters, cluster)
         if "addon-ingress" in ports
         else None,
+        kubectl=fetch_kubectl_row(directory) if cluster.masters else None,
         backup=SavedFile(backup.file, backup.saved_at) if backup else None,
         daily_backup=daily_backup_state(directory),
         snapshot=None

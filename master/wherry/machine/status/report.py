@@ -120,6 +120,7 @@ class StatusFacts:
         api_servers: The results of probing the API servers that a running node knows.
         etcd: None unless the masters use one instead of their own store.
         ingress: None unless that add-on runs here, and an API server is ready.
+        kubectl: None unless this is an installed master whose kubectl is missing or too old.
         snapshot_interval_s: 0 if none are scheduled.
     """
 
@@ -151,6 +152,7 @@ class StatusFacts:
     api_servers: Sequence[EndpointProbe] = ()
     etcd: EtcdStatus | None = None
     ingress: StatusRow | None = None
+    kubectl: StatusRow | None = None
     backup: SavedFile | None = None
     daily_backup: DailyBackup | None = None
     snapshot: SavedFile | None = None
@@ -175,8 +177,7 @@ def status_rows(facts: StatusFacts) -> list[StatusRow]:
         _daily_backup_rows,
     )
     rows = [row for topic in topics for row in topic(facts)]
-    if facts.ingress:
-        rows.append(facts.ingress)
+    rows += filter(None, (facts.ingress, facts.kubectl))
     return [*rows, *_problem_rows(facts, {row.topic for row in rows if row.level})]
 
 

@@ -1,0 +1,46 @@
+"""The kubectl that `wherry install` provides on an empty Debian 12, and the one that it must spare."""
+
+from support.clients.first_commands import check_first_commands
+from support.systems.installed import MARKS, NODE, Machines
+from support.systems.installed import machines as machines
+from vmlib.layout import MASTER, REGISTRY
+
+pytestmark = MARKS
+
+
+def test_master_gets_a_kubectl_that_fits_and_finds_its_cluster(machines: Machines) -> None:
+    master = machines.site.boot(MASTER)
+    said = master.install("--role=master", mirror=False, installer=machines.installer())
+    assert "warning: kubectl 1.20 is too old" in said
+    assert "kubectl 1.20 is too old" in master.attempt("wherry", "status").stdout
+    assert "default" in master.run("sudo", "kubectl", "get", "namespaces")
+
+    said = master.run("wherry", "install", f"--registry-mirror={REGISTRY}")
+    assert "use it: sudo kubectl get nodes" in said
+    assert "too old" not in said + master.run("wherry", "status")
+    check_first_commands(lambda line: master.run("sh", "-c", f"sudo kubectl {line}"))
+
+    master.run("sh", "-c", "mkdir /root/.kube; echo 'current-context: mine' > /root/.kube/config")
+    assert master.run("kubectl", "config", "current-context") == "mine\n"
+    master.run("wherry", "uninstall", "--purge", "--yes")
+    assert master.run("ls", "/usr/local/bin") == ""
+    assert master.run("cat", "/root/.kube/config") == "current-context: mine\n"
+
+
+def test_owners_kubectl_stays_and_a_forgotten_join_names_its_remedy(machines: Machines) -> None:
+    master, second = machines.found("--role=master"), machines.site.boot(NODE)
+    second.run("sh", "-ec", "apt-get update; apt-get install --yes kubernetes-client")
+    said = machines.install(second, "--role=master")
+    assert "use it: sudo kubectl --kubeconfig /var/lib/wherry/admin.kubeconfig" in said
+    assert "remove /usr/bin/kubectl" in said
+    assert second.run("ls", "/usr/local/bin").split() == ["kubectl-why", "wherry"]
+
+    token = master.run("cat", "/var/lib/wherry/join.token").strip()
+    join = (f"--join={MASTER.address}", f"--token={token}")
+    for before in ("true", "wherry uninstall"):
+        second.run("sh", "-c", before)
+        refused = second.attempt(machines.installer(), "install", *join)
+        assert "a cluster of its own" in refused.stderr
+        assert "sudo wherry uninstall --purge" in refused.stderr
+    second.run(machines.installer(), "uninstall", "--purge", "--yes")
+    assert "this node is ready" in machines.install(second, *join)
