@@ -92,7 +92,9 @@ def test_a_stored_object_is_read_with_etcdctl(tmp_path):
     _, start, *_ = steps((ROOT / "docs/tutorial.md").read_text())
     port = first_port()
     shell = Shell(
-        tmp_path, debian_build(), {"/var/lib/wherry": "~/tutorial", "2379": str(port + 2)}
+        tmp_path,
+        debian_build(),
+        {"/var/lib/wherry": "~/tutorial", "192.168.1.10:2379": f"127.0.0.1:{port + 2}"},
     )
     with running(shell, start, f"--ports-from {port}"):
         shell.type(step)
