@@ -2,6 +2,8 @@
 
 import json
 import os
+import ssl
+import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -50,7 +52,7 @@ class Registry(BaseHTTPRequestHandler):
         elif not path.startswith("/v2/kubectl/"):
             self.answer(404)
         elif token != "Bearer anonymous":
-            realm = f"http://{self.headers['Host']}/token"
+            realm = f"{self.server.url}/token"
             self.answer(401, header=("WWW-Authenticate", f'Bearer realm="{realm}",service="s"'))
         else:
             self.answer(307, header=("Location", f"/storage/{name}"))
@@ -81,6 +83,30 @@ def test_program_comes_from_the_top_layer_of_this_platform_at_the_first_host_wit
     registry.files = image_files()
     hosts = [RegistryHost(f"{registry.url}/empty/v2"), RegistryHost(f"{registry.url}/v2")]
     assert download_kubectl(hosts) == b"program"
+
+
+def test_https_mirror_is_trusted_only_by_the_settings_of_hosts_toml(registry, tmp_path):
+    request = ["openssl", "req", "-x509", "-newkey=ed25519", "-nodes", "-subj=/CN=mirror"]
+    files = ["-keyout=key.pem", "-out=ca.pem", "-addext=subjectAltName=IP:127.0.0.1"]
+    subprocess.run([*request, *files], cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "ca.pem", tmp_path / "key.pem")
+    accept = registry.get_request
+
+    def accept_with_tls():
+        connection, address = accept()
+        return context.wrap_socket(connection, server_side=True), address
+
+    registry.get_request, registry.files = accept_with_tls, image_files()
+    registry.url = registry.url.replace("http:", "https:")
+
+    def download(settings):
+        return download_kubectl([RegistryHost(f"{registry.url}/v2", settings, tmp_path)])
+
+    with pytest.raises(ConfigError, match="certificate"):
+        download({})
+    assert download({"ca": "ca.pem", "client": [["ca.pem", "key.pem"]]}) == b"program"
+    assert download({"skip_verify": True}) == b"program"
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,6 @@ from wherry.machine.install import (
     daily_backup,
     file_templates,
     firewall,
-    kubectl_plan,
     legacy_provisioning,
     packages,
     paths,
@@ -45,6 +44,7 @@ from wherry.machine.install.steps import (
     WaitReady,
     WriteFile,
 )
+from wherry.machine.kubectl.plan import kubectl_step, plugin_launcher
 from wherry.machine.machine_file import FILE_NAME
 from wherry.machine.ports import TCP
 
@@ -229,8 +229,8 @@ def _kubectl_steps(
     wanted: DesiredInstallation, facts: MachineFacts, record: Record
 ) -> Iterator[Step]:
     for step in (
-        kubectl_plan.kubectl_step(wanted, facts, record),
-        kubectl_plan.plugin_launcher(facts),
+        kubectl_step(wanted, facts, record),
+        plugin_launcher(facts),
     ):
         if isinstance(step, WriteFile):
             yield from _write_file_steps(step, facts.installed, record)

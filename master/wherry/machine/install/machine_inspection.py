@@ -14,7 +14,6 @@ from typing import Final
 from wherry.machine import lock, preflight
 from wherry.machine.file_ownership import other_files, own_files
 from wherry.machine.install import file_templates, packages, paths
-from wherry.machine.install.containerd_state import is_containerd_current
 from wherry.machine.install.facts import DesiredInstallation, Installed, MachineFacts
 from wherry.machine.install.firewall import Firewall, FirewallRule, parse_ufw
 from wherry.machine.install.leftover_netfilter_rules import parse_nft_objects
@@ -24,6 +23,7 @@ from wherry.machine.install.system_commands import find_program, output_or_none
 from wherry.machine.install.virtualenv import plan_software_copy, release_of
 from wherry.machine.kubectl.program import find_kubectl
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.programs.containerd_state import is_containerd_current
 from wherry.system.replaced_program import find_listener
 
 _CAP_SYS_RESOURCE: Final = 24

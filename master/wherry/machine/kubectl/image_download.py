@@ -57,7 +57,17 @@ class _Repository:
     def __init__(self, host: RegistryHost) -> None:
         self._url = f"{host.url}/{REPOSITORY}"
         self._headers = host.headers()
-        self._tls = host.tls_context()
+        self._opener = urllib.request.OpenerDirector()  # the default one also opens file: and ftp:
+        for handler in (
+            urllib.request.ProxyHandler(),
+            urllib.request.HTTPHandler(),
+            urllib.request.HTTPSHandler(context=host.tls_context()),
+            urllib.request.HTTPRedirectHandler(),
+            urllib.request.HTTPDefaultErrorHandler(),
+            urllib.request.HTTPErrorProcessor(),
+            urllib.request.UnknownHandler(),
+        ):
+            self._opener.add_handler(handler)
 
     def manifest(self, reference: str) -> Any:
         return json.loads(self._fetch("manifests", reference))
@@ -88,13 +98,11 @@ class _Repository:
         return str(answer["token"] if "token" in answer else answer["access_token"])
 
     def _get(self, url: str, headers: dict[str, str]) -> bytes:
-        if not url.startswith(("http://", "https://")):
-            raise ValueError(f"{url} is no HTTP address")
-        request = urllib.request.Request(url, headers={"Accept": _MANIFESTS})  # noqa: S310  # checked above
+        request = urllib.request.Request(url, headers={"Accept": _MANIFESTS})  # noqa: S310  # only HTTP is opened
         for name, value in headers.items():  # a redirect leads to another party's storage
             request.add_unredirected_header(name, value)
         try:
-            with urllib.request.urlopen(request, timeout=SILENCE_S, context=self._tls) as response:  # noqa: S310
+            with self._opener.open(request, timeout=SILENCE_S) as response:
                 data: bytes = response.read(MAX_BYTES + 1)
         except urllib.error.HTTPError as refusal:
             refusal.close()

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from wherry.api.errors import ConfigError
+from wherry.pki.server_trust import insecure_context, load_key_pair, verifying_context
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,16 +23,20 @@ class RegistryHost:
 
     def tls_context(self) -> ssl.SSLContext:
         """Return the system's trust, plus the host's `ca`, `client` and `skip_verify`."""
-        context = ssl.create_default_context()
-        for file in _as_list(self.settings.get("ca")):
-            context.load_verify_locations(self.folder / file)
-        for pair in _as_list(self.settings.get("client")):
-            certificate, *key = (self.folder / file for file in _as_list(pair) if file)
-            context.load_cert_chain(certificate, *key)
         if self.settings.get("skip_verify") is True:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
+            context = insecure_context()
+        elif authorities := _as_list(self.settings.get("ca")):
+            files = filter(None, (ssl.get_default_verify_paths().cafile, *authorities))
+            context = verifying_context(b"\n".join(map(self._read, files)))
+        else:
+            context = verifying_context(None)
+        for pair in _as_list(self.settings.get("client")):
+            files_of_pair = [self._read(file) for file in _as_list(pair) if file]
+            load_key_pair(context, files_of_pair[0], files_of_pair[-1])  # one file may hold both
         return context
+
+    def _read(self, file: str) -> bytes:
+        return (self.folder / file).read_bytes()
 
     def headers(self) -> dict[str, str]:
         """Return the headers of each request, such as a mirror's `authorization`."""
