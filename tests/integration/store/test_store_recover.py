@@ -119,6 +119,13 @@ def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
     asyncio.run(main())
 
 
+def test_snapshot_from_a_wrong_socket_does_not_blame_the_quorum(tmp_path: Path) -> None:
+    command = ("snapshot", "save", tmp_path / "file", "--socket", tmp_path / "none.sock")
+    said = asyncio.run(wherry(*command, code=2))
+    assert "none.sock" in said
+    assert "quorum" not in said
+
+
 def test_a_backup_is_possible_when_the_majority_is_gone() -> None:
     async def main() -> None:
         async with cluster(3) as processes:

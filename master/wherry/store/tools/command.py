@@ -135,13 +135,14 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
 
     async def main() -> None:
         endpoint, network = f"unix://{socket}", SocketNetwork()
-        if not await snapshot_file.is_current(endpoint, network, SystemRandom()):
+        is_current = await snapshot_file.is_current(endpoint, network, SystemRandom())
+        await snapshot_file.save(file, snapshot_file.fetch_snapshot(endpoint, network))
+        if not is_current:  # only now: a member that cannot be reached has not lost its quorum
             click.echo(
                 "warning: there is no quorum: the snapshot holds what this member has applied, "
                 "and may lack what others acknowledged",
                 err=True,
             )
-        await snapshot_file.save(file, snapshot_file.fetch_snapshot(endpoint, network))
 
     asyncio.run(main())
     click.echo(f"Snapshot saved at {file}")
