@@ -29,7 +29,11 @@ def replay(page: Iterable[Step], inside: Terminal, outside: Terminal) -> dict[st
     exports, printed = "", {}
     for step in page:
         if step.command.startswith("export "):
-            exports += f"{step.command}\n"
+            name = step.command.split()[1].partition("=")[0]
+            is_computed = "$(" in step.command  # once, as in the reader's shell
+            value = inside(f"{step.command}; echo ${name}").stdout.strip() if is_computed else ""
+            exports += f"export {name}={value}\n" if is_computed else f"{step.command}\n"
+            continue
         terminal = outside if step.command.startswith("curl ") else inside
         script = f"exec 2>&1\n{exports}{step.command}"
         printed[step.command] = _type(step, lambda run=terminal, script=script: run(script))
