@@ -425,10 +425,13 @@ def _next_steps_lines(wanted: DesiredInstallation, facts: MachineFacts) -> Itera
         return
     port = next(port for name, _, port in wanted.listeners if name == "secure")
     found, kubectl = find_kubectl(read_record()), "sudo kubectl"
-    if not (found and found.is_managed) or Path("~root/.kube/config").expanduser().exists():
+    own_kubeconfig = Path("~root/.kube/config").expanduser()
+    if not (found and found.is_managed) or own_kubeconfig.exists():
         kubectl += f" --kubeconfig {shlex.quote(str(wanted.data_dir / 'admin.kubeconfig'))}"
     yield f"the cluster is ready at https://{wanted.address}:{port}"
     yield f"use it: {kubectl} get nodes"
+    if own_kubeconfig.exists():
+        yield f"kubectl reads {own_kubeconfig}; to add this cluster: sudo wherry kubeconfig merge"
     if (wanted.data_dir / rehearsal.MARKER).exists():
         node = f"node {last_settings(wanted.data_dir).name} {rehearsal.NAMESPACES}=NAMESPACE,..."
         yield "this is a rehearsal: it saves nothing, and your pods wait until you ask for them"

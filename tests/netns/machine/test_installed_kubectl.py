@@ -1,6 +1,9 @@
 """The kubectl that `wherry install` provides on an empty Debian 12, and the one that it must spare."""
 
+import re
+
 from support.clients.first_commands import check_first_commands
+from support.clients.manual import text_of
 from support.systems.installed import MARKS, NODE, Machines
 from support.systems.installed import machines as machines
 from vmlib.layout import MASTER, REGISTRY
@@ -20,11 +23,23 @@ def test_master_gets_a_kubectl_that_fits_and_finds_its_cluster(machines: Machine
     assert "too old" not in said + master.run("wherry", "status")
     check_first_commands(lambda line: master.run("sh", "-c", f"sudo kubectl {line}"))
 
-    master.run("sh", "-c", "mkdir /root/.kube; echo 'current-context: mine' > /root/.kube/config")
+    master.run("useradd", "--create-home", "ann")
+    as_ann = ("runuser", "--login", "ann", "--command")
+    refused = master.attempt(*as_ann, "kubectl get nodes")
+    assert (refused.returncode, "You have no kubeconfig" in refused.stderr) == (1, True)
+    master.run("sh", "-c", "echo 'ann ALL=NOPASSWD: ALL' > /etc/sudoers.d/ann")
+    recipe = re.search(r"`(mkdir -p ~/.kube.*?)`", text_of("machines.md"))[1]
+    master.run(*as_ann, f"{recipe} && kubectl get nodes")
+
+    master.run("sh", "-c", "mkdir -p ~/.kube; echo 'current-context: mine' > ~/.kube/config")
     assert master.run("kubectl", "config", "current-context") == "mine\n"
+    assert "sudo wherry kubeconfig merge" in master.run("wherry", "install")
+    master.run("sudo", "wherry", "kubeconfig", "merge")
+    master.run("sudo", "kubectl", "get", "nodes")
+    own = master.run("cat", "/root/.kube/config")
     master.run("wherry", "uninstall", "--purge", "--yes")
     assert master.run("ls", "/usr/local/bin") == ""
-    assert master.run("cat", "/root/.kube/config") == "current-context: mine\n"
+    assert master.run("cat", "/root/.kube/config") == own
 
 
 def test_owners_kubectl_stays_and_a_forgotten_join_names_its_remedy(machines: Machines) -> None:

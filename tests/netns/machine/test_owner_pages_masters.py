@@ -59,6 +59,8 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     wait(lambda: master.kubectl(*capacity) == "50", "the agent's new flag")
     page.type(master, "sudo wherry install --daily-backup", DIR="/root")
     run_pod(master, "first")
+    assert MASTER.name in page.type(master, "sudo kubectl get nodes")
+    assert "is ready" in page.type(master, "kubectl why", more=f"node/{MASTER.name}")
 
     page.section = "Join nodes and masters"
     token = master.run("cat", "/var/lib/wherry/join.token").strip()

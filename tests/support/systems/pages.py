@@ -20,7 +20,11 @@ _PROGRAM = re.compile(
     r"|mv|rm|cp|ls|cat|nft|ip|curl|dpkg|git|scripts/\S+) \S|systemd-cgls"
 )
 _BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
-_NOISE = re.compile(r"^warning: (the clock|no pod was tried).*", re.MULTILINE)
+_NOISE = re.compile(
+    r"^warning: (the clock|no pod was tried|kubectl 1.20 is too old).*"
+    r"|^cannot pull registry.k8s.io/kubectl.*\ninstall the packages kubernetes-client",
+    re.MULTILINE,
+)
 """A site has no time server, and no registry before `--registry-mirror`."""
 
 

@@ -35,12 +35,19 @@ def render_kubectl_launcher(data_dir: Path) -> str:
     return f"""\
 #!/bin/sh
 {HEAD}admin={shlex.quote(str(data_dir / "admin.kubeconfig"))}
-if [ -z "${{KUBECONFIG:-}}" ] && [ ! -e ~/.kube/config ] && [ -r "$admin" ]; then
-  export KUBECONFIG="$admin"
-fi
 program={paths.KUBECTL_COPY}
 [ -x "$program" ] || program={paths.PACKAGED_KUBECTL}
-exec "$program" "$@"
+if [ -n "${{KUBECONFIG:-}}" ] || [ -e ~/.kube/config ]; then
+  exec "$program" "$@"
+elif [ -r "$admin" ]; then
+  export KUBECONFIG="$admin"
+  exec "$program" "$@"
+fi
+case " $* " in *" --kubeconfig"* | *" --server"*) exec "$program" "$@" ;; esac
+"$program" "$@" && exit
+code=$?
+echo "You have no kubeconfig, and cannot read $admin: use sudo, or see 'wherry docs machines'" >&2
+exit $code
 """
 
 

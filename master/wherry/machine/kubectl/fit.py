@@ -49,7 +49,7 @@ def kubectl_advice(found: KubectlProgram | None) -> str:
         return f"kubectl is not installed: {_FETCH}, or see {_BY_HAND}"
     if not found.is_too_old:
         return ""
-    remedy = _FETCH if found.is_managed else f"remove {found.path}, and {_FETCH}"
+    remedy = _FETCH if found.is_managed else f"remove {found.path} or its package, and {_FETCH}"
     return (
         f"kubectl {found.label} is too old for Kubernetes {version.MAJOR}.{version.MINOR}, so "
         f"commands such as 'kubectl create cronjob' and 'kubectl auth whoami' may fail: {remedy}, "
