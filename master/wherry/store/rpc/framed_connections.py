@@ -35,6 +35,9 @@ _USER_TIMEOUT_S: Final = 5.0  # unacknowledged for so long: the other machine is
 _USER_TIMEOUT_ROUND_TRIPS: Final = 20  # ... plus so many, which allows for four retransmissions
 CONNECT_S: Final = 3.0
 HANDSHAKE_S: Final = 10.0  # how long the dialling side waits for a machine that has answered
+_ACCEPT_HANDSHAKE_S: Final = 30.0
+"""Longer than the dialling side's limit. In a burst, each handshake waits for all the others."""
+_BACKLOG: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -350,7 +353,8 @@ class SocketNetwork:
                 host,
                 port,
                 ssl=_require_tls_context(self.server_tls),
-                ssl_handshake_timeout=5.0,
+                ssl_handshake_timeout=_ACCEPT_HANDSHAKE_S,
+                backlog=_BACKLOG,
             )
         except OSError as error:
             raise ConfigError(f"cannot listen on {endpoint}: {error.strerror or error}") from error
@@ -364,7 +368,8 @@ class SocketNetwork:
         before = os.umask(0o177)  # nobody else may connect, not even for an instant
         try:
             return _UnixListener(
-                await loop.create_unix_server(lambda: _Stream(accept), path), Path(path)
+                await loop.create_unix_server(lambda: _Stream(accept), path, backlog=_BACKLOG),
+                Path(path),
             )
         finally:
             os.umask(before)

@@ -1,0 +1,65 @@
+"""Connections that arrive while the store is busy wait, and are not reset."""
+
+import asyncio
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from support.pki.certificates import TestPki
+from support.ports import claim
+from wherry.pki.tls import client_context, server_context
+from wherry.store.rpc.framed_connections import HANDSHAKE_S, SocketNetwork
+
+pytestmark = pytest.mark.usefixtures("real_loop")
+
+
+class SkippingLoop(asyncio.SelectorEventLoop):
+    skipped_s = 0.0
+
+    def time(self):
+        return super().time() + self.skipped_s
+
+
+class Echo:
+    def __init__(self, connection):
+        self._connection = connection
+
+    def frames(self, frames):
+        for frame in frames:
+            self._connection.send(frame)
+
+    def on_closed(self):
+        pass
+
+
+def test_300_tls_connections_that_arrive_at_once_are_all_served(tmp_path):
+    files = TestPki(tmp_path, "ca").files("system:store", server=True)
+    tls, (port,) = client_context(files), claim(1)
+    frame = b"\0\0\0\1!"
+
+    async def exchange(tcp):
+        reader, writer = await asyncio.open_connection(
+            sock=tcp, ssl=tls, server_hostname="127.0.0.1"
+        )
+        writer.write(frame)
+        try:
+            return await reader.readexactly(len(frame))
+        finally:
+            writer.close()
+            await writer.wait_closed()
+
+    async def main():
+        listener = await SocketNetwork(server_context(files)).listen(f"127.0.0.1:{port}", Echo)
+        with ExitStack() as stack:
+            stack.callback(listener.close)
+            # The store's loop does not run meanwhile, so all of them must fit into the backlog.
+            address = ("127.0.0.1", port)
+            burst = [stack.enter_context(socket.create_connection(address, 10)) for _ in range(300)]
+            assert await exchange(burst.pop()) == frame  # by now, the others are accepted
+            asyncio.get_running_loop().skipped_s = HANDSHAKE_S  # as long as a client would wait
+            await asyncio.sleep(0)
+            assert await asyncio.gather(*map(exchange, burst)) == [frame] * 299
+
+    with asyncio.Runner(loop_factory=SkippingLoop) as runner:
+        runner.run(main())
