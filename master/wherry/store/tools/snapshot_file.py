@@ -143,7 +143,7 @@ async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
             await asyncio.to_thread(os.fsync, file.fileno())
         await asyncio.to_thread(verify_snapshot, *open_parent_directory(temporary))
         temporary.replace(path)
-        sync_directory(path.parent)
+        await asyncio.to_thread(sync_directory, path.parent)
     except CorruptError as error:
         raise CorruptError(f"the received snapshot is damaged: {error}") from error
     except OSError as error:
