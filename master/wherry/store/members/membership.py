@@ -14,6 +14,7 @@ texts are etcd's (`--strict-reconfig-check`), because clients match on them.
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 import msgspec
@@ -45,7 +46,7 @@ class MemberInfo(msgspec.Struct, frozen=True, array_like=True):
         return self.name or f"#{self.id:x}"
 
 
-class MemberConfiguration(msgspec.Struct, frozen=True, array_like=True):
+class MemberConfiguration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The membership of the Raft cluster, as it is stored in the log.
 
     Attributes:
@@ -59,7 +60,7 @@ class MemberConfiguration(msgspec.Struct, frozen=True, array_like=True):
     removed: tuple[int, ...] = ()
     returning: tuple[int, ...] = ()
 
-    @property
+    @cached_property
     def voters(self) -> tuple[MemberInfo, ...]:
         """Return the voting members."""
         return tuple(one for one in self.members if not one.learner)

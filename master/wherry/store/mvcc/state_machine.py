@@ -176,7 +176,7 @@ class MvccState(Keyspace):
         success: Sequence[EntryOp],
         failure: Sequence[EntryOp],
     ) -> Outcome:
-        succeeded = all(self._comparison_holds(check) for check in checks)
+        succeeded = all(map(self._comparison_holds, checks))
         ops = success if succeeded else failure
         path: list[bool] = []
         refused = self._check_branch(ops, path)
@@ -212,7 +212,7 @@ class MvccState(Keyspace):
         return unreadable
 
     def _check_nested_txn(self, op: TxnOp, path: list[bool]) -> Refused | None:
-        holds_all = all(self._comparison_holds(check) for check in op.checks)
+        holds_all = all(map(self._comparison_holds, op.checks))
         path.append(holds_all)
         return self._check_branch(op.success if holds_all else op.failure, path)
 

@@ -21,11 +21,6 @@ _SHARED_REVISIONS = 64  # who is further behind reads for himself: nobody else n
 _Where = tuple[bytes, bytes | None, int]  # key, end, position
 
 
-def _event_size(event: Event) -> int:
-    """Return the size in bytes of an event's value plus its previous value."""
-    return len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
-
-
 class Watcher:
     """A watch on the key range [key, end) from a revision on, made by `WatchHub.watch`."""
 
@@ -55,6 +50,8 @@ class Watcher:
         if self._hub.closed:
             raise UnavailableError("the store is closed")
         state = self._hub.state
+        if self.position >= state.revision:
+            return None
         if state.revision - self.position > self._hub.max_lag:
             raise CompactedError(max(state.compact_revision, state.revision - self._hub.max_lag))
         if state.revision - self.position > _SHARED_REVISIONS:
@@ -77,7 +74,8 @@ class Watcher:
             matched = self.matching_events(events)
             if matched:
                 found += matched
-                size += sum(map(_event_size, matched))
+                for event in matched:
+                    size += len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
                 if len(found) >= MAX_BATCH_EVENTS or size >= MAX_BATCH_BYTES:
                     break
         else:
@@ -115,11 +113,12 @@ class Watcher:
         """Wake a waiting watcher if `events` touch its range, else move it up to `revision`."""
         if self._due is None:
             return
-        if any(
-            range_contains(self.key, self.end, event.kv.key) for batch in events for event in batch
-        ):
-            self.wake()
-        elif self.position >= revision - len(events):
+        for batch in events:
+            for event in batch:
+                if range_contains(self.key, self.end, event.kv.key):
+                    self.wake()
+                    return
+        if self.position >= revision - len(events):
             self.position = max(self.position, revision)
 
     def wake(self) -> None:

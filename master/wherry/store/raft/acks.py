@@ -28,6 +28,10 @@ class AckQueue:
         self._queued: dict[tuple[str, bool], Ack] = {}
         self._unsynced: UnsyncedAck | None = None
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._queued and self._unsynced is None
+
     def add(self, leader: str, ack: Ack) -> None:
         """Queue `ack`. Of several, the highest success and the lowest rejection are kept."""
         queued = self._queued.get((leader, ack.reset))

@@ -219,8 +219,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
         `leader` changes only with the term, and pre-vote keeps the term while there is no quorum.
         """
-        in_touch = self._loop.time() - self._heard_at < 2 * self._election_max_s
-        return self.leader if self.is_leader or in_touch else None
+        if self.is_leader or self._loop.time() - self._heard_at < 2 * self._election_max_s:
+            return self.leader
+        return None
 
     @property
     def is_settled(self) -> bool:
@@ -300,9 +301,10 @@ class RaftCore(SyncObjMember, Generic[R]):
         return True
 
     def _drive_leader_transfer(self) -> None:
-        transfer, now = self._transfer, loop_time()
+        transfer = self._transfer
         if transfer is None:
             return
+        now = loop_time()
         node = Member(transfer.successor)
         if now > transfer.ends_at or node not in self._other_voters:
             self._transfer = None
@@ -852,6 +854,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._acks.add(node.id, ack)
 
     def _flush_acks(self) -> None:
+        if self._acks.is_empty:
+            return
         term, durable = self.term, self._wal.durable_index
         if synced := self._acks.take_synced(term, durable):
             self._queue_ack(Member(synced.leader), synced.next_index, success=True, reset=False)
@@ -1369,7 +1373,7 @@ class RaftCore(SyncObjMember, Generic[R]):
             self._owner.schedule_tick()
 
     def _append_queued(self) -> int:
-        if self._transfer is not None:
+        if self._transfer is not None or not self._proposals.has_queued:
             return 0
         first, term = self.last_index + 1, self.term
         batch = self._proposals.take_batch(first, term)

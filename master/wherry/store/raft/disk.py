@@ -47,14 +47,18 @@ def _as_disk_error(doing: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        remedy = _REMEDIES.get(error.errno, "Check the disk")
-        failure = DiskError(
-            f"cannot {doing} {path}: {error.strerror}; this member stops, because what it "
-            f"wrote may be lost. {remedy} and start it again: it uses what is on the disk, and "
-            "gets the rest from the other members"
-        )
-        failure.errno = error.errno
-        raise failure from error
+        raise _disk_error(doing, path, error) from error
+
+
+def _disk_error(doing: str, path: Path, error: OSError) -> DiskError:
+    remedy = _REMEDIES.get(error.errno, "Check the disk")
+    failure = DiskError(
+        f"cannot {doing} {path}: {error.strerror}; this member stops, because what it "
+        f"wrote may be lost. {remedy} and start it again: it uses what is on the disk, and "
+        "gets the rest from the other members"
+    )
+    failure.errno = error.errno
+    return failure
 
 
 class DiskFile(Protocol):
@@ -146,17 +150,21 @@ class _PreallocatedFile:
                 self._written += max(0, min(_AHEAD_BYTES, self._reserved - self._position))
             data += bytes(self._written - self._position)
         view, began = memoryview(data), _CLOCK.monotonic()
-        with _as_disk_error("write", self._path):
+        try:
             while view:
                 written = os.pwrite(self._fd, view, start)
                 start += written
                 view = view[written:]
+        except OSError as error:
+            raise _disk_error("write", self._path, error) from error
         self._writing_s += _CLOCK.monotonic() - began
 
     def sync(self) -> float:
         began = _CLOCK.monotonic()  # uvloop's time stands still while a callback runs
-        with _as_disk_error("fdatasync", self._path):
+        try:
             sync_data(self._fd)
+        except OSError as error:
+            raise _disk_error("fdatasync", self._path, error) from error
         writing_s, self._writing_s = self._writing_s, 0.0
         return writing_s + _CLOCK.monotonic() - began
 

@@ -212,7 +212,7 @@ class WatchStream:
         connection.send(messages.encode(request))
 
     def frames(self, frames: Sequence[bytes]) -> None:
-        self._answers.extend(messages.decode_answer(frame) for frame in frames)
+        self._answers.extend(map(messages.decode_answer, frames))
         self._wake()
         if len(self._answers) > _MAX_QUEUED and not self._paused and self._connection is not None:
             self._paused = True

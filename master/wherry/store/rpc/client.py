@@ -126,9 +126,10 @@ class StoreClient:
                 if self._closed:
                     raise UnavailableError("the store client is closed")
                 now = loop.time()
+                asked = overdue.endpoints
                 endpoint = (
-                    self._endpoints.pick_other(now, besides=overdue.endpoints)
-                    if overdue.endpoints
+                    self._endpoints.pick_other(now, besides=asked)
+                    if asked
                     else self._endpoints.pick(now)
                 )
                 if endpoint is None:
@@ -139,9 +140,7 @@ class StoreClient:
                     attempt = self._try_endpoint(
                         endpoint, make_request, deadline, patience, allowance_s, overdue
                     )
-                    answer, failure = await (
-                        overdue.race(attempt) if overdue.endpoints else attempt
-                    )
+                    answer, failure = await (overdue.race(attempt) if asked else attempt)
                 if answer is not None:
                     return answer, attempts
                 left_s = deadline - loop.time()
