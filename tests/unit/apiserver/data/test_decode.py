@@ -75,6 +75,9 @@ def test_duplicate_json_field_is_detected_in_any_document(drawn: tuple[str, bool
         ('{"a" :1,"a":2}', ['duplicate field "a"']),
         ('{"a":":","b":{"x":"\\":","x":1}}', ['duplicate field "b.x"']),
         ('{"a":{"b":1},"c":{"b":1}}', []),
+        ('{"a":1,"a":"\\u003a"}', ['duplicate field "a"']),
+        ('{"a":1,"a":"\\u003A"}', ['duplicate field "a"']),
+        ('{"a":"\\u003a"}', []),
     ],
 )
 def test_duplicate_json_fields_warn_or_fail_in_strict_mode(body: str, warnings: list[str]) -> None:
