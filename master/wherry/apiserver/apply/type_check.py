@@ -33,56 +33,52 @@ def find_schema_errors(config: Any, gvk: GVK, custom: CustomVersion | None = Non
         if custom
         else {"$ref": get_schema().definitions.definition_name(gvk)}
     )
-    found = _TypeChecker().check_value(config, schema, merge_type_of(gvk, custom), "")
+    found = _TypeChecker().check_value(config, schema, merge_type_of(gvk, custom))
     return [text for _, text in zip(range(_MAX_PROBLEMS), found, strict=False)]
 
 
 class _TypeChecker:
-    """Walks an applied configuration along its schema, and collects the type errors."""
+    """Walks an applied configuration along its schema, and collects the type errors.
+
+    Each level puts its own step before the errors from below, so a valid value needs no path.
+    """
 
     def __init__(self) -> None:
         self._definitions = get_schema().definitions
 
-    def check_value(
-        self, value: Any, schema: dict[str, Any], typ: MergeType, path: str
-    ) -> Iterator[str]:
-        """Yield the type errors of `value`, which is at `path`, against a schema of any type."""
+    def check_value(self, value: Any, schema: dict[str, Any], typ: MergeType) -> Iterator[str]:
+        """Yield the type errors of `value` as `PATH: WHY`, with paths that begin below it."""
         if value is None:
             return
         if schema.get("$ref") in SCALARS:
-            if isinstance(value, dict | list):
-                yield f"{path}: expected any scalar, got &{{{go_value(value)}}}"
+            if isinstance(value, (dict, list)):
+                yield f": expected any scalar, got &{{{go_value(value)}}}"
             return
         resolved = self._definitions.resolve_ref(schema)
         kind = resolved.get("type")
         if "properties" in resolved or kind == "object":
-            yield from self._check_map(value, resolved, typ, path)
+            yield from self._check_map(value, resolved, typ)
         elif kind == "array":
-            yield from self._check_list(value, resolved["items"], typ, path)
+            yield from self._check_list(value, resolved["items"], typ)
         elif kind is not None and (why := _scalar_type_error(value, kind)):
-            yield f"{path}: {why}"
+            yield f": {why}"
 
-    def _check_map(
-        self, value: Any, schema: dict[str, Any], typ: MergeType, path: str
-    ) -> Iterator[str]:
+    def _check_map(self, value: Any, schema: dict[str, Any], typ: MergeType) -> Iterator[str]:
         if not isinstance(value, dict):
-            yield f"{path}: expected map, got &{{{go_value(value)}}}"
+            yield f": expected map, got &{{{go_value(value)}}}"
             return
         fields, values = schema.get("properties"), schema.get("additionalProperties")
         for name, item in value.items():
             below = fields.get(name, values) if fields else values
             if below is None and fields and not schema.get(PRESERVE):
-                yield f"{path}.{name}: field not declared in schema"
+                yield f".{name}: field not declared in schema"
             elif isinstance(below, dict):
-                yield from self.check_value(
-                    item, below, typ.child_type(name) or LEAF, f"{path}.{name}"
-                )
+                for error in self.check_value(item, below, typ.child_type(name) or LEAF):
+                    yield f".{name}{error}"
 
-    def _check_list(
-        self, value: Any, items: dict[str, Any], typ: MergeType, path: str
-    ) -> Iterator[str]:
+    def _check_list(self, value: Any, items: dict[str, Any], typ: MergeType) -> Iterator[str]:
         if not isinstance(value, list):
-            yield f"{path}: expected list, got &{{{go_value(value)}}}"
+            yield f": expected list, got &{{{go_value(value)}}}"
             return
         associative = typ.shape in (MergeShape.KEYED, MergeShape.SET)
         seen = set()
@@ -91,13 +87,13 @@ class _TypeChecker:
             if associative:
                 step = element_path_key(item, typ)
                 if step is None:
-                    yield f"{path}: element {index}: {_missing_key_message(item, typ)}"
+                    yield f": element {index}: {_missing_key_message(item, typ)}"
                     continue
                 if step in seen:
-                    yield f"{path}: duplicate entries for key {format_path((step,))}"
+                    yield f": duplicate entries for key {format_path((step,))}"
                 seen.add(step)
-            below = typ.element or LEAF
-            yield from self.check_value(item, items, below, f"{path}{format_path((step or '',))}")
+            for error in self.check_value(item, items, typ.element or LEAF):
+                yield f"{format_path((step or '',))}{error}"
 
 
 def _missing_key_message(item: Any, typ: MergeType) -> str:
@@ -117,12 +113,11 @@ def _missing_key_message(item: Any, typ: MergeType) -> str:
 
 def _scalar_type_error(value: Any, kind: str) -> str:
     """Return the error if `value` is not of the OpenAPI scalar type `kind`, else ""."""
-    number = isinstance(value, int | float) and not isinstance(value, bool)
     match kind:
         case "string" if not isinstance(value, str):
             return f"expected string, got &value.valueUnstructured{{Value:{go_syntax(value)}}}"
         case "boolean" if not isinstance(value, bool):
             return f"expected boolean, got &{{{go_value(value)}}}"
-        case "integer" | "number" if not number:
+        case "integer" | "number" if type(value) not in (int, float):
             return f"expected numeric (int or float), got {go_type(value)}"
     return ""

@@ -104,14 +104,19 @@ def _normalize_by_schema(template: Json) -> Json:
 
 
 def _strip_empty_values(value: Any) -> Any:
-    if isinstance(value, Mapping):
-        stripped = {
-            k: _strip_empty_values(v) for k, v in value.items() if v is not None and v != []
-        }
-        return {k: v for k, v in stripped.items() if v != {} or k not in _EMPTY_MEANS_ABSENT}
     if isinstance(value, list):
-        return [_strip_empty_values(v) for v in value]
-    return value
+        return [_strip_empty_values(item) for item in value]
+    if not isinstance(value, (dict, Mapping)):  # the test for a dict is much faster
+        return value
+    kept = {}
+    for name, item in value.items():
+        if type(item) in (str, int, bool):
+            kept[name] = item
+        elif item is not None and item != []:
+            stripped = _strip_empty_values(item)
+            if stripped != {} or name not in _EMPTY_MEANS_ABSENT:
+                kept[name] = stripped
+    return kept
 
 
 def template_hash(template: Mapping[str, Any], collision_count: int = 0) -> str:
