@@ -58,8 +58,11 @@ async def validate_in_steps(
     validate: Callable[[], T], strategy: Strategy, new: Object, old: Object | None = None
 ) -> T:
     """Run a kind's slow checks (`prevalidation_steps`) in steps that yield, then return `validate()`."""
+    steps = strategy.prevalidation_steps(new, old)
+    if not steps:  # only CRDs and custom resources have some
+        return validate()
     with caching_schema_errors():
-        for _ in strategy.prevalidation_steps(new, old):
+        for _ in steps:
             await asyncio.sleep(0)
         return validate()
 

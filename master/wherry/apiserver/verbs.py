@@ -337,20 +337,27 @@ def write_option_errors(manager: str, validation: str, dry_run: Sequence[str]) -
     wrong = []
     if len(manager.encode()) > _MAX_MANAGER_BYTES:
         wrong.append(fields.too_long("fieldManager", _MAX_MANAGER_BYTES))
-    for at, character in enumerate(manager[:_MAX_MANAGER_BYTES]):
-        if not character.isprintable():
-            place = len(manager[:at].encode())
-            why = f"invalid character U+{ord(character):04X} (at position {place})"
-            wrong.append(fields.invalid("fieldManager", manager, why))
+    if not manager.isprintable():
+        wrong += _unprintable_manager_errors(manager)
     wrong += dry_run_errors(dry_run)
     if validation not in FIELD_VALIDATION:
         wrong.append(fields.unsupported("fieldValidation", validation, FIELD_VALIDATION))
     return wrong
 
 
+def _unprintable_manager_errors(manager: str) -> list[Cause]:
+    wrong = []
+    for at, character in enumerate(manager[:_MAX_MANAGER_BYTES]):
+        if not character.isprintable():
+            place = len(manager[:at].encode())
+            why = f"invalid character U+{ord(character):04X} (at position {place})"
+            wrong.append(fields.invalid("fieldManager", manager, why))
+    return wrong
+
+
 def dry_run_errors(dry_run: Sequence[str]) -> list[Cause]:
     """Return the errors in `dryRun`, whose only valid value is All."""
-    if all(stage == "All" for stage in dry_run):
+    if dry_run.count("All") == len(dry_run):
         return []
     return [fields.unsupported("dryRun", list(dry_run), ["All"])]
 

@@ -153,13 +153,13 @@ class Resource:
 
     def storage_key(self, namespace: str, name: str) -> bytes:
         """Return an object's key in the store, such as `/registry/pods/default/web`."""
-        return self.key_prefix(namespace) + name.encode()
+        if self.kind.namespaced and namespace:
+            return f"{self.storage_prefix}{namespace}/{name}".encode()
+        return f"{self.storage_prefix}{name}".encode()
 
     def key_prefix(self, namespace: str = "") -> bytes:
         """Return the storage prefix of all objects, or of one namespace's."""
-        if self.kind.namespaced and namespace:
-            return f"{self.storage_prefix}{namespace}/".encode()
-        return self.storage_prefix.encode()
+        return self.storage_key(namespace, "")
 
     def supports_field_selector(self, path: str) -> bool:
         """Tell whether a field selector on this kind may name the field at `path`.

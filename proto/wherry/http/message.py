@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, Protocol
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qs
 
 import orjson
 
@@ -256,9 +256,9 @@ def render_head(status: int, content_type: str, headers: Sequence[tuple[str, str
 
 
 class QueryParameters:
-    """The parameters of a request's URL, in order, with apimachinery's conversions."""
+    """The parameters of a request's URL, with apimachinery's conversions."""
 
-    __slots__ = ("_pairs",)
+    __slots__ = ("_values",)
 
     def __init__(self, raw: str) -> None:
         """Parse a URL's query string.
@@ -267,19 +267,17 @@ class QueryParameters:
             BadRequestError: there are too many parameters.
         """
         try:
-            self._pairs = parse_qsl(raw, keep_blank_values=True, max_num_fields=1000) if raw else []
+            self._values = parse_qs(raw, keep_blank_values=True, max_num_fields=1000) if raw else {}
         except ValueError as error:
             raise BadRequestError(f"cannot read the query: {error}") from error
 
     def text(self, name: str, default: str = "") -> str:
         """Return the first value of the query parameter `name`, or `default` if it is absent."""
-        if not self._pairs:
-            return default
-        return next((value for key, value in self._pairs if key == name), default)
+        return self._values[name][0] if name in self._values else default
 
     def texts(self, name: str) -> Sequence[str]:
         """Return all values of the query parameter `name`, in order."""
-        return [value for key, value in self._pairs if key == name]
+        return self._values.get(name, [])
 
     def flag(self, name: str) -> bool:
         """Return the query parameter `name` as a boolean: False if absent, `0` or `false`.

@@ -178,17 +178,14 @@ class AdmissionChain:
         plugins = self._handling(
             phase, attempt.operation, request.resource.kind, request.subresource
         )
-        return [
-            plugin
-            for plugin in plugins
-            if not isinstance(plugin, DynamicPlugin) or view.list_cached(plugin.configured_by)
-        ]
+        return [plugin for plugin, needs in plugins if needs is None or view.list_cached(needs)]
 
     def _select_plugins(
         self, phase: str, operation: AdmissionOperation, kind: Kind, part: str
-    ) -> list[AdmissionPlugin]:
+    ) -> list[tuple[AdmissionPlugin, Resource | None]]:
+        """Return the plugins that handle such requests, each with the resource that configures it."""
         return [
-            plugin
+            (plugin, plugin.configured_by if isinstance(plugin, DynamicPlugin) else None)
             for plugin in self._plugins
             if getattr(type(plugin), phase) is not getattr(AdmissionPlugin, phase)
             and plugin.handles(operation, kind, part)

@@ -56,7 +56,8 @@ class Watcher:
             if self._push(events):
                 return True
             self._push = None  # the consumer takes its queue first: order is kept
-        self._pending_bytes += sum(len(event.object) for event in events)
+        for event in events:
+            self._pending_bytes += len(event.object)
         if len(self._pending) + len(events) > self._limit or self._pending_bytes > QUEUE_BYTES:
             self._pending.clear()
             self.end(ExpiredError("the watch fell too far behind: list again"))

@@ -219,8 +219,9 @@ def only_times_differ(new: Object, old: Object) -> bool:
     `hostNetwork: false` is never stored, so each apply of it looks like a change to the tracker.
     So does an atomic list whose items get defaults, and a change that a webhook takes back.
     """
-    if any(value != old.get(name) for name, value in new.items() if name != "metadata"):
-        return False
+    for name, value in new.items():
+        if name != "metadata" and value != old.get(name):
+            return False
     return json_equal(_without_manager_times(new), _without_manager_times(old))
 
 

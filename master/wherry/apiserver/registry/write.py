@@ -100,7 +100,7 @@ class StoreWriter:
                 await self._check_dry_run_guards(plan)
                 return WriteOutcome(plan.value or b"", 0)
             try:
-                outcome = await self._execute_plan(request, plan, [absent, *plan.guards])
+                outcome = await self._execute_plan(request, key, plan, [absent, *plan.guards])
             except InsufficientStorageError as error:
                 if await self._reader.find(key) is not None:  # as an agent expects at its start
                     raise taken() from error
@@ -137,7 +137,7 @@ class StoreWriter:
                 return WriteOutcome(value, current.revision, deleted=plan.value is None)
             mine = TxnGuard(Compare(key, CompareTarget.MOD, "=", current.revision))
             outcome = await self._execute_plan(
-                request, plan, [mine, *plan.guards], last=current.value
+                request, key, plan, [mine, *plan.guards], last=current.value
             )
             if isinstance(outcome, WriteOutcome):
                 return outcome
@@ -168,7 +168,12 @@ class StoreWriter:
         return _current_from_kv(kv)
 
     async def _execute_plan(
-        self, request: ApiRequest, plan: WritePlan, guards: Sequence[TxnGuard], last: bytes = b""
+        self,
+        request: ApiRequest,
+        key: bytes,
+        plan: WritePlan,
+        guards: Sequence[TxnGuard],
+        last: bytes = b"",
     ) -> WriteOutcome | KeyValue | None:
         """Run a plan's transaction, and return its `WriteOutcome` if all guards held.
 
@@ -180,17 +185,20 @@ class StoreWriter:
             TimeoutStatusError: the store's answer was lost, and the outcome is unknown.
             InsufficientStorageError: the store is out of space.
         """
-        resource, name, key = request.resource, request.name, request.store_key
-        compares = [guard.compare for guard in guards]
+        own: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
+        compares = []
+        writes = [own, *plan.also]
+        reads: dict[bytes, Op] = {key: Range(key)}  # run if a guard does not hold
+        for guard in guards:
+            compares.append(guard.compare)
+            if guard.put is not None:
+                writes.append(guard.put)
+            if guard.compare.key not in reads:
+                reads[guard.compare.key] = Range(guard.compare.key)
         if is_allowed_when_store_full(request, last, plan.value):
             compares.append(ESSENTIAL)
-        op: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
-        puts = [guard.put for guard in guards if guard.put is not None]
-        keys = list(dict.fromkeys([key, *[guard.compare.key for guard in guards]]))
         try:
-            answer = await self._transact(
-                request, compares, [op, *plan.also, *puts], [Range(each) for each in keys]
-            )
+            answer = await self._transact(request, compares, writes, list(reads.values()))
         except LeaseNotFoundError as error:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
         except ValueError as error:  # etcd: "too many operations in txn request"
@@ -198,14 +206,16 @@ class StoreWriter:
         except UnavailableError as error:
             settled = await self._resolve_lost_response(key, plan)
             if settled is None:
-                raise status_errors.unknown_outcome(resource, name, error) from error
+                raise status_errors.unknown_outcome(
+                    request.resource, request.name, error
+                ) from error
             return settled
         if answer.succeeded:
             deleted = plan.value is None
             return WriteOutcome(
                 last if plan.value is None else plan.value, answer.revision, deleted
             )
-        states = dict(zip(keys, map(_first_key_value, answer.results), strict=True))
+        states = dict(zip(reads, map(_first_key_value, answer.results), strict=True))
         for guard in guards:
             if guard.lost is not None and not _compare_holds(
                 guard.compare, states[guard.compare.key]

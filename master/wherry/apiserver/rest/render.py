@@ -359,6 +359,7 @@ def with_indented_json(reply: Reply) -> Reply:
 
 
 def _is_plain_json(response: Response) -> bool:
-    return response.content_type == JSON and not any(
-        name.lower() == "content-encoding" for name, _ in response.headers
-    )
+    for name, _ in response.headers:
+        if name.lower() == "content-encoding":
+            return False
+    return response.content_type == JSON

@@ -62,7 +62,8 @@ class ResourceRoute(msgspec.Struct, frozen=True):
 
 def split_path(path: str) -> tuple[str, ...]:
     """Return the decoded segments of a path, without empty ones at its ends."""
-    return tuple([unquote(part) for part in path.strip("/").split("/")])
+    parts = path.strip("/").split("/")
+    return tuple(map(unquote, parts) if "%" in path else parts)
 
 
 class PathParser:

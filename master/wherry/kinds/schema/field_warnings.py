@@ -5,6 +5,7 @@ status is left out, since programs write it and nobody reads their warnings.
 """
 
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from typing import Any
 
 from wherry.api import Object
@@ -28,12 +29,16 @@ class FieldWarnings:
             if not isinstance(decision, ActedOn)
         }
         self._trees: dict[str, _Tree] = {}
+        self._tree_of_kind = lru_cache(256)(self._find_tree)
 
     def for_object(self, kind: Kind, obj: Object) -> list[str]:
         """Return the warnings for a type-checked object."""
-        name = self._definitions.definition_name(kind)
-        tree = name and self._tree_of_type(name)
+        tree = self._tree_of_kind(kind)
         return list(_find(tree, obj, "")) if tree else []
+
+    def _find_tree(self, kind: Kind) -> _Tree:
+        name = self._definitions.definition_name(kind)
+        return self._tree_of_type(name) if name else {}
 
     def _tree_of_type(self, name: str) -> _Tree:
         if name not in self._trees:

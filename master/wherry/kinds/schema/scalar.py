@@ -113,9 +113,14 @@ def _format_decimal_si(value: Fraction, *, exponent: bool) -> str:
 def normalize_time(text: str) -> str | None:
     """Normalise an RFC 3339 time to metav1.Time (UTC, seconds); None for Go's zero time."""
     if len(text) == 20 and text[19] == "Z" and text[10] == "T" and text[:4] > "0001":
-        _parse_rfc3339(text)
-        return text
+        return _checked_normal_time(text)
     return _format_rfc3339(_parse_rfc3339(text), "seconds")
+
+
+@lru_cache(1024)  # an update sends most of an object's times back unchanged
+def _checked_normal_time(text: str) -> str:
+    _parse_rfc3339(text)
+    return text
 
 
 def normalize_micro_time(text: str) -> str | None:

@@ -9,7 +9,7 @@ values of exactly the accepted Python type need no call, which is most of them.
 """
 
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any
 
 from wherry.api.errors import BadRequestError, InternalError, StatusError
@@ -349,6 +349,7 @@ class Schema:
     def __init__(self, definitions: Definitions, zeros: ZeroTable | None = None) -> None:
         self.definitions = definitions
         self._compiler = TypeCheckCompiler(definitions, zeros)
+        self._check_for_kind = lru_cache(256)(self._find_check)
 
     @classmethod
     def load(cls) -> "Schema":
@@ -405,7 +406,7 @@ class Schema:
             raise refuse(kind, TypeProblem(why))
         return out, messages
 
-    def _check_for_kind(self, kind: Kind | GVK) -> Check:
+    def _find_check(self, kind: Kind | GVK) -> Check:
         name = self.definitions.definition_name(kind)
         if name is None:
             raise InternalError(f"no schema for {gvk_of(kind)}")
