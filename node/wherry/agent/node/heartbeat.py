@@ -1,7 +1,8 @@
 """Keeps Node objects, their status and their Leases up to date.
 
 One `HeartbeatScheduler` serves every node of a process, each on its own ticks: every 10 s the Lease is
-renewed and the status computed. The status is written if it has changed or is 5 minutes old.
+renewed and the status computed. The status is written if it has changed or is 5 minutes old. A node
+that is not Ready is looked at between its ticks too, and sends a heartbeat as soon as it is Ready.
 
 An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
 stays away; the heartbeat resumes only if somebody creates it again.
@@ -9,6 +10,7 @@ stays away; the heartbeat resumes only if somebody creates it again.
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Final
@@ -28,6 +30,7 @@ from wherry.agent.node.node_and_lease import (
     node_status,
     owned_labels_annotation,
     same_conditions,
+    why_not_ready,
     without_heartbeat_times,
 )
 from wherry.agent.resources.allocatable import extended_allocatable_patch
@@ -50,6 +53,7 @@ log = logging.getLogger(__name__)
 TICK_S: Final = 10.0
 REPORT_S: Final = 300.0
 RETRY_S: Final = 2.0
+READY_LOOK_S: Final = 0.5
 WORKERS: Final = 64
 GRID_S: Final = 0.5
 """Heartbeats of a process fall on multiples of this time, so that the writes of its nodes share
@@ -95,10 +99,17 @@ class NodeHeartbeat:
         self._labelled_revision = 0
         self._labels_lost = False
         self.registered = asyncio.Event()
+        self.awaits_readiness = False
+        """Whether the node was not Ready at its last heartbeat."""
+
+    async def is_ready(self) -> bool:
+        """Observe the node, without a request to the API server."""
+        return not why_not_ready(await self._observe())
 
     async def send_heartbeat(self) -> None:
         """Register if need be, renew the Lease, report the status if it is due."""
         state = await self._observe()
+        self.awaits_readiness = bool(why_not_ready(state))
         watched = self._current()
         if self._node is None:
             await self._register(state)
@@ -258,6 +269,7 @@ class HeartbeatScheduler:
         self._rng = rng
         self._queue = WorkQueue(rng)
         self._silent: set[str] = set()
+        self._ticks_at: dict[str, float] = {}  # of the nodes that are not Ready, in loop time
 
     async def run(self) -> None:
         """Send each node's heartbeat about every 10 s, until cancelled."""
@@ -275,6 +287,7 @@ class HeartbeatScheduler:
     def remove(self, name: str) -> None:
         """Stop sending heartbeats for the node `name`."""
         del self._nodes[name]
+        self._ticks_at.pop(name, None)
 
     async def _run_worker(self) -> None:
         while True:
@@ -282,10 +295,8 @@ class HeartbeatScheduler:
             if name not in self._nodes:
                 self._queue.done(name)
                 continue
-            delay_s = TICK_S * (0.95 + 0.1 * self._rng.random())
             try:
-                await self._nodes[name].send_heartbeat()
-                self._record_success(name)
+                delay_s = await self._tick_or_look(self._nodes[name])
             except ConflictError as error:  # a controller wrote the Node: look again
                 delay_s = RETRY_S * self._rng.random()
                 log.debug("heartbeat of node %s: %s", name, error)
@@ -300,6 +311,20 @@ class HeartbeatScheduler:
             if len(self._nodes) > 1:
                 delay_s += -(asyncio.get_running_loop().time() + delay_s) % GRID_S
             self._queue.add_after(name, delay_s)
+
+    async def _tick_or_look(self, node: NodeHeartbeat) -> float:
+        """Send a heartbeat if its tick or the node's readiness has come; return the next delay."""
+        name, loop = node.identity.name, asyncio.get_running_loop()
+        if loop.time() < self._ticks_at.get(name, -math.inf) and not await node.is_ready():
+            return READY_LOOK_S
+        self._ticks_at.pop(name, None)
+        delay_s = TICK_S * (0.95 + 0.1 * self._rng.random())
+        await node.send_heartbeat()
+        self._record_success(name)
+        if not node.awaits_readiness:
+            return delay_s
+        self._ticks_at[name] = loop.time() + delay_s
+        return READY_LOOK_S
 
     def _record_success(self, name: str) -> None:
         if name in self._silent:

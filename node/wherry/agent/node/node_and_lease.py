@@ -212,8 +212,7 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
         _build_condition(kind, kind in under, *(yes if kind in under else no), known=known, now=now)
         for kind, yes, no in pressures
     ]
-    trouble = "node is shutting down" if state.shutting_down else not_ready_message(state.health)
-    trouble = trouble or state.overlayfs_problem
+    trouble = why_not_ready(state)
     words = (
         ("KubeletNotReady", trouble)
         if trouble
@@ -251,6 +250,13 @@ def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> boo
     return theirs == {
         c["type"]: (c["status"], c.get("reason", ""), c.get("message", "")) for c in rendered
     }
+
+
+def why_not_ready(state: NodeState) -> str:
+    """Return the message of Ready=False; "" if the node is Ready."""
+    if state.shutting_down:
+        return "node is shutting down"
+    return not_ready_message(state.health) or state.overlayfs_problem
 
 
 def not_ready_message(health: RuntimeHealth) -> str:
