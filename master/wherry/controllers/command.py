@@ -4,7 +4,7 @@ import asyncio
 import math
 import re
 import ssl
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -259,7 +259,7 @@ def command(process: ProcessOptions, flags: ControllerManagerFlags) -> None:
         signing_s=flags.cluster_signing_duration,
         csi_drivers=dict(map(_parse_csi_driver_flag, flags.csi_driver)),
         autoscaler=flags.autoscaler.to_config(),
-        **asdict(flags.election),
+        **flags.election.as_config_fields(),
     )
 
     async def main(runtime: ProcessRuntime) -> None:

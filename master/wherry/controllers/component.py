@@ -107,6 +107,7 @@ class ControllerManager:
             renew_s=config.renew_s,
             retry_s=config.retry_s,
             masters=config.masters,
+            lock_id=config.lock_id,
         )
         await self._elector.run(self._run_as_leader)
 

@@ -26,6 +26,7 @@ class ControllerManagerConfig:
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
         masters: File with the names of all masters; a lone one renews its Lease less often.
+        lock_id: See `LeaderElector`.
         manifests: Directory whose files are applied, None for none.
         manifests_masters: File with the names of the masters that have such a directory, this one
             first; None if their files are not compared.
@@ -53,6 +54,7 @@ class ControllerManagerConfig:
     renew_s: float = 10.0
     retry_s: float = 2.0
     masters: Path | None = None
+    lock_id: str = ""
     manifests: Path | None = None
     manifests_masters: Path | None = None
     manifests_key: Path | None = None

@@ -24,6 +24,7 @@ from wherry.process.addon import MasterContext
 from wherry.process.api_client_flags import ClientFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE
+from wherry.process.inherited_lock import inherited_lock_id
 from wherry.process.run import ProcessOptions, ProcessRuntime, run
 
 
@@ -93,7 +94,13 @@ def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
         clock, rng = runtime.clock, runtime.rng
         api = flags.client.connect(rng)
         elector = LeaderElector(
-            api, clock, rng=rng, name=name, identity=default_identity(), masters=flags.masters
+            api,
+            clock,
+            rng=rng,
+            name=name,
+            identity=default_identity(),
+            masters=flags.masters,
+            lock_id=inherited_lock_id(flags.data_dir),
         )
         try:
             if hasattr(addon, "serve"):

@@ -321,7 +321,10 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
     token_key = last_argument_value(
         machine.extra_flags_for("apiserver"), "service-account-signing-key-file"
     ) or str(machine.pki_directory / "sa.key")
-    election = ("--leader-elect-masters", machine.masters_file)
+    election = (
+        *("--leader-elect-masters", machine.masters_file),
+        *("--leader-elect-lock-dir", machine.directory),
+    )
     return [
         _plan_process(
             machine,

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -78,7 +78,7 @@ def command(process: ProcessOptions, flags: SchedulerFlags) -> None:
         identity=default_identity(),
         document=document,
         **{**given, "profiles": profiles},
-        **asdict(flags.election),
+        **flags.election.as_config_fields(),
     )
 
     async def main(runtime: ProcessRuntime) -> None:

@@ -55,6 +55,7 @@ class SchedulerConfig:
         renew_s: How long a leader tries to renew before it stops.
         retry_s: Pause between attempts.
         masters: File with the names of all masters; a lone one renews its Lease less often.
+        lock_id: See `LeaderElector`.
     """
 
     identity: str
@@ -68,6 +69,7 @@ class SchedulerConfig:
     renew_s: float = 10.0
     retry_s: float = 2.0
     masters: Path | None = None
+    lock_id: str = ""
 
 
 class Scheduler:
@@ -162,6 +164,7 @@ class Scheduler:
                 renew_s=config.renew_s,
                 retry_s=config.retry_s,
                 masters=config.masters,
+                lock_id=config.lock_id,
                 annotations={PUBLISHED: config.document},
             )
             await elector.run(lead)

@@ -17,6 +17,10 @@ Each renewal is a flush of the store's disk. On a lone master nobody waits to ta
 adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
 candidates go by the duration in the Lease.
 
+Nobody needs to wait for a holder that is known to be dead. A candidate may have a `lock_id`, which
+no two living candidates share (`wherry.process.inherited_lock`), and writes it into the Lease. A
+restarted one that finds its own lock there takes the Lease at once.
+
 `may_acquire_lease` is the pure rule; `LeaderElector` performs it.
 """
 
@@ -43,6 +47,8 @@ log = logging.getLogger(__name__)
 JITTER: Final = 1.2
 """The pause between two attempts is at most this many retry periods, as in client-go."""
 REST_S: Final = 10.0
+HOLDER_LOCK: Final = "wherry.io/holder-lock"
+"""The annotation `LOCK-ID/IDENTITY`. It names its holder, because the next one may leave it there."""
 _decode = Decoder(Lease)
 
 
@@ -54,16 +60,27 @@ class Observed:
     raw: bytes
     since_s: float
 
+    @property
+    def lock_id(self) -> str:
+        """Return the `lock_id` of the Lease's holder; "" if it has none."""
+        lock_id, _, holder = self.lease.metadata.annotations.get(HOLDER_LOCK, "").partition("/")
+        return lock_id if holder == self.lease.spec.holder_identity else ""
 
-def may_acquire_lease(seen: Observed, identity: str, *, now_s: float) -> bool:
+    def is_held_by(self, identity: str, lock_id: str) -> bool:
+        """Compare the lock too: a cloned machine can have the same host name and pid."""
+        return self.lease.spec.holder_identity == identity and self.lock_id == lock_id
+
+
+def may_acquire_lease(seen: Observed, identity: str, *, now_s: float, lock_id: str = "") -> bool:
     """Tell whether the candidate `identity` may acquire or renew the leader election Lease.
 
-    The candidate may if it is the holder, if the Lease has no holder, or if the Lease has been
-    unchanged for its `leaseDurationSeconds`.
+    The candidate may if it is the holder, if the Lease has no holder, if it now has the holder's
+    lock, or if the Lease has been unchanged for its `leaseDurationSeconds`.
     """
     spec = seen.lease.spec
-    holder = spec.holder_identity or ""
-    if holder in ("", identity):
+    if not spec.holder_identity or seen.is_held_by(identity, lock_id):
+        return True
+    if lock_id and seen.lock_id == lock_id:
         return True
     return now_s - seen.since_s > float(spec.lease_duration_seconds or 0)
 
@@ -84,6 +101,7 @@ class LeaderElector:
         annotations: Annotations that the holder sets on the Lease; "" removes one.
         masters: A file with the names of all masters, read at each renewal: see `REST_S`.
         refused: Called when the API server refuses an attempt, which is then repeated.
+        lock_id: Of a lock that this candidate holds for all its life, and no other meanwhile.
     """
 
     def __init__(
@@ -101,6 +119,7 @@ class LeaderElector:
         annotations: Mapping[str, str] | None = None,
         masters: Path | None = None,
         refused: Callable[[StatusError], None] = lambda _: None,
+        lock_id: str = "",
     ) -> None:
         if not retry_s < renew_s < lease_s:
             raise ValueError(f"need retry < renew < lease, got {retry_s}, {renew_s}, {lease_s}")
@@ -113,7 +132,9 @@ class LeaderElector:
         self._lease_s = lease_s
         self._renew_s = renew_s
         self._retry_s = retry_s
-        self._annotations = dict(annotations or {})
+        self._lock_id = lock_id
+        own_lock = f"{lock_id}/{identity}" if lock_id else ""
+        self._annotations = {**(annotations or {}), HOLDER_LOCK: own_lock}
         self._masters = masters
         self._refused = refused
         self._rest_s = 0.0  # of the last write that was acknowledged
@@ -179,8 +200,10 @@ class LeaderElector:
         return None
 
     def _held_by_other(self) -> bool:
-        holder = self._seen.lease.spec.holder_identity if self._seen else None
-        return bool(holder) and holder != self._identity
+        seen = self._seen
+        if seen is None or not seen.lease.spec.holder_identity:
+            return False
+        return not seen.is_held_by(self._identity, self._lock_id)
 
     async def _sleep_until_retry(self, began_s: float) -> None:
         """Sleep until `retry_s`, plus up to 20% jitter, has passed since `began_s`."""
@@ -215,7 +238,7 @@ class LeaderElector:
         self._observe(raw)
         seen = self._seen
         if seen is None or not may_acquire_lease(
-            seen, self._identity, now_s=self._clock.monotonic()
+            seen, self._identity, now_s=self._clock.monotonic(), lock_id=self._lock_id
         ):
             return False
         await self._write(seen)
@@ -262,13 +285,13 @@ class LeaderElector:
         }
 
     async def _release(self) -> None:
-        seen = self._seen
-        if seen is None or seen.lease.spec.holder_identity != self._identity:
+        if self._seen is None or not self._seen.is_held_by(self._identity, self._lock_id):
             return
         try:
             async with asyncio.timeout(self._retry_s):
-                new = orjson.loads(await self._api.get(LEASE, self._name, self._namespace))
-                if new["spec"].get("holderIdentity") == self._identity:
+                raw = await self._api.get(LEASE, self._name, self._namespace)
+                if Observed(_decode(raw), raw, 0.0).is_held_by(self._identity, self._lock_id):
+                    new = orjson.loads(raw)
                     new["spec"] |= {"holderIdentity": "", "leaseDurationSeconds": 1}
                     body = orjson.dumps(new)
                     await self._api.update(LEASE, self._name, body, self._namespace)

@@ -1,10 +1,10 @@
 """Flags of every client of the API server."""
 
 import os
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from random import Random
-from typing import Annotated
+from typing import Annotated, Any
 
 import click
 
@@ -13,7 +13,8 @@ from wherry.client.endpoints import is_endpoint
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.grpc_channel import PING_S
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.flags import FILE, Flag
+from wherry.process.flags import DIRECTORY, FILE, Flag
+from wherry.process.inherited_lock import inherited_lock_id
 
 
 def _validate_endpoints(given: tuple[str, ...]) -> tuple[str, ...]:
@@ -90,6 +91,13 @@ class ElectionFlags:
         "above are 10 s longer, which spares its disk.",
         Flag("--leader-elect-masters"),
     ] = None
+    locked_directory: Annotated[
+        Path | None,
+        DIRECTORY,
+        "The data directory whose lock this process inherits from 'wherry up'. If the Lease's "
+        "holder had the same lock, it is dead, and this process takes over at once.",
+        Flag("--leader-elect-lock-dir"),
+    ] = None
 
     def __post_init__(self) -> None:
         if not self.retry_s < self.renew_s < self.lease_s:
@@ -97,6 +105,12 @@ class ElectionFlags:
                 "--leader-elect-retry-period must be less than --leader-elect-renew-deadline, "
                 "and that less than --leader-elect-lease-duration"
             )
+
+    def as_config_fields(self) -> dict[str, Any]:
+        """Return these flags as fields of the scheduler's or the controller manager's config."""
+        fields = asdict(self)
+        fields["lock_id"] = inherited_lock_id(fields.pop("locked_directory"))
+        return fields
 
 
 def default_identity() -> str:

@@ -233,3 +233,69 @@ def test_only_a_lone_master_renews_less_often(
         await asyncio.gather(first.task, second.task, return_exceptions=True)
 
     virtual_loop.run(main())
+
+
+async def kill(candidate: Candidate) -> None:
+    """End a candidate as `kill -9` does: it cannot release its Lease."""
+    candidate.link.up = False
+    candidate.task.cancel()
+    await asyncio.wait([candidate.task])
+
+
+async def seconds_until_leading(candidate: Candidate, leaders: set[str]) -> float:
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+    await eventually(lambda: leaders == {candidate.name}, within_s=60)
+    return loop.time() - began_s
+
+
+@pytest.mark.parametrize(
+    ("dead_lock", "own_lock", "waits"),
+    [("x", "x", False), ("x", "y", True), ("x", "", True), ("", "x", True), ("", "", True)],
+)
+def test_only_the_dead_holders_lock_spares_the_wait_for_its_lease(dead_lock, own_lock, waits):
+    async def main() -> None:
+        leaders: set[str] = set()
+        api = FakeApi(VirtualClock())
+        dead = Candidate(api, "host_1", leaders, lock_id=dead_lock)
+        await eventually(lambda: leaders)
+        await kill(dead)
+        restarted = Candidate(api, "host_2", leaders, lock_id=own_lock)
+        waited_s = await seconds_until_leading(restarted, leaders)
+        assert waited_s >= 15 if waits else waited_s < 1
+        restarted.task.cancel()
+
+    virtual_loop.run(main())
+
+
+@pytest.mark.parametrize("clone_lock", ["y", ""])
+def test_clone_with_the_same_host_name_and_pid_never_leads_beside_its_original(clone_lock):
+    async def main() -> None:
+        leaders: set[str] = set()
+        api = FakeApi(VirtualClock())
+        original = Candidate(api, "host_1", leaders, lock_id="x")
+        await eventually(lambda: leaders)
+        clone = Candidate(api, "host_1", leaders, lock_id=clone_lock)
+        await asyncio.sleep(120)
+        assert not clone.task.done(), "two led at once"
+        clone.task.cancel()
+        await asyncio.wait([clone.task])
+        assert api.objects(LEASE)[0]["spec"]["holderIdentity"] == "host_1", "the clone released it"
+        original.task.cancel()
+
+    virtual_loop.run(main())
+
+
+def test_lock_that_an_earlier_release_left_in_the_lease_is_no_proof():
+    async def main() -> None:
+        leaders: set[str] = set()
+        api = FakeApi(VirtualClock())
+        dead = Candidate(api, "host_1", leaders, lock_id="x")
+        await eventually(lambda: leaders)
+        await kill(dead)
+        await api.patch(LEASE, "sched", b'{"spec": {"holderIdentity": "old_7"}}', "kube-system")
+        restarted = Candidate(api, "host_2", leaders, lock_id="x")
+        assert await seconds_until_leading(restarted, leaders) >= 15
+        restarted.task.cancel()
+
+    virtual_loop.run(main())
