@@ -42,6 +42,7 @@ class _Meter:
     def repeat(self, one_round: Callable[[str], None]) -> dict[str, Cost]:
         """Call `one_round` with a new name each time; return the cost of each row that it has."""
         self._samples.clear()
+        costs: dict[str, Cost] = {}
         for number in range(1, _MAX_ROUNDS + 1):
             one_round(f"shop-{number:04}")
             costs = {row: samples.cost() for row, samples in self._samples.items()}

@@ -5,6 +5,8 @@ of an existing one never changes. What is new gets a kind of its own, which a ve
 not know it refuses to read, instead of doing something else.
 """
 
+from typing import final
+
 import msgspec
 
 from wherry.store.kv import CompareTarget, DeleteResult, PutResult, RangeResult
@@ -63,6 +65,7 @@ class RangeCheck(msgspec.Struct, frozen=True, array_like=True, gc=False):
     operand: int | bytes
 
 
+@final
 class TxnOp(msgspec.Struct, frozen=True, array_like=True, tag="t"):
     """A nested transaction, whose writes get the same revision."""
 
@@ -92,6 +95,7 @@ class DeleteDone(msgspec.Struct, frozen=True, array_like=True, tag="d"):
     result: DeleteResult
 
 
+@final
 class TxnDone(msgspec.Struct, frozen=True, array_like=True, tag="t"):
     """The result of a nested transaction: the branch taken, and its operations' results."""
 
