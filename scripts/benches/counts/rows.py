@@ -1,7 +1,7 @@
 """The requests that the meter sends, until their counts are steady."""
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import Final
 
@@ -23,11 +23,9 @@ _MAX_ROUNDS: Final = 300
 def measure(master: Master) -> dict[str, Cost]:
     """Return the cost of each kind of request."""
     with closing(Client(master)) as client:
-        meter = _Meter(client)
+        meter = _Meter(master, client)
         rows = meter.repeat(meter.life_of_a_config_map)
-        with ExitStack() as stack:
-            watches = [stack.enter_context(closing(Client(master))) for _ in range(_WATCHERS)]
-            rows["a watch event"] = meter.watch_event(watches)
+        rows["a watch event"] = meter.watch_event()
         rows |= meter.repeat(meter.create_pod)
         client.send(_apply("first"))
         rows |= meter.repeat(meter.apply_deployment)
@@ -35,7 +33,8 @@ def measure(master: Master) -> dict[str, Cost]:
 
 
 class _Meter:
-    def __init__(self, client: Client) -> None:
+    def __init__(self, master: Master, client: Client) -> None:
+        self._master = master
         self._client = client
         self._samples: dict[str, Samples] = defaultdict(Samples)
 
@@ -63,7 +62,7 @@ class _Meter:
     def apply_deployment(self, release: str) -> None:
         self._count("apply a Deployment", _apply(release))
 
-    def watch_event(self, clients: Sequence[Client]) -> Cost:
+    def watch_event(self) -> Cost:
         """Return what one more watcher adds to the API server's part of an update."""
         stored = self._client.send(Request("POST", _CONFIG_MAPS, objects.config_map("watched")))
         watching: list[Client] = []
@@ -76,11 +75,13 @@ class _Meter:
 
         unwatched = self.repeat(update)["update"]
         version = stored["metadata"]["resourceVersion"]
-        for client in clients:
-            client.begin_watch(f"{_CONFIG_MAPS}?watch=true&resourceVersion={version}")
-            watching.append(client)
-        watched = self.repeat(update)["update"]
-        each = (watched.total - unwatched.total) / len(clients)
+        with ExitStack() as stack:
+            for _ in range(_WATCHERS):
+                client = stack.enter_context(closing(Client(self._master)))
+                client.begin_watch(f"{_CONFIG_MAPS}?watch=true&resourceVersion={version}")
+                watching.append(client)
+            watched = self.repeat(update)["update"]
+        each = (watched.total - unwatched.total) / _WATCHERS
         return Cost({"apiserver": each}, watched.is_steady and unwatched.is_steady)
 
     def _count(self, row: str, request: Request) -> Object:
