@@ -17,7 +17,7 @@ Each renewal is a flush of the store's disk. On a lone master nobody waits to ta
 adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
 candidates go by the duration in the Lease.
 
-Nobody needs to wait for a holder that is known to be dead. A candidate may have a `lock_id`, which
+A candidate does not wait for a holder that it knows to be dead. It may have a `lock_id`, which
 no two living candidates share (`wherry.process.inherited_lock`), and writes it into the Lease. A
 restarted one that finds its own lock there takes the Lease at once.
 
