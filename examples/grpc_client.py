@@ -37,10 +37,12 @@ def follow_rollout(cluster: Client, name: str, namespace: str | None, timeout: f
     for event, found in cluster.watch(f"deployment/{name}", namespace=namespace, timeout=timeout):
         if event == "DELETED":
             break
-        status, wanted = found.get("status", {}), found["spec"]["replicas"]
+        status = found.get("status", {})
+        wanted = found["spec"]["replicas"]
         if status.get("observedGeneration", 0) < found["metadata"]["generation"]:
             continue  # this status describes an earlier spec
-        updated, ready = status.get("updatedReplicas", 0), status.get("readyReplicas", 0)
+        updated = status.get("updatedReplicas", 0)
+        ready = status.get("readyReplicas", 0)
         if status.get("replicas", 0) == updated == ready == wanted:
             return int(wanted)
         if (progress := f"{name}: {updated} of {wanted} updated, {ready} ready") != shown:

@@ -79,7 +79,8 @@ class Servers:
 
     def api(self) -> GrpcApi:
         """Return a new gRPC client as administrator."""
-        files, address = self._tls("admin"), f"{LOCALHOST}:{self._grpc_port}"
+        files = self._tls("admin")
+        address = f"{LOCALHOST}:{self._grpc_port}"
         return GrpcApi([address], ca=files.ca, cert=files.cert, key=files.key, rng=SystemRandom())
 
     def connection(self, user: str = "admin") -> Connection:

@@ -73,7 +73,8 @@ def _load(servers: Servers, core: int, round_s: float, begin: Barrier, result: A
         getters = runner.run(_connect(servers))
         for _ in range(ROUNDS):
             begin.wait()
-            before, used = sum(one.done for one in getters), time.process_time()
+            before = sum(one.done for one in getters)
+            used = time.process_time()
             runner.run(asyncio.sleep(round_s))
             done = sum(one.done for one in getters) - before
             result.put((done, time.process_time() - used))
@@ -102,7 +103,8 @@ def _measure(
 ) -> float:
     """Return the rate of the best round, in gets per second."""
     fork = multiprocessing.get_context("fork")
-    begin, result = fork.Barrier(len(cores) + 1), fork.SimpleQueue()
+    begin = fork.Barrier(len(cores) + 1)
+    result = fork.SimpleQueue()
     load = [
         fork.Process(target=_load, args=(servers, core, round_s, begin, result), daemon=True)
         for core in cores

@@ -34,7 +34,8 @@ def node(number: int) -> dict[str, Any]:
 
 async def create(servers: Servers, path: str, bodies: Iterable[dict[str, Any]]) -> float:
     """Create objects, by several clients at once; return the seconds that it took."""
-    todo, began_s = iter(bodies), time.perf_counter()
+    todo = iter(bodies)
+    began_s = time.perf_counter()
 
     async def client() -> None:
         connection = servers.connection()
@@ -68,12 +69,15 @@ def place(nodes: int, pods: int) -> tuple[float, float, float]:
         created = pods / asyncio.run(create(servers, PODS, map(pod, range(pods))))
         (port,) = claim(1)
         pid = servers.lead("scheduler", "--health-port", str(port))
-        began_s, first = 0.0, 0
+        began_s = 0.0
+        first = 0
         while not first or time.perf_counter() - began_s < LONGEST_S:
             time.sleep(0.1)
-            done, now_s = scheduled(port), time.perf_counter()
+            done = scheduled(port)
+            now_s = time.perf_counter()
             if done and not first:
-                began_s, first = now_s, done
+                began_s = now_s
+                first = done
             if done >= pods:
                 return created, (done - first) / (now_s - began_s), rss_mb(pid)
         raise SystemExit(f"not within {LONGEST_S:.0f} s: {pods} pods bound")

@@ -17,7 +17,8 @@ COMMAND = ("sleep", "3600")
 
 def _mounts(directory: Path) -> list[cri.Mount]:
     """Return the mounts that every container of a pod has; all share their empty sources."""
-    token, file = directory / "token", directory / "empty"
+    token = directory / "token"
+    file = directory / "empty"
     token.mkdir()
     file.touch()
     account = "/var/run/secrets/kubernetes.io/serviceaccount"

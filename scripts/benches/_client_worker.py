@@ -35,7 +35,8 @@ def wherry(protocol: Any = "grpc") -> Calls:
 
 def kr8s() -> Calls:
     library: Any = __import__("kr8s.objects")
-    api, objects = library.api(), library.objects
+    api = library.api()
+    objects = library.objects
     return Calls(
         lambda name: objects.Pod.get(name, namespace=NAMESPACE).name,
         lambda obj: objects.ConfigMap(obj, namespace=NAMESPACE).create(),
@@ -46,7 +47,8 @@ def kr8s() -> Calls:
 
 def lightkube() -> Calls:
     library: Any = __import__("lightkube.resources.core_v1")
-    client, core = library.Client(), library.resources.core_v1
+    client = library.Client()
+    core = library.resources.core_v1
     return Calls(
         lambda name: client.get(core.Pod, name).metadata.name,
         lambda obj: client.create(core.ConfigMap.from_dict(obj)),

@@ -13,8 +13,10 @@ RULES = (
     "self.ports.all(p, p.port > {})",
     "self.name.matches('^[a-z{}]+$')",
 )
-NUMBER, TEXT = {"type": "integer"}, {"type": "string", "maxLength": 99}
-ROUNDS, OBJECTS = 3, 100
+NUMBER = {"type": "integer"}
+TEXT = {"type": "string", "maxLength": 99}
+ROUNDS = 3
+OBJECTS = 100
 
 
 def _object(**properties: Any) -> dict[str, Any]:

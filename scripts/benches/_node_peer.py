@@ -112,7 +112,8 @@ class Node:
 
     async def update(self) -> None:
         """Change the template, and wait until as many new pods are Ready as there were old ones."""
-        replicas, version = len(self._pods), str(time.monotonic_ns())
+        replicas = len(self._pods)
+        version = str(time.monotonic_ns())
         patch = {"spec": {"template": {"metadata": {"labels": {"version": version}}}}}
         await self._api.patch(kinds.DEPLOYMENT, self._name, json.dumps(patch).encode(), NAMESPACE)
         await self._all.until(lambda: self._ready(version) == replicas)
@@ -145,7 +146,8 @@ class Node:
 
     async def _get(self, address: str) -> bytes:
         """Ask from the node itself. A Service without endpoints may drop the packet."""
-        loop, answer = asyncio.get_running_loop(), b""
+        loop = asyncio.get_running_loop()
+        answer = b""
         with in_network_namespace(self._netns):
             asking = socket.socket()
         with asking:
@@ -229,11 +231,13 @@ def alone_mb(pids: list[int]) -> float:
     PSS divides the pages of Python and its libraries among all Python processes of the lab. Here each
     mapping of a file counts as much as the process has that uses most of it.
     """
-    own_kb, files_kb = 0, defaultdict[tuple[str, str], int](int)
+    own_kb = 0
+    files_kb = defaultdict[tuple[str, str], int](int)
     for pid in pids:
         total = Path(f"/proc/{pid}/smaps_rollup").read_text()
         own_kb += _kb(total, "Pss") - _kb(total, "Pss_File")
-        mapping, resident_kb = ("", ""), 0
+        mapping = ("", "")
+        resident_kb = 0
         for line in Path(f"/proc/{pid}/smaps").read_text().splitlines():
             words = line.split()
             if not words[0].endswith(":"):

@@ -48,8 +48,10 @@ async def measure(report: Report, *, small: bool) -> None:
                 client, server = [await made.add_pod(host, conflist, f"{n}{number}") for n in "cs"]
                 listener = await server.call(socket.create_server, (server.address, PORT))
                 pairs.append((client, stack.enter_context(listener)))
-            client, address = pairs[0][0], pairs[0][1].getsockname()[0]
-            snapshot, began = _snapshot(count, client.address, address), time.perf_counter()
+            client = pairs[0][0]
+            address = pairs[0][1].getsockname()[0]
+            snapshot = _snapshot(count, client.address, address)
+            began = time.perf_counter()
             script = diff(render(isolated_groups(snapshot, "node", ())), PolicyTable())
             await NftCommand(made.hosts[0].thread).apply(script)
             report.add(f"{count:,} policy rules: full sync", time.perf_counter() - began, "s")
@@ -91,7 +93,8 @@ def _sockets() -> list[socket.socket]:
 
 def _connection_s(client: socket.socket, listener: socket.socket) -> float:
     """Return the time to connect, exchange a byte each way, and close."""
-    address, began = listener.getsockname(), time.perf_counter()
+    address = listener.getsockname()
+    began = time.perf_counter()
     with client:
         client.connect(address)
         with listener.accept()[0] as server:

@@ -16,7 +16,8 @@ if __name__ == "__main__":
         with context.wrap_socket(plain, server_side=True) as tls:
             shutil.copyfileobj(tls.makefile("rb"), sys.stdout.buffer, 1 << 16)
     else:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         with context.wrap_socket(socket.create_connection((host, int(port)))) as tls:
             while data := os.read(0, 1 << 16):
                 tls.sendall(data)

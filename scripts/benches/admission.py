@@ -24,7 +24,9 @@ from _report import Report
 
 from lablib.chaos.rest import Connection
 
-ROLES, CLIENTS, BATCH = 1000, 8, 48
+ROLES = 1000
+CLIENTS = 8
+BATCH = 48
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 Request = Callable[[int], tuple[Any, ...]]
 """The arguments of `ask` for the request with a number."""

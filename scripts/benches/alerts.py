@@ -55,7 +55,8 @@ def fill(client: Client, pods: int) -> None:
 
 def pids_of(directory: Path) -> dict[str, int]:
     """Return the processes of `wherry up`, by who listens on their health ports."""
-    holder, pids = lock.current_holder(directory), {}
+    holder = lock.current_holder(directory)
+    pids = {}
     for name, port in holder.health_ports.items() if holder else ():
         listed = subprocess.check_output(["ss", "-Hltnp", f"sport = {port}"], text=True)
         pids[name] = int(listed.partition("pid=")[2].partition(",")[0])
@@ -76,7 +77,8 @@ def wait_until_quiet(pid: int) -> None:
 
 def measure_home(report: Report, kubeconfig: Path) -> None:
     get = [str(program(NEWEST)), "--kubeconfig", str(kubeconfig), "get", "pods", "-A"]
-    theirs, ours = [], []
+    theirs = []
+    ours = []
     with (
         dashboard(kubeconfig) as served,
         chromium() as browser,
@@ -97,7 +99,8 @@ def measure_home(report: Report, kubeconfig: Path) -> None:
 
 
 def measure_alerts(report: Report, client: Client, pids: dict[str, int], seconds: float) -> None:
-    alerts, master = pids["addon-alerts"], [pids[name] for name in MASTER]
+    alerts = pids["addon-alerts"]
+    master = [pids[name] for name in MASTER]
     os.kill(alerts, signal.SIGSTOP)
     try:
         without = used_s(master, seconds) / seconds
@@ -138,7 +141,8 @@ def main() -> int:
             try:
                 if not any("the cluster is ready" in line for line in up.stdout or ()):
                     raise SystemExit("wherry up has failed")
-                kubeconfig, pids = directory / "admin.kubeconfig", pids_of(directory)
+                kubeconfig = directory / "admin.kubeconfig"
+                pids = pids_of(directory)
                 with Client(kubeconfig) as client:
                     fill(client, options.pods)
                     measure_home(report, kubeconfig)

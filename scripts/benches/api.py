@@ -26,7 +26,8 @@ from _report import Report
 
 from lablib.chaos.rest import Connection
 
-WATCHERS, WRITES_PER_S = 200, 50
+WATCHERS = 200
+WRITES_PER_S = 50
 Once = Callable[[Connection, int], Awaitable[None]]
 
 
@@ -59,7 +60,8 @@ class Bench:
         rates: list[float] = []
         latencies: list[float] = []
         for _ in range(ROUNDS):
-            used, began = self._servers.cpu_s(), time.perf_counter()
+            used = self._servers.cpu_s()
+            began = time.perf_counter()
             waited = await self._round(clients, once, numbers)
             if not waited:  # the numbers have ended
                 break
@@ -162,7 +164,8 @@ class Bench:
         await asyncio.sleep(2.0)  # handshakes are no part of what is measured
         costs: list[float] = []
         for each in range(1, ROUNDS + 1):
-            used, before = self._servers.cpu_s(), sum(seen)
+            used = self._servers.cpu_s()
+            before = sum(seen)
             await self._paced(200_000 + each * writes, writes)
             deadline = time.perf_counter() + 5
             while min(seen) < each * writes and time.perf_counter() < deadline:  # noqa: ASYNC110  # a count
@@ -184,7 +187,8 @@ class Bench:
 
     async def _paced(self, first: int, writes: int) -> float:
         """Write so often at `WRITES_PER_S`; return the CPU seconds of one write and its events."""
-        used, began = self._servers.cpu_s(), time.perf_counter()
+        used = self._servers.cpu_s()
+        began = time.perf_counter()
         for number in range(writes):
             await asyncio.sleep(max(0.0, began + number / WRITES_PER_S - time.perf_counter()))
             body = config_map(first + number, time.perf_counter())

@@ -99,7 +99,8 @@ def main() -> int:
     parser.add_argument("--memory-only", action="store_true", help="without bare restic")
     parser.add_argument("--json", type=Path)
     flags = parser.parse_args()
-    size_bytes, files = flags.megabytes * 10**6, flags.files or 40 * flags.megabytes
+    size_bytes = flags.megabytes * 10**6
+    files = flags.files or 40 * flags.megabytes
     report = Report("backup")
     with site() as here:
         here.serve_backups()
@@ -122,10 +123,8 @@ def main() -> int:
         bare("init")
         filled_claim(system, "small", size_bytes // 50, max(1, files // 50))
         small = {verb: ours(verb, "small") for verb in ("backup", "restore")}
-        directory, copy = (
-            filled_claim(system, "large", size_bytes, files),
-            here.layout.data / "copy",
-        )
+        directory = filled_claim(system, "large", size_bytes, files)
+        copy = here.layout.data / "copy"
         floors = {
             "backup": partial(bare, "backup", str(directory)),
             "restore": partial(bare, "restore", "latest", f"--target={copy}"),

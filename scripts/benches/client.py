@@ -63,7 +63,8 @@ def measure(kubeconfig: Path, requests: int, pods: int, events: int) -> dict[str
     """Return each library's CPU seconds for import, get, create, list and watch."""
     asyncio.run(write(kubeconfig, range(pods), pods))
     env = os.environ | {"KUBECONFIG": str(kubeconfig), "NO_PROXY": "*", "no_proxy": "*"}
-    seconds, workers = {}, {}
+    seconds = {}
+    workers = {}
     with ExitStack() as stack:
         for library in LIBRARIES:
             command = [sys.executable, "-m", "_client_worker", library]
@@ -71,10 +72,8 @@ def measure(kubeconfig: Path, requests: int, pods: int, events: int) -> dict[str
             command += map(str, (requests, pods, events))
             worker = stack.enter_context(subprocess.Popen(command, env=env, stdout=subprocess.PIPE))
             stack.callback(worker.kill)
-            seconds[library], workers[library] = (
-                [float(read_line(worker)) for _ in range(4)],
-                worker,
-            )
+            seconds[library] = [float(read_line(worker)) for _ in range(4)]
+            workers[library] = worker
             read_line(worker)  # it watches
         asyncio.run(write(kubeconfig, range(pods, pods + events), pods))
         for library, worker in workers.items():

@@ -67,7 +67,8 @@ def rollouts(cluster: Cluster, kubectl: list[str], replicas: int) -> Iterator[li
     meta = {"name": "rolling", "namespace": "rolling"}
     cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "rolling"}})
     cluster.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta, "spec": spec})
-    stop, begun = threading.Event(), list[int]()
+    stop = threading.Event()
+    begun = list[int]()
 
     def roll() -> None:
         for number in count():
@@ -146,7 +147,9 @@ def main() -> int:
             tab(browser, served, "/kinds") as page,
             rollouts(cluster, kubectl, options.replicas) as begun,
         ):
-            theirs, ours, cpu = [], [], []
+            theirs = []
+            ours = []
+            cpu = []
             for _ in range(options.runs):
                 go(page, "/kinds")
                 theirs.append(timed(lambda: subprocess.check_output(get)))

@@ -93,7 +93,8 @@ async def echo(port: int, ready: Event) -> None:
 @contextmanager
 def running(main: Callable[[int, Event], Coroutine[Any, Any, None]]) -> Iterator[tuple[int, int]]:
     """Run a server in a process of its own; yield its port and pid."""
-    (port,), context = claim(1), multiprocessing.get_context("fork")
+    (port,) = claim(1)
+    context = multiprocessing.get_context("fork")
     ready = context.Event()
     server = context.Process(target=lambda: uvloop.run(main(port, ready)))
     server.start()
@@ -147,7 +148,8 @@ def measure_large_service(report: Report, *, cached: bool) -> None:
     with control_plane() as plane:
         servers = NameServers(plane, cache=cached)
         for wanted, name in (("A", "web"), ("SRV", "_http._tcp.web")):
-            query, rounds = Query("", f"{name}.{DOMAIN}", wanted, offer=1232).pack(), []
+            query = Query("", f"{name}.{DOMAIN}", wanted, offer=1232).pack()
+            rounds = []
             for version in range(ROUNDS):
                 if not cached or not version:
                     servers.set_objects(large_service(version))

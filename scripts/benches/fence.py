@@ -26,7 +26,11 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.objects import fence
 from wherry.client import Client
 
-LAB, TENANT, PODS, STARTS, LONGEST_S = "fencebench", "tenant", 30, 4, 300
+LAB = "fencebench"
+TENANT = "tenant"
+PODS = 30
+STARTS = 4
+LONGEST_S = 300
 POLICIES = f"/apis/networking.k8s.io/v1/namespaces/{TENANT}/networkpolicies"
 ANYONE: Json = {"namespaceSelector": {}}
 _numbers = count()
@@ -118,13 +122,16 @@ def measure(report: Report, cluster: Client, turns: int) -> None:
     cluster.create([pod(f"p{n}", containers=4, ports=25) for n in range(PODS)], namespace=TENANT)
     cluster.wait("pods", "condition=Ready", namespace=TENANT, timeout=LONGEST_S)
     for shape in SHAPES:
-        alone, beside, policies = list[float](), list[float](), 0
+        alone = list[float]()
+        beside = list[float]()
+        policies = 0
         for _ in range(turns):
             alone += [start_s(cluster) for _ in range(STARTS)]
             policies = fill_fence(cluster, shape)
             beside += [start_s(cluster) for _ in range(STARTS)]
             cluster.request("DELETE", POLICIES)
-        name, usual_s = shape.__name__.replace("_", " "), statistics.median(alone)
+        name = shape.__name__.replace("_", " ")
+        usual_s = statistics.median(alone)
         report.add(f"{name}: policies that the fence allows", policies, "objects")
         report.add(f"{name}: a start without them", usual_s, "s")
         report.add(f"{name}: a start beside them", statistics.median(beside) / usual_s, "x", "<= 2")

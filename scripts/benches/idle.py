@@ -47,7 +47,8 @@ def own_disk(system: System) -> Iterator[str]:
     """Put a system that has not booted yet on a new ext4; yield the name of its device."""
     folder = system.layout.data / system.guest.name
     folder.mkdir()
-    image, whole = str(folder.with_suffix(".ext4")), "lazy_itable_init=0,lazy_journal_init=0"
+    image = str(folder.with_suffix(".ext4"))
+    whole = "lazy_itable_init=0,lazy_journal_init=0"
     run(["mke2fs", "-q", "-t", "ext4", "-E", whole, image, "6G"])
     run(["mount", "-o", "loop", image, str(folder)])
     try:
@@ -79,7 +80,8 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=300)
     parser.add_argument("--json", type=Path)
     flags = parser.parse_args()
-    report, devices = Report("idle"), []
+    report = Report("idle")
+    devices = []
     with site() as here, ExitStack() as disks:
         for guest, revision in ((NODE, PREVIOUS), (MASTER, CHECKOUT)):
             system = System(here.layout, guest)

@@ -43,9 +43,11 @@ def sample(rng: random.Random) -> list[str]:
 
 def fill(archive_root: Path, scratch: Path, pods: int, files: int) -> int:
     """Archive the logs of pods that ran side by side; return their size before compression."""
-    clock, size = SystemClock(), 0
+    clock = SystemClock()
+    size = 0
     archive = LogArchive(archive_root, scratch, ArchivePolicy(), clock, lambda: 1 << 40)
-    logs, texts = LogFiles(scratch, archive.archive_file), sample(random.Random(1))  # noqa: S311
+    logs = LogFiles(scratch, archive.archive_file)
+    texts = sample(random.Random(1))  # noqa: S311
     began_ns = int(clock.now() - 86400) * SECOND
     for number in range(pods):
         names = {"namespace": "default", "name": f"web-{number}", "uid": f"uid-{number}"}
@@ -77,7 +79,8 @@ def main() -> int:
     parser.add_argument("--pods", type=int, default=20)
     parser.add_argument("--files", type=int, default=2, help="of 10 MiB, for each pod")
     parser.add_argument("--json", type=Path)
-    arguments, report = parser.parse_args(), Report("logs")
+    arguments = parser.parse_args()
+    report = Report("logs")
     with running_lab("--masters", "1", "--nodes", "1", "--no-demo") as (lab, _):
         layout = state.running(lab.name)
         data = layout.data_of(layout.host("node-1"))

@@ -107,7 +107,8 @@ async def measure_requests(report: Report, directory: Path, requests: int, round
     async with mesh_rig(directory, 4) as rig:
         names = ("client-mesh", "web-mesh", "client-hand", "web-hand")
         pods = [await rig.pod(name, start=name.endswith("mesh")) for name in names]
-        ours, theirs = pods[:2], pods[2:]
+        ours = pods[:2]
+        theirs = pods[2:]
         config = by_hand(directory / "hand", theirs[1].address)
         for each in theirs:
             await each.start_envoy(config)
@@ -138,7 +139,8 @@ class Mesh:
     """Pilot's work without its sockets: so many Services with two pods each, under two policies."""
 
     def __init__(self, services: int) -> None:
-        self._translator, self._feed = Translator(), XdsFeed()
+        self._translator = Translator()
+        self._feed = XdsFeed()
         self._views: dict[tuple[str, str], Any] = {}
         self._nodes = [self._feed.subscribe(f"n{n}", {}) for n in range(NODES)]
         everything = [
@@ -148,7 +150,8 @@ class Mesh:
             ),
         ]
         for n in range(services):
-            service, pods = self.service(n), [self.pod(n, 1), self.pod(n, 2)]
+            service = self.service(n)
+            pods = [self.pod(n, 1), self.pod(n, 2)]
             everything += [service, *pods, objects.endpoints(service, pods)]
         self.first_s, self.first_bytes = self.change(*everything)
 
@@ -180,7 +183,8 @@ class Mesh:
 
 def changes_of(n: int) -> dict[str, Json]:
     """A policy for a whole namespace has no aim: it changes every pod's configuration."""
-    service, pods = Mesh.service(n), [Mesh.pod(n, i) for i in (1, 2, 3)]
+    service = Mesh.service(n)
+    pods = [Mesh.pod(n, i) for i in (1, 2, 3)]
     rule = {"timeout": "1s", "route": [{"destination": {"host": f"s{n}"}}]}
     return {
         "a new pod": pods[2],
@@ -196,7 +200,8 @@ def changes_of(n: int) -> dict[str, Json]:
 
 
 def measure_changes(report: Report, few: int, many: int) -> None:
-    small, large = Mesh(few), Mesh(many)
+    small = Mesh(few)
+    large = Mesh(many)
     report.add(f"CPU of the first translation, {many} Services", large.first_s, "s")
     report.add("which sends each node", large.first_bytes / 1e3, "kB")
     costs: dict[str, list[tuple[float, float, float]]] = {}

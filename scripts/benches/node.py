@@ -32,7 +32,9 @@ SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
 BOUNDS = {1: 1.39, 10: 1.5, 30: 1.55}
 """The accepted ratios, and the 0.1 to 0.2 by which they vary between runs."""
-CPU_BOUND, IDLE_BOUND, MEMORY_BOUND = "<= 0.95", "<= 8", "<= 1.3"
+CPU_BOUND = "<= 0.95"
+IDLE_BOUND = "<= 8"
+MEMORY_BOUND = "<= 1.3"
 IDLE_S = 20.0
 EVENTS_S = 0.8
 """The agent writes the last Events within this time after Ready; their CPU counts too."""
@@ -106,20 +108,25 @@ def at_rest(report: Report, node: dict[str, int], containerd: int) -> None:
 
 
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:
-    node, master = pids_of(layout, Role.NODE), pids_of(layout, Role.MASTER)
+    node = pids_of(layout, Role.NODE)
+    master = pids_of(layout, Role.MASTER)
     containerd = node.pop("containerd")
     master.pop("containerd", None)
     pids = [*node.values(), *master.values()]
     bare.start_s(1)  # the first pod pulls images and makes the bridge
     ours.start_s(1)
     for replicas in SIZES:
-        floors, ratios, cpus, shares = [], [], [], []
+        floors = []
+        ratios = []
+        cpus = []
+        shares = []
         for _ in range(turns * SIZES[replicas]):
             ours.delete()
             wait_for_quiet()
             floors.append(bare.start_s(replicas))
             wait_for_quiet()
-            before, runtime_before = sum(map(cpu_s, pids)), cpu_s(containerd)
+            before = sum(map(cpu_s, pids))
+            runtime_before = cpu_s(containerd)
             ratios.append(ours.start_s(replicas) / floors[-1])
             time.sleep(EVENTS_S)
             used_s = sum(map(cpu_s, pids)) - before

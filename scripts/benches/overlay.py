@@ -57,7 +57,8 @@ async def connect(made: Lab, conflists: dict[int, bytes], stack: ExitStack) -> C
 
 def gigabits(connection: Connection) -> float:
     """Send one round of data; return Gbit for each second of CPU."""
-    (sender, receiver), data = connection, bytearray(CHUNK)
+    (sender, receiver) = connection
+    data = bytearray(CHUNK)
     began = time.thread_time()
     for _ in range(CHUNKS):
         sender.sendall(data)
@@ -92,9 +93,11 @@ def cpu_s() -> float:
 
 def batches_s(host: Place, count: int) -> float:
     """Return the CPU seconds of `ip` and `bridge` for a route, a neighbour and an FDB entry a peer."""
-    routes, fdb = [], []
+    routes = []
+    fdb = []
     for n in range(1, count + 1):
-        subnet, mac = ip_address("10.0.0.0") + 256 * n, f"02:00:00:00:{n >> 8:02x}:{n & 255:02x}"
+        subnet = ip_address("10.0.0.0") + 256 * n
+        mac = f"02:00:00:00:{n >> 8:02x}:{n & 255:02x}"
         routes.append(f"neigh replace {subnet} lladdr {mac} dev vx nud permanent\n")
         routes.append(f"route replace {subnet}/24 via {subnet} dev vx onlink\n")
         fdb.append(f"fdb replace {mac} dev vx dst {ip_address('198.18.0.0') + n} self permanent\n")
@@ -111,8 +114,10 @@ async def programming(report: Report, host: Place, bare: Place, count: int) -> N
     """Measure the CPU of whole passes: plan, devices, iptables, reading and writing the tables."""
     network = parse_network(NetworkConfig(network="10.0.0.0/8"))
     leases = [lease(network, n, [str(ip_address("198.18.0.0") + n)]) for n in range(2, count + 2)]
-    kernel, iptables = NetlinkKernel(host.thread), {4: IptablesCommand(host.thread)}
-    own, underlays = [network.ranges[0].first], [await kernel.find_underlay("eth0", "")]
+    kernel = NetlinkKernel(host.thread)
+    iptables = {4: IptablesCommand(host.thread)}
+    own = [network.ranges[0].first]
+    underlays = [await kernel.find_underlay("eth0", "")]
 
     async def pass_s(peers: int) -> float:
         before_s = cpu_s()
@@ -150,7 +155,8 @@ def main() -> int:
     parser.add_argument("--json", type=Path)
     parser.add_argument("--rounds", type=int, default=300)
     parser.add_argument("--leases", type=int, default=1000)
-    given, report = parser.parse_args(), Report("overlay")
+    given = parser.parse_args()
+    report = Report("overlay")
     with tempfile.TemporaryDirectory() as directory:
         asyncio.run(measure(report, Path(directory), given.rounds, given.leases))
     return report.finish(given.json)

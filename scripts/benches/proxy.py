@@ -75,7 +75,9 @@ class Node:
         self._rules = FamilyRules("IPv4", proxier, conntrack, NetlinkNodeHost(host.thread), lost)
 
     async def sync(self, changed: list[Objects], *, resync: bool = False) -> Cost:
-        began, own, children = time.perf_counter(), time.process_time(), children_cpu_s()
+        began = time.perf_counter()
+        own = time.process_time()
+        children = children_cpu_s()
         found = {s.metadata.key: build_service_ports(s, [one], node="node-1") for s, one in changed}
         await self._checkpoint.update({"IPv4": found}, [])
         await self._rules.apply(found, FACTS, resync=resync)
@@ -99,7 +101,8 @@ def connect_s(address: str) -> float:
 
 async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
     large, small = made.hosts
-    node, services = Node(large, mode, made.directory), [objects(number) for number in range(count)]
+    node = Node(large, mode, made.directory)
+    services = [objects(number) for number in range(count)]
     full, replaced, added = BOUNDS[mode]
     wall_s, used_s, floor_s = await node.sync(services)
     report.add(f"{mode}: full sync of {count} Services", wall_s, "s")

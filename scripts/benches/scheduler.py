@@ -33,8 +33,12 @@ GROWTH_BOUNDS = {1000: "<= 1.45", 5000: "<= 2.6"}
 RULES_BOUNDS = {100: "<= 2.1", 1000: "<= 4.1", 5000: "<= 3.8"}
 BACKLOG_BOUNDS = {100: ">= 1.65", 1000: ">= 1.6", 5000: ">= 1.45"}
 SLICES_BOUND = "<= 8"
-PODS, DEPLOYMENTS, ZONES, ROUNDS = 500, 40, 3, 9
-ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
+PODS = 500
+DEPLOYMENTS = 40
+ZONES = 3
+ROUNDS = 9
+ZONE = "topology.kubernetes.io/zone"
+HOST = "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
@@ -86,7 +90,8 @@ def _round(nodes: int, *, ruled: bool) -> float:
         for n in range(nodes)
     )
     pods = list(islice(backlog(ruled=ruled), PODS))
-    start, known = 0, EquivalenceCache()
+    start = 0
+    known = EquivalenceCache()
     began = time.process_time()
     for pick, info in enumerate(pods):
         alike = known.class_for_pod(info)
@@ -113,7 +118,8 @@ def measure(report: Report) -> dict[str, list[float]]:
     curves: defaultdict[str, list[float]] = defaultdict(list)
     rates = decision_rates()
     for nodes, pods in SIZES:
-        decided, ruled = rates[nodes, False], rates[nodes, True]
+        decided = rates[nodes, False]
+        ruled = rates[nodes, True]
         decision_ms = curves["decision, ms a pod"]
         decision_ms.append(1000 / decided)
         line = f"decisions on {nodes:,} nodes"

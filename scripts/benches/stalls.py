@@ -51,7 +51,8 @@ BOUNDS = {
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 SECRETS = "/api/v1/namespaces/default/secrets"
 DEFAULT = "/api/v1/namespaces/default"
-YAML, APPLY = "application/yaml", "application/apply-patch+yaml"
+YAML = "application/yaml"
+APPLY = "application/apply-patch+yaml"
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 Work = Callable[[], Awaitable[object]]
 
@@ -83,7 +84,8 @@ def described(count: int) -> dict[str, Any]:
 
 def floor_s() -> float:
     """Return the CPU seconds in which the standard library decodes and encodes a definition of 1 MB."""
-    text, took = json.dumps(definition("large", described(10_000))), []
+    text = json.dumps(definition("large", described(10_000)))
+    took = []
     for _ in range(5):
         began = time.process_time()
         json.dumps(json.loads(text))
@@ -129,7 +131,8 @@ class Bench:
         await asyncio.gather(*(one() for _ in range(clients)))
 
     async def measure(self, line: str, work: Work, probe: Work) -> None:
-        longest_s, floor_before_s = 0.0, floor_s()
+        longest_s = 0.0
+        floor_before_s = floor_s()
         await probe()
         async with asyncio.TaskGroup() as tasks:
             working = tasks.create_task(work())  # type: ignore[arg-type,var-annotated]  # a coroutine
@@ -203,7 +206,8 @@ async def leases(bench: Bench) -> None:
     api = bench.servers.api()
     lease = orjson.dumps({"metadata": {"name": "bench"}})
     await api.create(LEASE, lease, "default")
-    numbers, done = itertools.count(), asyncio.Event()
+    numbers = itertools.count()
+    done = asyncio.Event()
 
     async def renew() -> None:
         change = orjson.dumps({"spec": {"leaseTransitions": next(numbers)}})

@@ -42,7 +42,8 @@ def kubernetes(directory: Path) -> tuple[float, float]:
 
 def first_cluster() -> tuple[float, float]:
     """Return the wall seconds until it answers, and the CPU seconds of all processes."""
-    before, began = os.times(), time.perf_counter()
+    before = os.times()
+    began = time.perf_counter()
     with subprocess.Popen([sys.executable, "-P", "-c", FIRST], stdout=subprocess.PIPE) as process:
         if process.stdout is None or process.stdout.readline() != b"3\n":
             raise SystemExit("the first cluster did not start")
@@ -92,7 +93,8 @@ def main() -> int:
         forks = [further_cluster(template) for _ in range(10 * options.starts)]
     child = [sys.executable, __file__, "--as-child", f"--starts={options.starts}"]
     socket_s = float(subprocess.check_output([sys.executable, "-m", "wherry.cli", "test", *child]))
-    theirs, ours = [], []
+    theirs = []
+    ours = []
     for _ in range(options.starts):
         with tempfile.TemporaryDirectory(prefix="wherry-bench-") as directory:
             theirs.append(kubernetes(Path(directory)))

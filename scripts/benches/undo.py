@@ -54,7 +54,10 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--json", type=Path)
     given = parser.parse_args()
-    report, applied, undone, missing = Report("undo"), [], [], 0
+    report = Report("undo")
+    applied = []
+    undone = []
+    missing = 0
     with (
         tempfile.TemporaryDirectory() as folder,
         lasting_cluster(Path(folder, "data"), first_port()) as cluster,

@@ -155,7 +155,8 @@ def idle_percent(pids: dict[str, int]) -> dict[str, float]:
 
 def many(report: Report, nodes: int, etcd: Etcd | None = None) -> dict[str, float]:
     """Register nodes, run ten pods on each, rest, and delete the pods; return the costs of `BOUNDS`."""
-    cluster, replicas = Cluster(nodes, *(etcd.flags if etcd else ())), nodes * PODS_A_NODE
+    cluster = Cluster(nodes, *(etcd.flags if etcd else ()))
+    replicas = nodes * PODS_A_NODE
     label = f"{nodes:,} nodes on etcd" if etcd else f"{nodes:,} nodes"
     costs: dict[str, float] = {}
 

@@ -36,7 +36,8 @@ def peak_mb(pid: int) -> float:
 def run(volume: Volumes, *arguments: str | Path) -> tuple[float, float]:
     """Return the seconds and the peak memory of a command."""
     os.sync()
-    began, peak = time.perf_counter(), 0.0
+    began = time.perf_counter()
+    peak = 0.0
     with volume.start(*arguments) as command:
         while command.poll() is None:
             peak = max(peak, peak_mb(command.pid))
@@ -50,7 +51,8 @@ def tar_over_tls(volume: Volumes, source: Path, work: Path) -> float:
     """Return the seconds of `tar -c` on node-1, piped over TLS into `tar -x` and `sync` on node-2."""
     layout = state.running(volume.lab.name)
     one, two = (["ip", "netns", "exec", layout.netns(layout.host(n))] for n in ("node-1", "node-2"))
-    pem, target = str(work / "tls.pem"), work / "tar"
+    pem = str(work / "tls.pem")
+    target = work / "tar"
     key = ["-newkey", "ed25519", "-nodes", "-keyout", pem, "-out", pem, "-subj", "/CN=bench"]
     subprocess.run(["openssl", "req", "-x509", *key], check=True, capture_output=True)
     target.mkdir()
@@ -74,11 +76,15 @@ def main() -> int:
     parser.add_argument("--megabytes", type=int, default=5000)
     parser.add_argument("--files", type=int, default=200_000)
     parser.add_argument("--json", type=Path)
-    arguments, report = parser.parse_args(), Report("volume")
+    arguments = parser.parse_args()
+    report = Report("volume")
     with running_lab("--masters", "1", "--nodes", "2", "--no-demo") as (lab, _):
-        volume, layout, peaks = Volumes(lab, "default"), state.running(lab.name), []
+        volume = Volumes(lab, "default")
+        layout = state.running(lab.name)
+        peaks = []
         pids = {f"{p} of {h}": Processes(layout).state(layout.host(h), p)[0] for h, p in WATCHED}
-        runs, tar_s = dict[str, tuple[float, float]](), 0.0
+        runs = dict[str, tuple[float, float]]()
+        tar_s = 0.0
         for name, part in (("tenth", 10), ("all", 1)):
             with tempfile.TemporaryDirectory(dir=layout.data) as directory:
                 work = Path(directory)

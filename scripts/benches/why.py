@@ -51,7 +51,8 @@ async def create(api: RestApi, obj: Json, namespace: str = "", status: Json | No
     kind = _KINDS[obj["kind"]]
     stored: Json = json.loads(await api.create(kind, json.dumps(obj).encode(), namespace))
     if status:
-        body, name = json.dumps({"status": status}).encode(), obj["metadata"]["name"]
+        body = json.dumps({"status": status}).encode()
+        name = obj["metadata"]["name"]
         await api.patch(kind, name, body, namespace, subresource="status")
     return stored
 
@@ -76,9 +77,12 @@ async def create_model(api: RestApi) -> list[Json]:
     replicas = await create(
         api, made("ReplicaSet", name, spec, owned_by(deployment)), namespace, counts
     )
-    endpoints, started = [], format_time(time.time() + 60)  # noqa: TID251  # surely after the Secret
+    endpoints = []
+    started = format_time(time.time() + 60)  # noqa: TID251  # surely after the Secret
     for index in range(REPLICAS):
-        pod, address, node = f"{name}-{index}", f"10.244.0.{index + 1}", f"node-{index}"
+        pod = f"{name}-{index}"
+        address = f"10.244.0.{index + 1}"
+        node = f"node-{index}"
         state = {"ready": True, "state": {"running": {"startedAt": started}}, "restartCount": 0}
         container = {"name": "main", "image": name, "imageID": name, **state}
         status = {"phase": "Running", "podIP": address, "conditions": _READY}
@@ -96,7 +100,8 @@ async def create_model(api: RestApi) -> list[Json]:
 
 def copies(model: Sequence[Json], number: int) -> Iterator[tuple[str, str]]:
     """Yield etcd's key and value for each object of one more application like the model."""
-    name, namespace = f"app-{number}", f"team-{number // PER_NAMESPACE}"
+    name = f"app-{number}"
+    namespace = f"team-{number // PER_NAMESPACE}"
     for obj in model:
         meta = obj["metadata"] | {"namespace": namespace, "resourceVersion": ""}
         text = json.dumps(obj | {"metadata": meta}).replace(MODEL, name)
@@ -126,7 +131,8 @@ def put_all(etcd_port: int, entries: Sequence[tuple[str, str]]) -> None:
 
 
 def definition(number: int) -> Json:
-    group, schema = f"g{number // 10}.example.test", {"openAPIV3Schema": {"type": "object"}}
+    group = f"g{number // 10}.example.test"
+    schema = {"openAPIV3Schema": {"type": "object"}}
     spec = {
         "group": group,
         "scope": "Namespaced",
@@ -197,7 +203,9 @@ class Run:
 
 
 async def run(argv: Sequence[str | Path], relay: Relay, environment: dict[str, str]) -> Run:
-    began_s, cpu_s, requests = time.perf_counter(), children_cpu_s(), relay.requests
+    began_s = time.perf_counter()
+    cpu_s = children_cpu_s()
+    requests = relay.requests
     await asyncio.to_thread(
         subprocess.run, argv, env=environment, stdout=subprocess.DEVNULL, check=True
     )
@@ -208,7 +216,8 @@ async def measure(
     report: Report, directory: Path, etcd_port: int, options: argparse.Namespace
 ) -> None:
     old = released.checkout(released.FIFTH, directory / "old").with_name("kubectl-why")
-    why, one = Path(sys.executable).with_name("kubectl-why"), ["deployment/app-0", "-n", "team-0"]
+    why = Path(sys.executable).with_name("kubectl-why")
+    one = ["deployment/app-0", "-n", "team-0"]
     commands: dict[str, list[str | Path]] = {
         "kubectl get pods -A": [program(NEWEST), "get", "pods", "-A"],
         "why -A": [why, "-A", "--exit-code"],
@@ -254,7 +263,8 @@ def main() -> int:
     parser.add_argument("--deployments", type=int, default=1000, help=f"each of {REPLICAS} pods")
     parser.add_argument("--definitions", type=int, default=200)
     parser.add_argument("--rounds", type=int, default=5)
-    options, report = parser.parse_args(), Report("why")
+    options = parser.parse_args()
+    report = Report("why")
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
         pki = Pki(directory)

@@ -50,7 +50,8 @@ def started(source: Path | None) -> Iterator[Session]:
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-compare-")))
         pki = Pki(directory)
-        serving, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
+        serving = pki.issue_tls_files("apiserver")
+        admin = pki.issue_tls_files("admin")
         theirs = stack.enter_context(servers.kubernetes(directory, serving, _like_wherry()))
         ours = stack.enter_context(servers.wherry(directory, serving, source))
         oracle = stack.enter_context(

@@ -141,13 +141,16 @@ def _columns(table: Any) -> dict[str, Any]:
 
 
 def _contents(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
-    one, other = _masked(theirs.body), _masked(ours.body)
+    one = _masked(theirs.body)
+    other = _masked(ours.body)
     topic = request.topic
     if theirs.status != ours.status:
         place = f"status {theirs.status} <> {ours.status}"
-        left, right = _causes(one), _causes(other)
+        left = _causes(one)
+        right = _causes(other)
         if left and right:
-            left, right = {"": f"{one.get('message')} <> {other.get('message')}"}, {}
+            left = {"": f"{one.get('message')} <> {other.get('message')}"}
+            right = {}
         return [
             Difference(topic, f"{place}: {field}" if field else place, text, lasts=True)
             for field, text in (left or right or {"": ""}).items()
@@ -204,20 +207,26 @@ def _plain(message: str) -> str:
 def _refusals(topic: str, one: Any, other: Any) -> Iterator[Difference]:
     if one.get("reason") != other.get("reason"):
         yield Difference(topic, "reason", f"{one.get('reason')} <> {other.get('reason')}")
-    left, right = _causes(one), _causes(other)
+    left = _causes(one)
+    right = _causes(other)
     for field in sorted(left.keys() | right.keys()):
-        theirs, ours = left.get(field, "nothing"), right.get(field, "nothing")
+        theirs = left.get(field, "nothing")
+        ours = right.get(field, "nothing")
         if theirs == ours:
             continue
         place = f"cause {field}" if field else "message"
-        typed, our_typed = _GO_TYPE.fullmatch(theirs), _GO_TYPE.fullmatch(ours)
+        typed = _GO_TYPE.fullmatch(theirs)
+        our_typed = _GO_TYPE.fullmatch(ours)
         if typed and our_typed and typed[1] == our_typed[1]:
-            place, theirs, ours = 'type in "cannot unmarshal"', typed[2], our_typed[2]
+            place = 'type in "cannot unmarshal"'
+            theirs = typed[2]
+            ours = our_typed[2]
         yield Difference(topic, place, f"{theirs} <> {ours}")
 
 
 def _managers(topic: str, one: Any, other: Any) -> Iterator[Difference]:
-    left, right = _owned(one), _owned(other)
+    left = _owned(one)
+    right = _owned(other)
     for place in sorted(left ^ right):
         yield Difference(topic, place, "yes <> no" if place in left else "no <> yes", lasts=True)
 
@@ -235,7 +244,8 @@ def _owned(obj: Any) -> set[str]:
 def _values(topic: str, path: str, one: Any, other: Any) -> Iterator[Difference]:
     if isinstance(one, dict) and isinstance(other, dict):
         for name in sorted((one.keys() | other.keys()) - {"managedFields"}):
-            left, right = one.get(name, _NOTHING), other.get(name, _NOTHING)
+            left = one.get(name, _NOTHING)
+            right = other.get(name, _NOTHING)
             yield from _values(topic, f"{path}.{name}", left, right)
     elif path == ".resources" and isinstance(one, list) and isinstance(other, list):
         by_name = [{each["name"]: each for each in side} for side in (one, other)]

@@ -151,7 +151,8 @@ def wherry(
     secure, grpc = ports.claim(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://"]
     argv += [*_serving(files, secure), f"--grpc-port={grpc}", *flags]
-    ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"
+    ready = f"https://127.0.0.1:{secure}/readyz"
+    log = directory / "wherry.log"
     with healthy(argv, ready, files.ca, log, _environment(source)) as pid:
         yield Server(secure, (pid,), grpc_port=grpc)
 
@@ -166,7 +167,8 @@ def schedulers(
     directory: Path, pki: Pki, theirs: Server, ours: Server, source: Path | None
 ) -> Iterator[None]:
     """Run kube-scheduler for the API server `theirs`, and Wherry's scheduler for `ours`."""
-    config, admin = directory / "scheduler.kubeconfig", pki.issue_tls_files("admin")
+    config = directory / "scheduler.kubeconfig"
+    admin = pki.issue_tls_files("admin")
     config.write_text(
         pki.kubeconfig(
             theirs.port, pki.issue_user_entry("scheduler", ("system:masters",)), "default"

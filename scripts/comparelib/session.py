@@ -105,7 +105,8 @@ class Session:
 
     def run(self, case: Case) -> list[Difference]:
         """Return the differences. A case ends where the stored objects may have come apart."""
-        name, found = f"case-{next(self._names):07}", []
+        name = f"case-{next(self._names):07}"
+        found = []
         for server in self._both:
             server.last = None
         for request in case.requests:

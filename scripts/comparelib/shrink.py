@@ -21,7 +21,8 @@ def shrink(case: Case, shows: Callable[[Case], bool]) -> Case:
         if smaller is None and case == before:
             break
         if smaller is None:
-            failed, before = 0, case
+            failed = 0
+            before = case
         elif shows(smaller):
             case = smaller
         else:

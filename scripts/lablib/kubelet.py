@@ -61,7 +61,8 @@ def program(name: str) -> str:
 
 def confined(layout: Layout, host: Host, command: list[str]) -> list[str]:
     """The command line that runs `command` on the node, out of reach of the machine's settings."""
-    settings, sockets = _directory(layout, host) / "sys", layout.run_of(host)
+    settings = _directory(layout, host) / "sys"
+    sockets = layout.run_of(host)
     return mounts.inside(
         layout, host, ["sh", "-c", _CONFINE, str(settings), str(sockets), *command]
     )

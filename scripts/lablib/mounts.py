@@ -34,7 +34,8 @@ done
 
 def create(layout: Layout, host: Host, disk_bytes: int = 0) -> None:
     """Make the node's directories; with `disk_bytes`, on a file system of that size."""
-    data, sockets = layout.data_of(host), layout.run_of(host)
+    data = layout.data_of(host)
+    sockets = layout.run_of(host)
     for directory in (data, sockets):
         directory.mkdir(parents=True, exist_ok=True)
     _share(["--bind", str(sockets)], sockets)

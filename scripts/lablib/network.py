@@ -47,7 +47,8 @@ def create(layout: Layout) -> None:
     Raises:
         LabError: a step failed; `destroy` removes what came before it.
     """
-    underlay, uplink = layout.underlay, layout.uplink
+    underlay = layout.underlay
+    uplink = layout.uplink
     _batch(
         None,
         [
@@ -102,7 +103,8 @@ def connect(inside: Layout, outside: Layout, mtu: int) -> None:
     ends = {"lan": inside, "wan": outside}
     _batch(None, [f"netns add {router}"])
     for device, lab in ends.items():
-        address, port = ranges.address(lab.network, ranges.ROUTER_HOST), "p-router"
+        address = ranges.address(lab.network, ranges.ROUTER_HOST)
+        port = "p-router"
         _batch(
             router,
             [

@@ -38,7 +38,8 @@ def until(
             result = condition()
             reason = ""
         except LabError as failed:
-            result, reason = None, f": {failed.what}"
+            result = None
+            reason = f": {failed.what}"
         if result:
             return result
         if CLOCK.monotonic() >= deadline:

@@ -56,9 +56,11 @@ class _Meter:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        began_s, own_s = perf_counter(), process_time()
+        began_s = perf_counter()
+        own_s = process_time()
         result = yield
-        wall_s, cpu_s = perf_counter() - began_s, process_time() - own_s
+        wall_s = perf_counter() - began_s
+        cpu_s = process_time() - own_s
         if wall_s > _QUICK_S:
             cpu_s = max(cpu_s, _used_s(self._reaper) - self._counted_s)
         self._record(item.nodeid, cpu_s, wall_s)

@@ -51,7 +51,11 @@ def plan(files: Sequence[str], cores: int, part: Part, *, exit_first: bool) -> l
     flags = ["-m", "not release", f"--part={part.value}", "--continue-on-collection-errors"]
     if exit_first:
         flags.append("-x")
-    lab, clients, waiting, processes, alone = [], [], [], [], []
+    lab = []
+    clients = []
+    waiting = []
+    processes = []
+    alone = []
     for file in sorted(files, key=lambda each: (not _LONG.search(each), Path(each).name)):
         if tier_of(file) == "cluster":
             lab.append(file)

@@ -143,7 +143,8 @@ def start(
     Raises:
         LabError: a step failed.
     """
-    served, work = supplies(release), layout.image
+    served = supplies(release)
+    work = layout.image
     layout.data.mkdir(parents=True, mode=0o700)
     layout.run.mkdir(parents=True, exist_ok=True, mode=0o700)
     image.take(served / "wheels", work / "wheels")

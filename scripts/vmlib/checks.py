@@ -198,7 +198,8 @@ def pods_survive_a_reboot(on: Cluster, machine: Machine) -> None:
 
     Their preStop hooks have run.
     """
-    before, name = instances(on), f"web-{machine.guest.name}"
+    before = instances(on)
+    name = f"web-{machine.guest.name}"
     inside(on, name, "sh", "-c", "echo kept > /data/file; : > /data/hook")
     machine.reboot()
     _back(on, machine, before)

@@ -62,7 +62,8 @@ def start_registry(layout: Layout, warn: Callable[[str], None]) -> None:
     Raises:
         LabError: they cannot be made, or the registry does not start.
     """
-    storage, config = layout.data / "images", layout.data / "registry.yml"
+    storage = layout.data / "images"
+    config = layout.data / "registry.yml"
     with state.exclusive("images"):  # a lab may fill the cache or clean it up
         shutil.copytree(build.cached_storage(warn), storage)
     config.write_text(build.render_registry_config(storage, REGISTRY))

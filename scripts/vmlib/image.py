@@ -64,7 +64,8 @@ def cached(steps: Steps, cache: Path = IMAGES) -> Path:
     Raises:
         LabError: it cannot be made; the end of its log is in the details.
     """
-    debs, log = cache / "debs", cache / "build.log"
+    debs = cache / "debs"
+    log = cache / "build.log"
     with state.exclusive("machine-image"):
         disk = cache / f"disk-{disk_key()}"
         if not disk.exists():

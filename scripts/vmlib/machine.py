@@ -197,7 +197,8 @@ class Machine:
         Raises:
             LabError: it does not come back.
         """
-        before, console = self.boot_id(), self._layout.console(self.guest)
+        before = self.boot_id()
+        console = self._layout.console(self.guest)
         restarts = console.read_bytes().count(_RESTARTING)
         self.attempt("systemctl", "reboot")
         self.disconnect()
@@ -266,7 +267,8 @@ class Machine:
         Raises:
             LabError: it does not answer.
         """
-        name, address = self.guest.name, self.guest.address
+        name = self.guest.name
+        address = self.guest.address
         self.run(
             *("sh", "-euc"),
             f"""

@@ -153,7 +153,8 @@ def constructor(node: ast.ClassDef) -> ast.arguments | None:
     head = ast.unparse([*node.decorator_list, *node.bases, *node.keywords])
     if not re.search("dataclass|Struct|NamedTuple", head) or "init=False" in head:
         return None
-    parameters, keyword_only = [], "kw_only=True" in head
+    parameters = []
+    keyword_only = "kw_only=True" in head
     for field in node.body:
         if isinstance(field, ast.AnnAssign) and not re.search(
             "ClassVar|init=False", ast.unparse(field)
@@ -297,7 +298,8 @@ def statements(text: str) -> set[tuple[str, ...]]:
 
 def declarations(proto: str) -> set[tuple[str, ...]]:
     """Return each method, field and value with the blocks around it, whatever the line breaks."""
-    found, blocks = set(), []
+    found = set()
+    blocks = []
     for text, end in re.findall(r"([^{};]*)([{};])", re.sub("//.*", "", proto)):
         if end == "{":
             blocks.append(" ".join(text.split()))

@@ -65,7 +65,8 @@ def http_receiver(host="127.0.0.1"):
             pass
 
     with _serving(ThreadingHTTPServer((host, 0), Handler)) as port:
-        got.url, got.heartbeat = f"json://{host}:{port}/alerts", f"http://{host}:{port}/alive"
+        got.url = f"json://{host}:{port}/alerts"
+        got.heartbeat = f"http://{host}:{port}/alive"
         yield got
 
 

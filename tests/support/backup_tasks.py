@@ -98,12 +98,14 @@ class Cluster:
             found = (msgspec.convert(each, view) for each in self.api.objects(kind))
             return {each.metadata.key: each for each in found}
 
-        claims, volumes = cache(PVC, PersistentVolumeClaim), cache(PV, PersistentVolume)
+        claims = cache(PVC, PersistentVolumeClaim)
+        volumes = cache(PV, PersistentVolume)
         users = {"default/db": [*cache(POD, Pod).values()]}
         return BackupClusterView(claims, volumes, cache(NODE, Node), users, {})
 
     async def run(self, _name: str, step: CopyStep, *_: Any) -> PodOutcome:
-        held, used = HOLD in self.notes(), bool(self.api.objects(POD))
+        held = HOLD in self.notes()
+        used = bool(self.api.objects(POD))
         self.steps.append(step.variables["STEP"] + ", held" * held + ", in use" * used)
         if self.has_files and step.variables.get("IF_MISSING"):
             return PodOutcome(0, "", ScriptReport(state="present"))

@@ -36,7 +36,8 @@ class Suite:
     ) -> None:
         etcd, apiserver = programs or _programs(directory, flags)
         now = CLOCK.now()
-        servers, clients = create_ca("envtest", now_s=now), create_ca("envtest", now_s=now)
+        servers = create_ca("envtest", now_s=now)
+        clients = create_ca("envtest", now_s=now)
         serving = issue(servers, Subject("s", hosts=("127.0.0.1",), server=True), now_s=now)
         admin = issue(clients, Subject("admin", ("system:masters",)), now_s=now)
         for name, data in {

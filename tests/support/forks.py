@@ -237,7 +237,8 @@ def _become(order: Order, descriptors: list[int]) -> None:
     os.environ.clear()
     os.environ.update(order.environment)
     set_command_line(order.words)
-    sys.orig_argv, sys.argv = order.words, order.words[order.words.index("-m") + 1 :]
+    sys.orig_argv = order.words
+    sys.argv = order.words[order.words.index("-m") + 1 :]
     warnings.filterwarnings("ignore", module="runpy")  # the kit's module is imported already
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
 

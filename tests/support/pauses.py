@@ -60,7 +60,8 @@ def attempts(*, pause_s: float) -> Iterator[Attempt]:
 @contextlib.contextmanager
 def _measured() -> Iterator[Attempt]:
     """Measure how late a thread is that sleeps and syncs a file, as a member of the store does."""
-    attempt, over = Attempt(), threading.Event()
+    attempt = Attempt()
+    over = threading.Event()
 
     def watch(file: int, woke: float) -> None:
         while True:
@@ -68,7 +69,8 @@ def _measured() -> Iterator[Attempt]:
             if not ended:
                 os.pwrite(file, b".", 0)
                 os.fdatasync(file)
-            before, woke = woke, time.perf_counter()
+            before = woke
+            woke = time.perf_counter()
             attempt.pause_s = max(attempt.pause_s, woke - before - _TICK_S)
             if ended:
                 return

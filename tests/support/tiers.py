@@ -34,7 +34,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     named = {
         (config.invocation_params.dir / word.partition("::")[0]).resolve() for word in config.args
     }
-    kept, left_out = [], []
+    kept = []
+    left_out = []
     for item in items:
         wanted = item.path in named or unwanted.isdisjoint(m.name for m in item.iter_markers())
         (kept if wanted else left_out).append(item)

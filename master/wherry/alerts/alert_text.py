@@ -90,7 +90,8 @@ def format_alert_text(
     names = " ".join(
         [cause.title, *(f"{each.kubectl_name} {each.container}" for each in walk_answers(answer))]
     )
-    text, printed = "\n".join(lines), "\n".join(output)
+    text = "\n".join(lines)
+    printed = "\n".join(output)
     for namespace in sorted({each.about.namespace for each in walk_answers(answer)} - {""}):
         secrets = reader.list_raw(SECRET, namespace, _NOT_READ)
         if sum(map(len, secrets)) > _MAX_SECRET_BYTES:

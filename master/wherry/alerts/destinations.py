@@ -64,9 +64,11 @@ def send_message(destination: AlertDestination, message: AlertMessage | None) ->
         return "the line has several URLs: give each a line of its own"
     if message is None:
         return ""
-    title, body = message.title, message.body
+    title = message.title
+    body = message.body
     if str(sender[0].service_name) not in _SHOW_TEXT:
-        title, body = neutralize_markdown(title), neutralize_markdown(body)
+        title = neutralize_markdown(title)
+        body = neutralize_markdown(body)
     result = sender.notify(
         body,
         title,

@@ -181,12 +181,11 @@ class _AlertsProcess:
 
     def _latest_observations(self) -> tuple[list[AlertCause], UnobservedScope]:
         """Return the latest problems of masters and objects, and what could not be observed."""
-        name, reports = self._master.name, self._read_reports()
+        name = self._master.name
+        reports = self._read_reports()
         if self._status is None:
-            causes, unread = (
-                [],
-                {master_checks.CLUSTER, *map(master_checks.master_source, (name, *reports))},
-            )
+            causes = []
+            unread = {master_checks.CLUSTER, *map(master_checks.master_source, (name, *reports))}
         else:
             reports.pop(name, None)
             others, unread = master_checks.causes_from_reports(

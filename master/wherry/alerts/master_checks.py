@@ -53,7 +53,9 @@ def causes_from_status(status: Mapping[str, Any], master: str) -> list[AlertCaus
     for topic, lines in texts.items():
         source = CLUSTER if topic in _CLUSTER_TOPICS else master_source(master)
         text = "\n".join([*lines, f"From 'wherry status' on {master}."])
-        key, title, body = f"{source}/{topic}", f"{source}: {topic}", strip_url_secrets(text)
+        key = f"{source}/{topic}"
+        title = f"{source}: {topic}"
+        body = strip_url_secrets(text)
         causes.append(AlertCause(source, key, title, truncate_body(body), "", source, topic))
     return causes
 

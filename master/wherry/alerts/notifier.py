@@ -112,7 +112,8 @@ class Notifier:
             StatusError, UnavailableError: the state cannot be recorded.
         """
         targets = [AlertDestination(number, url) for number, url in enumerate(settings.urls, 1)]
-        self._cluster, now_s = settings.cluster, self._clock.now()
+        self._cluster = settings.cluster
+        now_s = self._clock.now()
         self._causes = {cause.key: cause for cause in causes}
         alerts = decide.advance_alerts(
             self.state.alerts, causes, unknown=unknown, now_s=now_s, for_s=settings.for_s
@@ -132,9 +133,11 @@ class Notifier:
                 await self._send_due(destination)
 
     async def _send_due(self, destination: AlertDestination) -> None:
-        prefix, until_s = f"{destination.id}/", self._clock.monotonic() + _TURN_S
+        prefix = f"{destination.id}/"
+        until_s = self._clock.monotonic() + _TURN_S
         while self._clock.monotonic() < until_s:
-            state, now_s = self.state, self._clock.now()
+            state = self.state
+            now_s = self._clock.now()
             sent_s = {
                 key: decide.sends_in_window(times, now_s) for key, times in state.sent_s.items()
             }

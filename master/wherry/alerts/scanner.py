@@ -133,7 +133,8 @@ class ObjectScanner:
         changed = self._mirror.changed
         for look in count():
             changed.clear()
-            settled, cpu_s = False, 0.0
+            settled = False
+            cpu_s = 0.0
             try:
                 self._scans[OBJECTS], cpu_s = await asyncio.to_thread(self._timed_object_scan)
                 settled = self._scans[OBJECTS].settled

@@ -313,7 +313,8 @@ async def open_api_server(
     tls = _serving_tls(flags)
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)
-    clock, rng = runtime.clock, runtime.rng
+    clock = runtime.clock
+    rng = runtime.rng
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     encryption = EncryptionPolicy(flags.encryption_provider_config)
     opened = open_store(
@@ -467,7 +468,8 @@ def registry_config(flags: ApiServerFlags) -> RegistryConfig:
 
 
 def _agent_tls(flags: ApiServerFlags, tls: TlsFiles) -> TlsFiles:
-    certificate, key = flags.kubelet_client_certificate, flags.kubelet_client_key
+    certificate = flags.kubelet_client_certificate
+    key = flags.kubelet_client_key
     if certificate is None and key is None:
         return tls
     if certificate is None or key is None:

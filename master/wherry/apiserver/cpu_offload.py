@@ -76,7 +76,8 @@ def split_into_batches(
     for raw in items:
         if portion and (size + len(raw) > most_bytes or len(portion) == most_items):
             yield portion
-            portion, size = [], 0
+            portion = []
+            size = 0
         portion.append(raw)
         size += len(raw)
     if portion:

@@ -70,13 +70,15 @@ class RequestFilters:
         Raises:
             StatusError: the user may not impersonate, or gets no seat.
         """
-        record.user, asked = user, record.asked
+        record.user = user
+        asked = record.asked
         self.log(record, "RequestReceived")
         acts_as = effective_user(self._gate, user, headers, asked)
         if acts_as is not user:
             record.impersonated = acts_as
         if request is not None:
-            request.user, request.annotations = acts_as, record.annotations
+            request.user = acts_as
+            request.annotations = record.annotations
             request.authenticated = user.name
             if request.verb in ("update", "patch"):
                 create = replace(request.attributes, verb="create")

@@ -368,7 +368,8 @@ def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool
     Raises:
         InvalidError: the propagation policy or dryRun is unknown.
     """
-    policy, orphan = given.get("propagationPolicy"), given.get("orphanDependents")
+    policy = given.get("propagationPolicy")
+    orphan = given.get("orphanDependents")
     dry_run = given.get("dryRun") or []
     wrong = [_unknown_policy_cause("")] if policy == "" else []
     wrong += [*propagation_errors(policy or "", orphan=orphan), *dry_run_errors(dry_run)]

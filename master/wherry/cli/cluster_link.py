@@ -167,7 +167,8 @@ async def _create_invitation(
     port: int | None,
     ttl_s: float,
 ) -> None:
-    others, nodes = await _list_links(api), await _list_nodes(api, gateways)
+    others = await _list_links(api)
+    nodes = await _list_nodes(api, gateways)
     used = {each.spec.listen_port: each.metadata.name for each in others}
     if port in used:
         raise ConfigError(f"--port {port}: the link {used[port]} listens there")
@@ -175,15 +176,14 @@ async def _create_invitation(
     if not endpoints:
         # The peer learns no address later, so only these nodes may become the gateway.
         nodes = sorted(nodes, key=lambda node: not node.ready)[:MOST_ENDPOINTS]
-        gateways, endpoints = (
-            [node.metadata.name for node in nodes],
-            [*map(_node_public_address, nodes)],
-        )
+        gateways = [node.metadata.name for node in nodes]
+        endpoints = [*map(_node_public_address, nodes)]
     reached = _parse_endpoints([*dict.fromkeys(endpoints)], port)
     id_ = secrets.token_hex(8)
     while _find_colliding_link(id_, others):
         id_ = secrets.token_hex(8)
-    key, expires = _generate_private_key(), int(SystemClock().now() + ttl_s)
+    key = _generate_private_key()
+    expires = int(SystemClock().now() + ttl_s)
     invitation = {"publicKey": _derive_public_key(key), "expires": format_time(expires)}
     spec = {"id": id_, "listenPort": port, "gateways": gateways, "invitation": invitation}
     own = await _create_link(api, name, spec, {})
@@ -316,7 +316,8 @@ async def _save_keys(api: Api, owner: ClusterLink, keys: dict[str, str]) -> str:
             secret = orjson.loads(await api.get(kinds.SECRET, NAME, NAMESPACE))
         except NotFoundError:
             secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
-        links, meta = await _list_links(api), secret["metadata"]
+        links = await _list_links(api)
+        meta = secret["metadata"]
         alive = {OWN_KEY, *(each.spec.id for each in links)}
         kept = {k: b64decode(v).decode() for k, v in secret.pop("data", {}).items() if k in alive}
         keys = {OWN_KEY: _generate_private_key()} | kept | keys

@@ -37,7 +37,8 @@ def load(
 ) -> None:
     """Load images of Docker or Podman, or FILEs of `docker save` (or gzipped), into all nodes."""
     config = access.load_config()
-    failures, notes = [], {}
+    failures = []
+    notes = {}
     with ExitStack() as temporary:
         # All are read first, so that a mistake in the last leaves the nodes as they were.
         archives = {

@@ -56,7 +56,8 @@ def command(
         if source("service_cidr") is ParameterSource.DEFAULT:
             service_cidr = str(known.flags.get("service-cidr", service_cidr))
     masters = masters or (ClusterHost("master-1", "127.0.0.1"),)
-    nodes, sans = tuple(map(parse_host, node)), parse_sans(tls_san)
+    nodes = tuple(map(parse_host, node))
+    sans = parse_sans(tls_san)
     shared = known.api_address
     cluster = ClusterInitOptions(
         directory, masters, nodes, service_cidr, port, hollow, sans, shared

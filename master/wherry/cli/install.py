@@ -245,7 +245,8 @@ def _install(installer: _Installer) -> None:
 
 def _join(installer: _Installer, server: str, token: str) -> None:
     """Join before installing, so that a wrong token changes nothing and the ranges are known."""
-    given, (wanted, _) = installer.given, installer.inspect_machine(joining=True)
+    given = installer.given
+    (wanted, _) = installer.inspect_machine(joining=True)
     click.echo(_describe_join(server, wanted))
     join_cluster(
         wanted.data_dir,
@@ -301,7 +302,8 @@ def _confirm_archive_restore(
     """Return the agreed restore of the masters' archive; None if an earlier run completed that."""
     if not recovered.needs_store_restore(recovery, installer.data_dir, rehearse=rehearse):
         return None
-    (wanted, facts), dry_run = installer.inspect_machine(), installer.consent.dry_run
+    (wanted, facts) = installer.inspect_machine()
+    dry_run = installer.consent.dry_run
     if not dry_run:
         installer.step_runner.perform(recovered.restic_steps(wanted, facts))
     elif "restic" not in facts.programs:
@@ -424,7 +426,8 @@ def _next_steps_lines(wanted: DesiredInstallation, facts: MachineFacts) -> Itera
         yield "this node is ready; on a master: sudo kubectl get nodes"
         return
     port = next(port for name, _, port in wanted.listeners if name == "secure")
-    found, kubectl = find_kubectl(read_record()), "sudo kubectl"
+    found = find_kubectl(read_record())
+    kubectl = "sudo kubectl"
     own_kubeconfig = Path("~root/.kube/config").expanduser()
     if not (found and found.is_managed) or own_kubeconfig.exists():
         kubectl += f" --kubeconfig {shlex.quote(str(wanted.data_dir / 'admin.kubeconfig'))}"

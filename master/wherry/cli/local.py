@@ -273,10 +273,8 @@ def _announce_ready(spec: container_specs.LocalClusterSpec, admin: Kubeconfig) -
     click.echo(f"the cluster {spec.name} is ready at https://{spec.api_endpoint}")
     if spec.registry_port:
         click.echo(f"its registry is localhost:{spec.registry_port}")
-    path, context = (
-        kubeconfig_context.add_context(spec.name, admin),
-        container_specs.full_name(spec.name),
-    )
+    path = kubeconfig_context.add_context(spec.name, admin)
+    context = container_specs.full_name(spec.name)
     try:
         kubeconfig_file.use_context(kubeconfig_context.kubeconfig_paths(), context)
         click.echo(f"kubectl uses context {context!r} now ({path})")

@@ -127,7 +127,8 @@ class _LogPrinter:
         if self.output == "json":
             data = b"".join([format_json(x, x.namespace or self.namespace) for x in lines])
         else:
-            raw, stamps = self.output == "raw", self.timestamps
+            raw = self.output == "raw"
+            stamps = self.timestamps
             wide = self.namespace == ALL_NAMESPACES
             texts = [format_text(x, raw=raw, timestamps=stamps, namespace=wide) for x in lines]
             data = "".join(texts).encode()
@@ -135,7 +136,8 @@ class _LogPrinter:
         await asyncio.to_thread(click.echo, data, nl=False)
 
     async def flush(self) -> None:
-        held, self.held = self.held, None
+        held = self.held
+        self.held = None
         await self.print_lines(list(held or ()))
 
     def report_missing_node(self, node: str, problem: str) -> None:

@@ -28,18 +28,21 @@ def command(*, data_dir: DataDir = None, output: Output = "text") -> None:
     Exit code 0: all is well; 1: something needs attention; 2: something fails, or nothing runs;
     3: the data directory cannot be examined.
     """
-    directory, facts = (data_dir or default_up_directory()).absolute(), None
+    directory = (data_dir or default_up_directory()).absolute()
+    facts = None
     try:
         directory = (data_dir or default_directory()).absolute()
         facts = asyncio.run(gather_facts(directory, SystemClock().now()))
     except ConfigError as error:
-        rows, text = [StatusRow("directory", Severity.UNKNOWN, str(error))], f"UNKNOWN: {error}"
+        rows = [StatusRow("directory", Severity.UNKNOWN, str(error))]
+        text = f"UNKNOWN: {error}"
     except OSError as error:
         why = (
             f"cannot read {error.filename}: {error.strerror}; run this as the user of 'wherry up', "
             "and with its --data-dir"
         )
-        rows, text = [StatusRow("directory", Severity.UNKNOWN, why)], f"UNKNOWN: {why}"
+        rows = [StatusRow("directory", Severity.UNKNOWN, why)]
+        text = f"UNKNOWN: {why}"
     else:
         rows = status_rows(facts)
         text = format_report(str(directory), rows)

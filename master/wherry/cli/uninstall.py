@@ -41,7 +41,8 @@ def command(
     """
     dry_run = consent.dry_run
     with as_root("uninstall"):
-        record, first = read_record(), list[steps.Step]()
+        record = read_record()
+        first = list[steps.Step]()
         if (
             record is None
             and legacy_provisioning.unit_flags(read_text_or_empty(paths.UNIT)) is not None

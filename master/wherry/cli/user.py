@@ -150,7 +150,8 @@ async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespa
         lambda: _ensure_token_secret(api, name), "the controller manager created no token"
     )
     now = asyncio.get_running_loop().time
-    first, dead_at = await _get_or_empty(api, kinds.SECRET, name, fence.USERS), now() + _LAG_S
+    first = await _get_or_empty(api, kinds.SECRET, name, fence.USERS)
+    dead_at = now() + _LAG_S
 
     async def try_token() -> str:
         if not (token := await _ensure_token_secret(api, name)):
@@ -258,7 +259,8 @@ async def _user_table_rows(api: RestApi) -> list[tuple[str, ...]]:
     for name in (each["metadata"]["name"] for each in accounts):
         own = [each for each in bindings if _binding_names_user(each, name)]
         for binding in own:
-            meta, role = binding["metadata"], printable_line(binding["roleRef"]["name"])
+            meta = binding["metadata"]
+            role = printable_line(binding["roleRef"]["name"])
             namespace = meta.get("namespace", "(all)")
             fence_state = "yes" if namespace in is_fenced else "no"
             rows.append((name, namespace, role, fence_state, printable_line(meta["name"])))
@@ -306,7 +308,8 @@ def _remaining_bindings(
     bindings: Sequence[Json], name: str, namespaces: set[str]
 ) -> Iterator[tuple[str, str]]:
     for binding in bindings:
-        meta, role = binding["metadata"], printable_line(binding["roleRef"]["name"])
+        meta = binding["metadata"]
+        role = printable_line(binding["roleRef"]["name"])
         if _binding_names_user(binding, name):
             yield _kubectl_delete_arguments(binding), f"would give {role} to a new user {name}"
         elif meta.get("namespace") in namespaces:

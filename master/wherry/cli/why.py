@@ -239,7 +239,9 @@ def _show_request_progress(server: RestReader) -> Iterator[None]:
         yield
         return
     clock = SystemClock()
-    began_s, requests, is_shown = clock.now(), count(1), False
+    began_s = clock.now()
+    requests = count(1)
+    is_shown = False
 
     def update_counter() -> None:
         nonlocal is_shown
@@ -276,7 +278,8 @@ def _explain_objects(
     named: Sequence[tuple[str, str]], flags: _WhyFlags, namespace: str, server: RestReader
 ) -> tuple[str, Json]:
     reader = CachedReader(server, thorough=flags.verbose or flags.output == "json")
-    answers, same = [], flags.connection_arguments()
+    answers = []
+    same = flags.connection_arguments()
     for word, name in dict.fromkeys(named):
         try:
             answers.append(
@@ -299,16 +302,15 @@ def _explain_everything(
 ) -> tuple[str, Json]:
     from wherry.explain.problem_scan import SurveyFilter, format_survey, run_survey, survey_json
 
-    namespace, only = "" if flags.all_namespaces else namespace, None
+    namespace = "" if flags.all_namespaces else namespace
+    only = None
     if types or flags.selector:
         kinds = (
             () if types == ["all"] else [find_kind(each, server.served_kinds()) for each in types]
         )
         only = SurveyFilter(tuple(dict.fromkeys(kinds)), parse_labels(flags.selector).matches)
-    found, same = (
-        run_survey(CachedReader(server), namespace, only=only),
-        flags.connection_arguments(),
-    )
+    found = run_survey(CachedReader(server), namespace, only=only)
+    same = flags.connection_arguments()
     text = format_survey(found, namespace, verbose=flags.verbose, flags=same)
     return text, survey_json(found, same)
 

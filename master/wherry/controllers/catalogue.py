@@ -119,7 +119,8 @@ def _build_csr_approver(config: Config, _clock: Clock) -> Sequence[Controller]:
 def _build_csr_signer(config: Config, _clock: Clock) -> Sequence[Controller]:
     if config.signing_ca is None:
         return ()
-    authority, most_s = config.signing_ca, config.signing_s
+    authority = config.signing_ca
+    most_s = config.signing_s
     return (
         LazyCsrController(
             "wherry.controllers.certificates.signing",

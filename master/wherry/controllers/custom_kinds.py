@@ -70,7 +70,8 @@ class CrdView(View, frozen=True):
         The version is `preferred` if that is served, and otherwise preferably the storage version,
         which needs no conversion webhook.
         """
-        spec, conditions = self.spec, self.status.conditions
+        spec = self.spec
+        conditions = self.status.conditions
         versions = [each for each in spec.versions if each.served]
         established = any((c.type, c.status) == ("Established", "True") for c in conditions)
         if not (versions and established) or self.metadata.name in _builtin_resource_names():

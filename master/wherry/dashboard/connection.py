@@ -182,7 +182,8 @@ class ClusterConnection:
                     if not pulse:
                         await self.refresh_discovery()
                 except WherryError as error:
-                    self.trouble, self.refused = str(error), isinstance(error, UnauthorizedError)
+                    self.trouble = str(error)
+                    self.refused = isinstance(error, UnauthorizedError)
                 except TimeoutError:
                     self.trouble = f"{self.api.config.server}: no answer in {_ANSWER_S:.0f} s"
 
@@ -195,7 +196,8 @@ class ClusterConnection:
             raise UnavailableError(f"{self.api.config.server} is not ready") from error
         if self.refused:  # the new credentials may be another user's
             await self._read_identity()
-        self.trouble, self.refused = "", False
+        self.trouble = ""
+        self.refused = False
         with suppress(WherryError):  # the present can be shown without the past
             self.span = await history.span(self.api)
         with suppress(ValueError):

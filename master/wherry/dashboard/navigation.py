@@ -87,7 +87,8 @@ class Navigation:
         namespaces: Sequence[str],
     ) -> None:
         """Refresh links, menus and the highlight for the URL `place` and the `allowed` kinds."""
-        cluster, chosen = self._cluster, place.query.get("ns", ALL_NAMESPACES)
+        cluster = self._cluster
+        chosen = place.query.get("ns", ALL_NAMESPACES)
         if (entries := self._entries_by_group(pages, allowed)) != self._entries:
             self._entries = entries
             with self._nav.clear():

@@ -120,12 +120,14 @@ class ObjectSource:
 
     async def list_pages(self, query: ListQuery) -> AsyncGenerator[Json, None]:
         """Yield the pages of a list; the first is small, so that it can be shown early."""
-        token, limit = "", 500
+        token = ""
+        limit = 500
         while True:
             path = query.api_path(limit=limit, **{"continue": token})
             page = orjson.loads(await self._read(path, query.accept))
             yield page
-            token, limit = page.get("metadata", {}).get("continue"), _PAGE
+            token = page.get("metadata", {}).get("continue")
+            limit = _PAGE
             if not token:
                 return
 
@@ -137,7 +139,8 @@ class ObjectSource:
         listed = False
         while True:
             try:
-                first, revision = True, ""
+                first = True
+                revision = ""
                 async with aclosing(self.list_pages(query)) as pages:
                     async for page in pages:
                         meta = page.get("metadata", {})
@@ -164,7 +167,8 @@ class ObjectSource:
 
     async def _watch(self, query: ListQuery, revision: str) -> AsyncGenerator[ChangeBatch, None]:
         """Watch `query` from the resourceVersion `revision`, and yield the events in batches."""
-        api, headers = self._cluster.api, {"Accept": query.accept}
+        api = self._cluster.api
+        headers = {"Accept": query.accept}
         while True:
             path = query.api_path(watch=1, resourceVersion=revision, allowWatchBookmarks="true")
             async with (

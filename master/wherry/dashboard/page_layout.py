@@ -66,7 +66,8 @@ class BrowserTabLayout:
 
     def on_navigation(self, url: str, visit: int) -> None:
         """Switch to the view of `url`; `visit` is the browser's count of its navigations."""
-        self.place, self._visit = parse_location(url), visit
+        self.place = parse_location(url)
+        self._visit = visit
         self._moved.set()
 
     async def run(self) -> None:
@@ -78,7 +79,8 @@ class BrowserTabLayout:
         with box("w-app"):
             navigation = Navigation(self._cluster)
             with box("w-notices"):
-                away, past = box(role="alert"), box(role="status")
+                away = box(role="alert")
+                past = box(role="status")
             main = box("w-main", "main", tabindex=-1)
             slider = TimeSlider(self._cluster)
         async with asyncio.TaskGroup() as tasks:

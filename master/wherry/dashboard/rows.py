@@ -124,7 +124,8 @@ def parse_epoch_s(time: object) -> float | None:
 
 def health_tone(cells: Mapping[str, str]) -> Tone:
     """Return a row's health colour, judged by `kubectl get` columns such as Status and Ready."""
-    status, ready = cells.get("Status") or cells.get("Phase", ""), cells.get("Ready", "")
+    status = cells.get("Status") or cells.get("Phase", "")
+    ready = cells.get("Ready", "")
     if _BROKEN.search(status):
         return "broken"
     if _WAITING.search(status) or cells.get("Type") == "Warning" or ready in ("False", "Unknown"):

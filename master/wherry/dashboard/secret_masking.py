@@ -21,7 +21,8 @@ def hide_values(secret: Json) -> Json:
 
 def decode_values(secret: Json) -> Json:
     """Return a Secret with its text values decoded into `stringData`; binary stays in `data`."""
-    binary, strings = {}, {}
+    binary = {}
+    strings = {}
     for key, value in (secret.get("data") or {}).items():
         text = _as_text(base64.b64decode(value or ""))
         if text is None:

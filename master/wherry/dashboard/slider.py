@@ -55,7 +55,8 @@ class TimeSlider(ui.element, component="static/slider.js"):
                     await self._stale.wait()
             if self._stale.is_set():
                 self._stale.clear()
-                marks, read_until = Counter(), 0.0
+                marks = Counter()
+                read_until = 0.0
             self._show_span(span := self._cluster.span)
             if span is None or span.until <= read_until:
                 continue
@@ -71,9 +72,11 @@ class TimeSlider(ui.element, component="static/slider.js"):
     async def _count_changes(self, since: float, until: float) -> Counter[int]:
         """Count recorded changes by epoch second, going back from `until` for a few pages."""
         counted: Counter[int] = Counter()
-        pages, length_s = _MAX_PAGES, 60.0
+        pages = _MAX_PAGES
+        length_s = 60.0
         while until > since and pages:
-            start, token = max(since, until - length_s), ""
+            start = max(since, until - length_s)
+            token = ""
             while pages:
                 page = await history.timeline(
                     self._cluster.api,
@@ -86,7 +89,8 @@ class TimeSlider(ui.element, component="static/slider.js"):
                 if not (token := page.continue_token):
                     break
                 pages -= 1
-            until, length_s = start, length_s * 4
+            until = start
+            length_s = length_s * 4
         return counted
 
     def _show_span(self, span: Span | None) -> None:

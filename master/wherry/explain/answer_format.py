@@ -124,13 +124,15 @@ def headline_parts(answer: Answer, *, quote: bool = True) -> tuple[str, str]:
 
     If only the container's output tells the cause, that line is quoted, unless `quote` is off.
     """
-    name, state = answer.kubectl_name, f"It {answer.cause}"
+    name = answer.kubectl_name
+    state = f"It {answer.cause}"
     if found := _decisive_evidence(answer):
         verb = "may fail" if found.is_guess else "fails"
         first, *rest = *split_first_line(f"{name} {verb} because {found.text}"), state
     elif quote and answer.error:
         who = name if answer.about.kind == POD else f"{name} fails, and its pod"
-        first, rest = f'{who} reports "{without_time(answer.error)}"', [state]
+        first = f'{who} reports "{without_time(answer.error)}"'
+        rest = [state]
     else:
         first, *rest = split_first_line(f"{name} {answer.cause}")
     return as_sentence(first), " ".join(map(as_sentence, rest))

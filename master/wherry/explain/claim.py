@@ -53,16 +53,15 @@ def broken_claims(pod: Pod, reader: CachedReader) -> tuple[Answer, ...]:
 def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     """Say why a claim is not bound, or why no node can use its volume."""
     events = tuple(reader.events_for(claim.metadata))
-    about, name = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata), claim.spec.volume_name
+    about = Ref.of(PERSISTENT_VOLUME_CLAIM, claim.metadata)
+    name = claim.spec.volume_name
     if claim.status.phase == "Lost":
         helps = "recreate the volume; only if its data is lost, delete the PVC and create a new one"
         answer = Answer(about, BROKEN, "VolumeLost", f"has lost its volume {name}", helps)
     elif claim.status.phase == "Bound":
         answer = _explain_bound_claim(about, name, reader)
-        asked, size = (
-            claim.spec.resources.requests.get("storage"),
-            claim.status.capacity.get("storage"),
-        )
+        asked = claim.spec.resources.requests.get("storage")
+        size = claim.status.capacity.get("storage")
         if answer.state == FINE and asked and size and parse_quantity(asked) > parse_quantity(size):
             newest = [] if unresolved_warnings(events) else sort_by_relevance(events)
             said = f": {newest[0].message}" if newest else ""
@@ -209,7 +208,9 @@ def _explain_provisioning(
     events: Sequence[Event],
     reader: CachedReader,
 ) -> Answer:
-    meta, provisioner, told = claim.metadata, of.provisioner, _answer_from_events(about, events)
+    meta = claim.metadata
+    provisioner = of.provisioner
+    told = _answer_from_events(about, events)
     if of.waits_for_consumer and SELECTED_NODE not in meta.annotations:
         users = [pod for pod in pods_using_pvc(meta, reader) if not pod.finished]
         if waiting := [pod for pod in users if not pod.spec.node_name]:
@@ -281,7 +282,8 @@ def _binding_fix(ref: Ref, volume: PersistentVolume, reader: CachedReader) -> Fi
             caution=caution,
         )
         return None if mismatch(volume, claim) else freed
-    modes, name = volume.spec.access_modes, volume.class_name
+    modes = volume.spec.access_modes
+    name = volume.class_name
     for field, value, spec in (
         ("spec.storageClassName", name, structs.replace(claim.spec, storage_class_name=name)),
         ("spec.accessModes", modes, structs.replace(claim.spec, access_modes=modes)),
@@ -313,7 +315,9 @@ def _volume_mismatches(
 def _volume_mismatch(
     claim: PersistentVolumeClaim, volume: PersistentVolume
 ) -> tuple[str, str] | None:
-    name, has, wants = volume.metadata.name, volume.spec, claim.spec
+    name = volume.metadata.name
+    has = volume.spec
+    wants = claim.spec
     subject = f"persistentvolume/{name}"
     if volume.status.phase == "Released":
         helps = f"remove spec.claimRef from {subject}"

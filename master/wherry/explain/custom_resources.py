@@ -51,7 +51,8 @@ def _crd_kinds(reader: CachedReader) -> Iterator[Kind]:
             spec = msgspec.json.decode(raw)["spec"]
             served = [each for each in spec["versions"] if each.get("served")]
             for version in sorted(served, key=lambda each: not each.get("storage"))[:1]:
-                names, namespaced = spec["names"], spec.get("scope") != "Cluster"
+                names = spec["names"]
+                namespaced = spec.get("scope") != "Cluster"
                 yield Kind(
                     spec["group"], version["name"], names["kind"], names["plural"], namespaced
                 )

@@ -111,7 +111,8 @@ def _explain_held_by_pvc(meta: ObjectMeta, reader: CachedReader) -> Answer | Non
 def _explain_built_in_finalizer(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, *, overdue: bool
 ) -> Answer:
-    about, name = Ref.of(kind, meta), meta.finalizers[0]
+    about = Ref.of(kind, meta)
+    name = meta.finalizers[0]
     users = pods_using_pvc(meta, reader) if kind == PERSISTENT_VOLUME_CLAIM else ()
     left = [f"{k.kind.lower()}/{m.name}" for k, m in blocking_dependents(kind, meta, reader)]
     left += [f"pod/{pod.metadata.name}" for pod in users]

@@ -301,7 +301,8 @@ def _with_linked_problems(
     answer: Answer, obj: AnyObject, reader: CachedReader, chain: Chain
 ) -> Answer:
     """Add the problems of a custom object's parts and operator, and of what it refers to."""
-    about, is_unwell = answer.about, answer.state not in (FINE, HINT)
+    about = answer.about
+    is_unwell = answer.state not in (FINE, HINT)
     if len(chain) > MAX_LINKS:
         return answer
     parts = links.owned_by(about, reader)
@@ -377,7 +378,8 @@ def _with_dependency_problems(
     answer: Answer, whole: Json, reader: CachedReader, chain: Chain
 ) -> Answer:
     """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics API."""
-    kind, refs = answer.about.kind, list[Ref]()
+    kind = answer.about.kind
+    refs = list[Ref]()
     if answer.state != FINE or kind in (HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE):
         refs += dependencies.well_known_references(kind, whole)
     if kind == HORIZONTAL_POD_AUTOSCALER and answer.reason == "NoMetrics":

@@ -74,13 +74,15 @@ def _with_evidence(answer: Answer, reader: CachedReader, reported: set[object]) 
 
 def _has_outdated_revision(pod: Ref, reader: CachedReader) -> bool:
     """Tell whether `pod`'s StatefulSet would recreate it from a newer template revision."""
-    meta, above = meta_of(pod, reader), owner_chain(pod, reader)
+    meta = meta_of(pod, reader)
+    above = owner_chain(pod, reader)
     if meta is None or [each.kind for each in above] != [STATEFUL_SET]:
         return False
     owner = reader.get_object(STATEFUL_SET, StatefulSet, above[0].name, pod.namespace)
     if owner is None or not owner.status.update_revision:
         return False
-    rolling, number = owner.spec.update_strategy.rolling_update, pod.name.rpartition("-")[2]
+    rolling = owner.spec.update_strategy.rolling_update
+    number = pod.name.rpartition("-")[2]
     kept = rolling is not None and number.isdecimal() and int(number) < (rolling.partition or 0)
     return not kept and meta.labels.get("controller-revision-hash") != owner.status.update_revision
 

@@ -221,7 +221,8 @@ def format_fix_command(fix: Fix, flags: Sequence[str] = (), *, wrap: bool = Fals
 
 
 def _format_write_command(write: Write, flags: Sequence[str], *, wrap: bool) -> str:
-    about, body = write.about, json.dumps(write.body, separators=(",", ":"))
+    about = write.about
+    body = json.dumps(write.body, separators=(",", ":"))
     if wrap and len(body) > _MAX_JSON and "\\" not in body:  # escapes keep a text on one line
         body = "\n" + yaml_text.encode_all([write.body]).replace(" ''\n", ' ""\n')
 

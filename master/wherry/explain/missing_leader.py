@@ -25,7 +25,8 @@ def missing_leader_message(name: str, reader: CachedReader) -> str:
         return ""
     if lease is None or not lease.spec.renew_time:
         return ""  # it may run without an election
-    renewed, lasts_s = lease.spec.renew_time, lease.spec.lease_duration_seconds or 15
+    renewed = lease.spec.renew_time
+    lasts_s = lease.spec.lease_duration_seconds or 15
     if lease.spec.holder_identity and parse_time(renewed) + 2 * lasts_s > reader.now:
         return ""
     return (

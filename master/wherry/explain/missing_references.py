@@ -273,7 +273,8 @@ def _fix_reference(
 def _missing_reference_remedy(
     holder: Ref, reference: FieldReference, reader: CachedReader
 ) -> Remedy:
-    kind, name = reference.kind, reference.name
+    kind = reference.kind
+    name = reference.name
     usual = "create it, or correct the name"
     if kind == k.RUNTIME_CLASS:
         usual = "create the RuntimeClass, and give containerd a handler of that name"
@@ -300,10 +301,8 @@ def _missing_reference_remedy(
             return _other_namespace_remedy(holder, reference, other.metadata.namespace, reader)
         if reference.field.endswith("serviceAccountName"):
             account = {"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": name}}
-            ref, arguments = (
-                Ref(kind, name, reference.namespace),
-                ("create", "serviceaccount", name),
-            )
+            ref = Ref(kind, name, reference.namespace)
+            arguments = ("create", "serviceaccount", name)
             return Remedy(
                 usual, fix.make_fix(reader, Write("create", ref, account, arguments=arguments))
             )

@@ -63,10 +63,12 @@ def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer
 
     A Warning Event alone yields only a hint, until it has repeated for long.
     """
-    meta, conditions = obj.metadata, obj.conditions
+    meta = obj.metadata
+    conditions = obj.conditions
     if meta.deleting:
         return explain_finalizers(kind, meta, reader)
-    events, report = reader.events_for(meta), judge_status(kind, obj, reader)
+    events = reader.events_for(meta)
+    report = judge_status(kind, obj, reader)
     tell = partial(
         Answer, Ref.of(kind, meta), details=(*condition_table(conditions), *event_table(events))
     )
@@ -94,10 +96,8 @@ def explain_any_kind(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer
 
 def explain_signing_request(request: AnyObject, reader: CachedReader) -> Answer:
     """Say why a CertificateSigningRequest has no certificate."""
-    about, signer = (
-        Ref.of(CERTIFICATE_SIGNING_REQUEST, request.metadata),
-        request.spec["signerName"],
-    )
+    about = Ref.of(CERTIFICATE_SIGNING_REQUEST, request.metadata)
+    signer = request.spec["signerName"]
     decided = {each.type: each for each in request.conditions if each.status == "True"}
     if (request.status or {}).get("certificate"):
         return Answer(about, FINE, "Ready", f"is signed by {signer}")
@@ -128,7 +128,8 @@ def condition_table(conditions: list[Condition]) -> tuple[DetailTable, ...]:
 def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
     """Explain why a terminating namespace is not deleted yet."""
     meta = namespace.metadata
-    about, conditions = Ref.of(NAMESPACE, meta), namespace.status.conditions
+    about = Ref.of(NAMESPACE, meta)
+    conditions = namespace.status.conditions
     details = condition_table(conditions)
     if not meta.deleting:
         return Answer(about, FINE, "Ready", "is active", details=details)

@@ -236,7 +236,8 @@ def _groups_to_explain(
     only: SurveyFilter | None,
 ) -> Iterator[list[Ref]]:
     """Yield the groups of objects of one kind that share an answer, without the surely fine."""
-    keys, is_asked = {meta.key for meta in metas}, bool(only and only.kinds)
+    keys = {meta.key for meta in metas}
+    is_asked = bool(only and only.kinds)
     if kind == k.POD:
         pods = [
             pod for pod in reader.list_objects(kind, Pod, namespace) if pod.metadata.key in keys
@@ -350,7 +351,9 @@ def _group_similar_pods(pods: Sequence[Pod], reader: CachedReader) -> list[list[
     """
     groups = defaultdict(list)
     for pod in sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name)):
-        meta, owner, node = pod.metadata, pod.metadata.controller, pod.spec.node_name
+        meta = pod.metadata
+        owner = pod.metadata.controller
+        node = pod.spec.node_name
         over = pod.status.phase == "Succeeded" or (pod.finished and owner is not None)
         if meta.deleting or (not over and (owner is None or is_unhealthy(pod, reader))):
             away = node if node and describe_unavailable_node(node, reader) else ""
@@ -517,7 +520,8 @@ def _all_clear_message(found: Survey, where: str) -> str:
 def _problem_lines(
     problem: SurveyProblem, namespace: str, *, verbose: bool, flags: Sequence[str] = ()
 ) -> Iterator[str]:
-    answer, where = problem.answer, problem.answer.about.namespace
+    answer = problem.answer
+    where = problem.answer.about.namespace
     where = f"{printable_line(where)}: " if where and where != namespace else ""
     state = "intended" if answer.intended else answer.state
     first = split_causes_and_effects(answer)[0][0]
@@ -534,7 +538,8 @@ def _problem_lines(
 
 
 def _format_affected(problem: SurveyProblem, namespace: str) -> str:
-    refs, about = problem.affected, problem.answer.about
+    refs = problem.affected
+    about = problem.answer.about
     here = ("", about.namespace or namespace)
     pods = sum(ref.kind == k.POD for ref in refs)
     named = [

@@ -27,7 +27,8 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
     meta = claim.metadata
     if meta.annotations.get(backup.UID) != meta.uid or not _is_backup_enabled(reader):
         return
-    about, named = Ref.of(kind, meta), f"{meta.name} -n {meta.namespace}"
+    about = Ref.of(kind, meta)
+    named = f"{meta.name} -n {meta.namespace}"
     for each in backup.findings(claim, reader.now):
         helps = each.remedy
         if each.reason == "NoRecentBackup":

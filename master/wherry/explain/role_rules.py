@@ -26,7 +26,8 @@ def check_role_rules(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[
         role = reader.get_json(kind, obj["roleRef"]["name"], obj["metadata"].get("namespace", ""))
     if role is None or role["metadata"]["name"].startswith(("system:", "wherry:")):
         return
-    meta, rules = role["metadata"], role.get("rules") or ()
+    meta = role["metadata"]
+    rules = role.get("rules") or ()
     about = Ref(kind, meta["name"], meta.get("namespace", ""), meta.get("uid", ""))
     granted = {
         (g, r)

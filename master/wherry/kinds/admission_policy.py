@@ -200,7 +200,8 @@ def _check_audit_annotations(_: str, obj: Object) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, note in enumerate(obj["spec"].get("auditAnnotations", ())):
-        at, key = f"spec.auditAnnotations[{index}]", note.get("key", "")
+        at = f"spec.auditAnnotations[{index}]"
+        key = note.get("key", "")
         full = f"{obj['metadata'].get('name', '')}/{key}"
         wrong += names.check(f"{at}.key", full, names.qualified_name_errors)
         wrong += _check_value_expression(f"{at}.valueExpression", note.get("valueExpression", ""))
@@ -242,7 +243,8 @@ class ValidatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
 
 
 def _check_param_ref(path: str, ref: Object) -> list[Cause]:
-    name, selector = ref.get("name", ""), ref.get("selector")
+    name = ref.get("name", "")
+    selector = ref.get("selector")
     if selector is None:
         detail = "one of name or selector must be specified"
         return [] if name else [fields.required(path, detail)]

@@ -41,7 +41,8 @@ def _check_resource_overlap(path: str, resources: list[str]) -> list[Cause]:
     all_of: set[str] = set()
     of_all: set[str] = set()
     for index, text in enumerate(resources):
-        at, (resource, slash, part) = f"{path}[{index}]", text.partition("/")
+        at = f"{path}[{index}]"
+        (resource, slash, part) = text.partition("/")
         if not text:
             wrong.append(fields.required(at))
         if not slash:

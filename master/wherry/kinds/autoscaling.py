@@ -62,7 +62,8 @@ def _default_cpu_metric(spec: Object) -> None:
 
 
 def _check_replica_range(path: str, spec: Object) -> list[Cause]:
-    least, most = spec["minReplicas"], spec.get("maxReplicas", 0)
+    least = spec["minReplicas"]
+    most = spec.get("maxReplicas", 0)
     wrong: list[Cause] = []
     if least < 1:
         detail = "must be greater than or equal to 1"
@@ -280,7 +281,8 @@ def _targets_cell(obj: Obj, _: float) -> str:
         _metric_text(metric, current[index] if index < len(current) else {})
         for index, metric in enumerate(wanted)
     ]
-    shown, more = ", ".join(texts[:2]), len(texts) - 2
+    shown = ", ".join(texts[:2])
+    more = len(texts) - 2
     return f"{shown} + {more} more..." if more > 0 else shown or NONE
 
 
@@ -291,12 +293,15 @@ def _metric_text(metric: Obj, current: Obj) -> str:
     is_now = (current.get(source) or {}).get("current") or {}
     if "averageUtilization" in target:
         used = is_now.get("averageUtilization")
-        shown, wanted = UNKNOWN if used is None else f"{used}%", f"{target['averageUtilization']}%"
+        shown = UNKNOWN if used is None else f"{used}%"
+        wanted = f"{target['averageUtilization']}%"
     elif "averageValue" in target:
-        shown, wanted = is_now.get("averageValue", UNKNOWN), target["averageValue"]
+        shown = is_now.get("averageValue", UNKNOWN)
+        wanted = target["averageValue"]
         wanted += " (avg)" if source in ("object", "external") else ""
     else:
-        shown, wanted = is_now.get("value", UNKNOWN), target.get("value", "<auto>")
+        shown = is_now.get("value", UNKNOWN)
+        wanted = target.get("value", "<auto>")
     of = f"{metric[source].get('name', '')}: " if source in sources[:2] else ""
     return f"{of}{shown}/{wanted}"
 

@@ -73,7 +73,8 @@ _TARGET_TYPES: Final = (
 def to_stored(scaler: Object) -> Object:
     """Convert a HorizontalPodAutoscaler from `autoscaling/v1` to the stored `autoscaling/v2`."""
     metadata, notes = _split_annotations(scaler.get("metadata") or {})
-    spec, status = dict(scaler.get("spec") or {}), dict(scaler.get("status") or {})
+    spec = dict(scaler.get("spec") or {})
+    status = dict(scaler.get("status") or {})
     metrics = [_metric_to_v2(metric, _SPEC, _with_target_type) for metric in notes.get(METRICS, ())]
     percentage = spec.pop("targetCPUUtilizationPercentage", None)
     if percentage is not None:

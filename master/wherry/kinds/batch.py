@@ -65,7 +65,8 @@ _FAILURES = {"podFailurePolicy": Defaults(within={"rules": _PATTERN})}
 
 
 def _check_job_selector(path: str, spec: Object) -> list[Cause]:
-    selector, at = spec.get("selector"), f"{path}.selector"
+    selector = spec.get("selector")
+    at = f"{path}.selector"
     if selector is None:
         return [fields.required(at), *check_labels_selected(spec, None)]
     return validate_label_selector(at, selector) or check_labels_selected(spec, selector)
@@ -120,7 +121,8 @@ class JobStrategy(TemplatedStrategy):
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check the generated selector, and that an indexed Job's pods get valid host names."""
-        spec, meta = obj["spec"], obj["metadata"]
+        spec = obj["spec"]
+        meta = obj["metadata"]
         wrong = _check_generated_selector(meta, spec)
         last = f"{meta.get('name', '')}-{spec.get('completions', 0) - 1}"
         indexed = spec["completionMode"] == "Indexed" and spec.get("completions", 0) > 0
@@ -131,7 +133,8 @@ class JobStrategy(TemplatedStrategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of immutable fields; a suspended Job may change parts of its template."""
-        was, is_ = old.get("spec", {}), new["spec"]
+        was = old.get("spec", {})
+        is_ = new["spec"]
         wrong = _check_completions_update(is_, was) + _check_fields_unchanged(is_, was, "selector")
         if not _check_generated_selector(
             old["metadata"], was
@@ -181,7 +184,8 @@ def _check_completions_update(new: Object, old: Object) -> list[Cause]:
 
 
 def _generate_selector(meta: Object, spec: Object) -> None:
-    uid, name = meta.get("uid", ""), meta.get("name", "")
+    uid = meta.get("uid", "")
+    name = meta.get("name", "")
     own = dict.fromkeys(_UID_LABELS, uid) | dict.fromkeys(_NAME_LABELS, name)
     labels = spec.setdefault("template", {}).setdefault("metadata", {}).setdefault("labels", {})
     for label, value in own.items():
@@ -200,7 +204,8 @@ def _check_generated_selector(meta: Object, spec: Object) -> list[Cause]:
     for uid_label, name_label in zip(_UID_LABELS, _NAME_LABELS, strict=True):
         wanted |= {uid_label: meta.get("uid", ""), name_label: meta.get("name", "")}
     for label, value in wanted.items():
-        path, detail = f"spec.template.metadata.labels[{label}]", f"must be '{value}'"
+        path = f"spec.template.metadata.labels[{label}]"
+        detail = f"must be '{value}'"
         if label not in labels:
             wrong.append(fields.required(path, detail))
         elif labels[label] != value:
@@ -311,7 +316,8 @@ class CronJobStrategy(TemplatedStrategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check `timeZone` if it changes; allow `TZ=` in `schedule` only if it had one before."""
-        spec, was = new["spec"], old.get("spec", {})
+        spec = new["spec"]
+        was = old.get("spec", {})
         wrong = _check_zone_in_schedule(spec, was)
         return (
             wrong + _check_time_zone(spec) if spec.get("timeZone") != was.get("timeZone") else wrong
@@ -332,7 +338,8 @@ def _check_zone_in_schedule(spec: Object, was: Object) -> list[Cause]:
 
 
 def _check_time_zone(spec: Object) -> list[Cause]:
-    zone, at = spec.get("timeZone"), "spec.timeZone"
+    zone = spec.get("timeZone")
+    at = "spec.timeZone"
     if zone is None:
         return []
     if not zone:
@@ -375,7 +382,8 @@ def _job_status_cell(obj: Obj, _: float) -> str:
 
 
 def _completions_cell(obj: Obj, _: float) -> str:
-    spec, succeeded = obj.get("spec", {}), obj.get("status", {}).get("succeeded", 0)
+    spec = obj.get("spec", {})
+    succeeded = obj.get("status", {}).get("succeeded", 0)
     if spec.get("completions") is not None:
         return f"{succeeded}/{spec['completions']}"
     parallelism = spec.get("parallelism") or 0

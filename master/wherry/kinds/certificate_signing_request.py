@@ -119,7 +119,8 @@ class CertificateSigningRequestStrategy(Strategy):
         if certificate and certificate != was:
             wrong += _check_certificate(certificate)
         wrong += _forbid_removed_conditions(new, old)
-        now, before = _count_condition_types(new), _count_condition_types(old)
+        now = _count_condition_types(new)
+        before = _count_condition_types(old)
         for type_ in _DECISIONS:
             if now[type_] > before[type_]:
                 detail = f'updates may not add a condition of type "{type_}"'
@@ -155,7 +156,8 @@ def _check_conditions(new: Object) -> list[Cause]:
 
 
 def _forbid_removed_conditions(new: Object, old: Object) -> list[Cause]:
-    now, before = _count_condition_types(new), _count_condition_types(old)
+    now = _count_condition_types(new)
+    before = _count_condition_types(old)
     return [
         fields.forbidden(
             "status.conditions", f'updates may not remove a condition of type "{type_}"'

@@ -20,7 +20,9 @@ Cell = Callable[[Obj, float], Any]
 NONE: Final = "<none>"
 UNSET: Final = "<unset>"
 UNKNOWN: Final = "<unknown>"
-_MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_MINUTE = 60
+_HOUR = 3600
+_DAY = 86400
 _YEAR = 365 * _DAY
 
 
@@ -146,7 +148,8 @@ def selector_text(selector: Obj | None) -> str:
 
 def join_truncated(parts: list[str], most: int = 3) -> str:
     """Join the first `most` texts for a cell, and count the rest: `a,b,c + 2 more...`."""
-    more, text = len(parts) - most, ",".join(parts[:most])
+    more = len(parts) - most
+    text = ",".join(parts[:most])
     return f"{text} + {more} more..." if more > 0 else text
 
 

@@ -41,7 +41,8 @@ def _lease_problem(lease: Object | None, now: float) -> str:
     spec = (lease or {}).get("spec") or {}
     if not spec.get("holderIdentity"):
         return "nobody leads"
-    renewed, lasts_s = spec.get("renewTime"), spec.get("leaseDurationSeconds") or 0
+    renewed = spec.get("renewTime")
+    lasts_s = spec.get("leaseDurationSeconds") or 0
     if not renewed or parse_time(renewed) + lasts_s < now:
         return f"{spec['holderIdentity']} has not renewed its lease since {renewed}"
     return ""

@@ -33,7 +33,8 @@ class ConfigMapStrategy(Strategy):
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check the keys of `data` and `binaryData`, and that the values total at most 1 MiB."""
-        text, binary = obj.get("data", {}), obj.get("binaryData", {})
+        text = obj.get("data", {})
+        binary = obj.get("binaryData", {})
         wrong: list[Cause] = []
         for key in text:
             wrong += names.check(f"data[{key}]", key, names.config_key_errors)
@@ -81,7 +82,8 @@ def _check_data_entries(path: str, data: Object) -> list[Cause]:
 
 
 def _check_keys_for_type(_: str, obj: Object) -> list[Cause]:
-    type_name, data = obj["type"], obj.get("data", {})
+    type_name = obj["type"]
+    data = obj.get("data", {})
     missing = [f"data[{key}]" for key in _REQUIRED_KEYS.get(type_name, ()) if key not in data]
     if type_name == "kubernetes.io/ssh-auth" and not data.get("ssh-privatekey"):
         missing = ["data[ssh-privatekey]"]

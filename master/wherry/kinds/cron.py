@@ -90,7 +90,8 @@ class CronSchedule:
     def _matches_day(self, day: date) -> bool:
         if day.month not in self.months:
             return False
-        by_month, by_week = day.day in self.days, day.isoweekday() % 7 in self.weekdays
+        by_month = day.day in self.days
+        by_week = day.isoweekday() % 7 in self.weekdays
         return by_month and by_week if self.any_day else by_month or by_week
 
 

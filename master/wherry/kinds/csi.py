@@ -60,7 +60,8 @@ def _check_token_requests(path: str, requests: Sequence[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, request in enumerate(requests):
-        at, audience = f"{path}[{index}]", request.get("audience", "")
+        at = f"{path}[{index}]"
+        audience = request.get("audience", "")
         if audience in seen:
             wrong.append(fields.duplicate(f"{at}.audience", audience))
             continue
@@ -119,7 +120,8 @@ class CSIDriverStrategy(Strategy):
 
         As in Kubernetes, the error spells the first `attachedRequired`.
         """
-        attached, wrong = new["spec"]["attachRequired"], super().validate_update(new, old)
+        attached = new["spec"]["attachRequired"]
+        wrong = super().validate_update(new, old)
         if attached == old.get("spec", {}).get("attachRequired"):
             return wrong
         return [fields.invalid("spec.attachedRequired", attached, fields.IMMUTABLE), *wrong]
@@ -164,7 +166,8 @@ class CSINodeStrategy(Strategy):
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes to a CSINode's existing drivers, except to `allocatable`."""
         was = old.get("spec", {}).get("drivers", [])
-        known, kept = {driver.get("name") for driver in was}, list(map(_without_allocatable, was))
+        known = {driver.get("name") for driver in was}
+        kept = list(map(_without_allocatable, was))
         return [
             fields.invalid("spec.drivers", _without_allocatable(driver), fields.IMMUTABLE)
             for driver in new["spec"]["drivers"]
@@ -191,7 +194,8 @@ def _check_inline_volume_spec(path: str, source: Object) -> list[Cause]:
     """Check a VolumeAttachment's `inlineVolumeSpec`: a CSI volume without the fields of binding."""
     if source.keys() != {"inlineVolumeSpec"}:
         return []
-    spec, path = source["inlineVolumeSpec"], f"{path}.inlineVolumeSpec"
+    spec = source["inlineVolumeSpec"]
+    path = f"{path}.inlineVolumeSpec"
     refused = {
         field: "may not be specified"
         for field in ("claimRef", "capacity", "nodeAffinity", "storageClassName")

@@ -90,7 +90,8 @@ def _check_list_kind(path: str, named: Object) -> list[Cause]:
 
 
 def _check_versions(path: str, versions: list[Object]) -> list[Cause]:
-    named, wrong = [each.get("name", "") for each in versions], []
+    named = [each.get("name", "") for each in versions]
+    wrong = []
     if len(set(named)) < len(named):
         wrong.append(fields.invalid(path, named, "must contain unique version names"))
     if sum(each["storage"] for each in versions) != 1:
@@ -124,7 +125,8 @@ def _deprecation_warning_errors(text: str) -> Iterator[str]:
 
 
 def _check_conversion(path: str, conversion: Object) -> list[Cause]:
-    webhook, at = conversion.get("webhook", {}), f"{path}.webhookClientConfig"
+    webhook = conversion.get("webhook", {})
+    at = f"{path}.webhookClientConfig"
     if conversion.get("strategy") != "Webhook":
         given = {at: "clientConfig" in webhook, f"{path}.{_REVIEWED}": webhook.get(_REVIEWED)}
         detail = "should not be set when strategy is not set to Webhook"
@@ -154,7 +156,8 @@ def _check_preserve_unknown_fields(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_stored_versions(_: str, obj: Object) -> list[Cause]:
-    path, stored = "status.storedVersions", obj["status"].get("storedVersions")
+    path = "status.storedVersions"
+    stored = obj["status"].get("storedVersions")
     if not stored:
         return [fields.invalid(path, None, "must have at least one stored version")]
     left = {name: index for index, name in enumerate(stored)}
@@ -281,7 +284,8 @@ def _check_selectable_fields(path: str, version: Object) -> Iterator[Cause]:
         return
     seen: set[str] = set()
     for index, each in enumerate(version["selectableFields"]):
-        at, text = f"{path}[{index}].jsonPath", each.get("jsonPath")
+        at = f"{path}[{index}].jsonPath"
+        text = each.get("jsonPath")
         if not text:
             yield fields.required(at)
             continue
@@ -370,7 +374,8 @@ class CustomResourceDefinitionStrategy(Strategy):
     def default(self, obj: Object) -> None:
         """Apply the defaults, and add the storage version to `status.storedVersions`."""
         super().default(obj)
-        stored, name = obj["status"].get("storedVersions", []), status.storage_version(obj["spec"])
+        stored = obj["status"].get("storedVersions", [])
+        name = status.storage_version(obj["spec"])
         if name not in stored and any(each["storage"] for each in obj["spec"].get("versions", ())):
             obj["status"] = obj["status"] | {"storedVersions": [*stored, name]}
 

@@ -20,7 +20,8 @@ _BOTH = (
 
 def check_capacity(path: str, capacity: Object, *, shared: bool) -> list[Cause]:
     """Check a capacity's `requestPolicy`, which needs `allowMultipleAllocations`."""
-    policy, at = capacity.get("requestPolicy"), f"{path}.requestPolicy"
+    policy = capacity.get("requestPolicy")
+    at = f"{path}.requestPolicy"
     if policy is None:
         return []
     if not shared:
@@ -41,7 +42,8 @@ def _check_valid_values(path: str, values: list[str], default: str, whole: str) 
     amounts = list(map(quantity_value, values))
     wrong: list[Cause] = []
     for index, amount in enumerate(amounts):
-        at, shown = f"{path}[{index}]", values[index]
+        at = f"{path}[{index}]"
+        shown = values[index]
         if index and amount < amounts[index - 1]:
             wrong.append(fields.invalid(at, shown, "values must be sorted in ascending order"))
         if amount > quantity_value(whole):
@@ -59,7 +61,8 @@ def _check_valid_values(path: str, values: list[str], default: str, whole: str) 
 def _check_valid_range(path: str, valid: Object, default: str, whole: str) -> list[Cause]:
     if "min" not in valid:
         return [fields.required(f"{path}.min", "required when validRange is defined")]
-    least, most = valid["min"], valid.get("max")
+    least = valid["min"]
+    most = valid.get("max")
     ordered = [  # field, a smaller amount, a larger one, the one to show, the message
         ("min", least, whole, least, f"min is larger than capacity value: {whole}"),
         ("min", least, default, default, f"default is less than min: {least}"),
@@ -87,7 +90,8 @@ def _check_range_step(path: str, valid: Object, default: str, whole: str) -> lis
 
     `min` plus one step must also fit into `whole`, the device's capacity.
     """
-    step, least = quantity_value(valid["step"]), quantity_value(valid["min"])
+    step = quantity_value(valid["step"])
+    least = quantity_value(valid["min"])
     if step <= 0:
         return [fields.invalid(path, valid["step"], "must be greater than zero")]
     wrong: list[Cause] = []

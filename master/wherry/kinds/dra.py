@@ -102,7 +102,8 @@ def _device_taints(slice_: Object) -> list[tuple[str, Object]]:
 
 
 def _claim_state_cell(obj: Obj, _: float) -> str:
-    status, deleted = obj.get("status", {}), bool(obj["metadata"].get("deletionTimestamp"))
+    status = obj.get("status", {})
+    deleted = bool(obj["metadata"].get("deletionTimestamp"))
     words = ["deleted"] if deleted else []
     if status.get("allocation"):
         words += ["allocated", "reserved"] if status.get("reservedFor") else ["allocated"]

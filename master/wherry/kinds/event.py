@@ -180,7 +180,8 @@ def events_v1_errors(event: Object, old: Object | None) -> list[Cause]:
 
 
 def _event_cells(obj: Obj, now: float) -> list[Any]:
-    about, source = obj.get("involvedObject") or {}, obj.get("source") or {}
+    about = obj.get("involvedObject") or {}
+    source = obj.get("source") or {}
     series = obj.get("series") or {}
     first = obj.get("firstTimestamp") or obj.get("eventTime")
     last = series.get("lastObservedTime") or obj.get("lastTimestamp") or first

@@ -70,7 +70,8 @@ class _FlowStrategy(Strategy):
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Require the fixed spec of `exempt` and `catch-all`; only `spec.exempt` may differ."""
-        name, spec = obj["metadata"].get("name"), obj["spec"]
+        name = obj["metadata"].get("name")
+        spec = obj["spec"]
         if name not in (_EXEMPT_NAME, CATCH_ALL):
             return []
         fixed = self.specs[name]
@@ -111,7 +112,8 @@ class FlowSchemaStrategy(_FlowStrategy):
 
 
 def _check_exempt_type(_: str, obj: Object) -> list[Cause]:
-    kind, is_exempt = obj["spec"].get("type", ""), obj["metadata"].get("name", "") == _EXEMPT_NAME
+    kind = obj["spec"].get("type", "")
+    is_exempt = obj["metadata"].get("name", "") == _EXEMPT_NAME
     if is_exempt == (kind == "Exempt"):
         return []
     detail = "must be 'Exempt' if and only if `name` is 'exempt'"
@@ -120,8 +122,11 @@ def _check_exempt_type(_: str, obj: Object) -> list[Cause]:
 
 def _check_level_spec(path: str, spec: Object) -> list[Cause]:
     """Check that a priority level's `limited` or `exempt` field matches its `type`."""
-    kind, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
-    at, wrong = f"{path}.limited", list[Cause]()
+    kind = spec.get("type", "")
+    limited = spec.get("limited")
+    exempt = spec.get("exempt")
+    at = f"{path}.limited"
+    wrong = list[Cause]()
     if kind == "Exempt":
         if limited is not None:
             wrong.append(fields.forbidden(at, "must be nil if the type is not Limited"))
@@ -140,7 +145,9 @@ def _check_percent(path: str, value: int) -> list[Cause]:
 
 
 def _check_limit_response(path: str, response: Object) -> list[Cause]:
-    kind, queuing, at = response.get("type", ""), response.get("queuing"), f"{path}.queuing"
+    kind = response.get("type", "")
+    queuing = response.get("queuing")
+    at = f"{path}.queuing"
     if kind == "Queue":
         detail = "must not be empty if limited.limitResponse.type is Limited"
         return [fields.required(at, detail)] if queuing is None else _check_queuing(at, queuing)

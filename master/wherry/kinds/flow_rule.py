@@ -51,7 +51,8 @@ def _check_subject(path: str, subject: Object) -> list[Cause]:
     if kind not in _SUBJECTS:
         return [fields.unsupported(f"{path}.kind", kind, _KINDS)]
     field = _SUBJECTS[kind]
-    at, check = f"{path}.{field}", _ACCOUNT if kind == "ServiceAccount" else _OTHER
+    at = f"{path}.{field}"
+    check = _ACCOUNT if kind == "ServiceAccount" else _OTHER
     if field in subject:
         wrong = check(at, subject[field])
     else:
@@ -72,7 +73,8 @@ def _check_verbs(path: str, verbs: list[str]) -> list[Cause]:
 
 
 def _check_namespaces(path: str, rule: Object) -> list[Cause]:
-    namespaces, at = rule.get("namespaces", []), f"{path}.namespaces"
+    namespaces = rule.get("namespaces", [])
+    at = f"{path}.namespaces"
     if not namespaces and not rule.get("clusterScope"):
         detail = "resource rules that are not cluster scoped must supply at least one namespace"
         return [fields.required(at, detail)]

@@ -52,10 +52,12 @@ def _require_backend_or_rules(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_http_path(at: str, each: Object) -> list[Cause]:
-    kind, where = each.get("pathType"), each.get("path", "")
+    kind = each.get("pathType")
+    where = each.get("path", "")
     if kind is None:
         return [fields.required(f"{at}.pathType", "pathType must be specified")]
-    exact, wrong = kind in ("Exact", "Prefix"), list[str]()
+    exact = kind in ("Exact", "Prefix")
+    wrong = list[str]()
     if exact or (kind == "ImplementationSpecific" and where):
         wrong += [] if where.startswith("/") else ["must be an absolute path"]
     if exact:
@@ -79,14 +81,16 @@ _SERVICE = RuleTable(("name", REQUIRED, LABEL))
 
 
 def _check_backend(path: str, backend: Object) -> list[Cause]:
-    resource, service = backend.get("resource"), backend.get("service")
+    resource = backend.get("resource")
+    service = backend.get("service")
     if resource is not None and service is not None:
         return [fields.invalid(path, "", "cannot set both resource and service backends")]
     if resource is not None:
         return _REFERENCE(f"{path}.resource", resource)
     if service is None:
         return [fields.invalid(path, "", "resource or service backend is required")]
-    wrong, port = _SERVICE(f"{path}.service", service), service.get("port", {})
+    wrong = _SERVICE(f"{path}.service", service)
+    port = service.get("port", {})
     at = f"{path}.service.port"
     if port.get("name") and port.get("number"):
         wrong.append(fields.invalid(path, "", "cannot set both port name & port number"))
@@ -141,8 +145,10 @@ class IngressStrategy(Strategy):
 
 
 def _check_parameters_scope(path: str, parameters: Object) -> list[Cause]:
-    scope, namespace = parameters["scope"], parameters.get("namespace")
-    at, detail = f"{path}.namespace", f"`parameters.scope` is set to '{scope}'"
+    scope = parameters["scope"]
+    namespace = parameters.get("namespace")
+    at = f"{path}.namespace"
+    detail = f"`parameters.scope` is set to '{scope}'"
     if scope == "Namespace":
         return [fields.required(at, detail)] if namespace is None else LABEL(at, namespace)
     if scope == "Cluster":
@@ -186,7 +192,9 @@ def _check_policy_types(path: str, types: list[str]) -> list[Cause]:
 
 
 def _check_policy_port(path: str, each: Object) -> list[Cause]:
-    port, end, at = each.get("port"), each.get("endPort"), f"{path}.endPort"
+    port = each.get("port")
+    end = each.get("endPort")
+    at = f"{path}.endPort"
     wrong: list[Cause] = []
     if isinstance(port, int):
         wrong += check_port(f"{path}.port", port)
@@ -211,11 +219,13 @@ def _check_peer(path: str, peer: Object) -> list[Cause]:
 
 
 def _check_ip_block_except(path: str, block: Object) -> list[Cause]:
-    whole, wrong = parse_cidr(block.get("cidr", "")), list[Cause]()
+    whole = parse_cidr(block.get("cidr", ""))
+    wrong = list[Cause]()
     if whole is None:
         return wrong
     for index, text in enumerate(block.get("except", ())):
-        at, part = f"{path}.except[{index}]", parse_cidr(text)
+        at = f"{path}.except[{index}]"
+        part = parse_cidr(text)
         wrong += names.check(at, text, strict_cidr_errors)
         if part is not None and (
             part.version != whole.version
@@ -271,10 +281,8 @@ class NetworkPolicyStrategy(Strategy):
         for direction, peers in (("ingress", "from"), ("egress", "to")):
             for index, rule in enumerate(obj.get("spec", {}).get(direction, ())):
                 for at, peer in enumerate(rule.get(peers, ())):
-                    path, block = (
-                        f"spec.{direction}[{index}].{peers}[{at}].ipBlock",
-                        peer.get("ipBlock", {}),
-                    )
+                    path = f"spec.{direction}[{index}].{peers}[{at}].ipBlock"
+                    block = peer.get("ipBlock", {})
                     found += address_warnings(f"{path}.cidr", block.get("cidr", ""))
                     found += address_list_warnings(f"{path}.except", block.get("except", ()))
         return found

@@ -49,7 +49,8 @@ _OPERATOR = RuleTable(("operator", *_required_enum_rules("In", "NotIn")))
 
 def validate_failure_policy(path: str, spec: Object) -> list[Cause]:
     """Check the `podFailurePolicy` of a Job's spec."""
-    policy, pod = spec["podFailurePolicy"], spec.get("template", {}).get("spec", {})
+    policy = spec["podFailurePolicy"]
+    pod = spec.get("template", {}).get("spec", {})
     known = {c.get("name") for field in _CONTAINERS for c in pod.get(field, ())}
     wrong = _RULES(path, policy)
     for index, rule in enumerate(policy.get("rules", ())):
@@ -64,7 +65,8 @@ def _check_failure_rule(
     if rule.get("action") == "FailIndex" and "backoffLimitPerIndex" not in spec:
         detail = "requires the backoffLimitPerIndex to be set"
         wrong.append(fields.invalid(f"{path}.action", "FailIndex", detail))
-    has_codes, has_patterns = "onExitCodes" in rule, bool(rule.get("onPodConditions"))
+    has_codes = "onExitCodes" in rule
+    has_patterns = bool(rule.get("onPodConditions"))
     if has_codes:
         wrong += _check_exit_codes(f"{path}.onExitCodes", rule["onExitCodes"], known)
     wrong += _PATTERNS(path, rule)
@@ -77,7 +79,9 @@ def _check_failure_rule(
 
 
 def _check_exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[Cause]:
-    operator, values, at = codes.get("operator", ""), codes.get("values", []), f"{path}.values"
+    operator = codes.get("operator", "")
+    values = codes.get("values", [])
+    at = f"{path}.values"
     wrong = _OPERATOR(path, codes)
     if "containerName" in codes and codes["containerName"] not in known:
         detail = "must be one of the container or initContainer names in the pod template"
@@ -101,7 +105,8 @@ def _check_exit_codes(path: str, codes: Object, known: Collection[Any]) -> list[
 
 def validate_success_policy(path: str, spec: Object) -> list[Cause]:
     """Check the `successPolicy` of an indexed Job's spec."""
-    rules, at = spec["successPolicy"].get("rules", []), f"{path}.rules"
+    rules = spec["successPolicy"].get("rules", [])
+    at = f"{path}.rules"
     wrong: list[Cause] = []
     if not rules:
         detail = "at least one rules must be specified when the successPolicy is specified"
@@ -114,7 +119,8 @@ def validate_success_policy(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_success_rule(path: str, rule: Object, completions: int) -> list[Cause]:
-    indexes, count = rule.get("succeededIndexes"), rule.get("succeededCount")
+    indexes = rule.get("succeededIndexes")
+    count = rule.get("succeededCount")
     wrong: list[Cause] = []
     if indexes is None and count is None:
         detail = "at least one of succeededCount or succeededIndexes must be specified"
@@ -168,7 +174,8 @@ def _parse_interval(text: str, completions: int) -> tuple[int, int]:
             f'the fragment "{text}" violates the requirement that an index interval can have at '
             "most two parts separated by '-'"
         )
-    first, last = (_parse_index(ends[0], completions), _parse_index(ends[-1], completions))
+    first = _parse_index(ends[0], completions)
+    last = _parse_index(ends[-1], completions)
     if len(ends) == 2 and first >= last:
         raise IndexesError(f"non-increasing order, previous: {first}, current: {last}")
     return first, last

@@ -48,8 +48,10 @@ def _check_completion_mode(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_indexed_job(path: str, spec: Object) -> list[Cause]:
-    completions, parallel = spec.get("completions"), spec.get("parallelism", 0)
-    failed, at = spec.get("maxFailedIndexes"), f"{path}.maxFailedIndexes"
+    completions = spec.get("completions")
+    parallel = spec.get("parallelism", 0)
+    failed = spec.get("maxFailedIndexes")
+    at = f"{path}.maxFailedIndexes"
     wrong: list[Cause] = []
     if completions is None:
         wrong.append(fields.required(f"{path}.completions", "when completion mode is Indexed"))
@@ -86,7 +88,8 @@ def _check_policies(path: str, spec: Object) -> list[Cause]:
     if "podFailurePolicy" in spec:
         wrong += validate_failure_policy(f"{path}.podFailurePolicy", spec)
         allowed.pop()
-    at, policy = f"{path}.successPolicy", spec.get("podReplacementPolicy")
+    at = f"{path}.successPolicy"
+    policy = spec.get("podReplacementPolicy")
     if "successPolicy" in spec and spec.get("completionMode") == "Indexed":
         wrong += validate_success_policy(at, spec)
     elif "successPolicy" in spec:

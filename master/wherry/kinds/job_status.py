@@ -173,7 +173,8 @@ def _check_finished_has_no_pods(step: _JobStatusUpdate) -> list[Cause]:
 def _check_indexes(step: _JobStatusUpdate) -> list[Cause]:
     completions = step.spec.get("completions")
     limited = "backoffLimitPerIndex" in step.spec
-    done, failed = step.status.get("completedIndexes", ""), step.status.get("failedIndexes")
+    done = step.status.get("completedIndexes", "")
+    failed = step.status.get("failedIndexes")
     wrong: list[Cause] = []
     if step.changes_any("completedIndexes") and completions is not None:
         wrong += _check_index_syntax("completedIndexes", done, completions)
@@ -220,7 +221,8 @@ def _first_shared_index(some: list[tuple[int, int]], others: list[tuple[int, int
     """Return the first index that two sorted lists of intervals share, or None."""
     at = other_at = 0
     while at < len(some) and other_at < len(others):
-        one, other = some[at], others[other_at]
+        one = some[at]
+        other = others[other_at]
         if one[0] <= other[1] and other[0] <= one[1]:
             return max(one[0], other[0])
         if one[0] <= other[0]:
@@ -231,7 +233,8 @@ def _first_shared_index(some: list[tuple[int, int]], others: list[tuple[int, int
 
 
 def _check_pod_counts(step: _JobStatusUpdate) -> list[Cause]:
-    ending, ready = step.pod_count("terminating"), step.pod_count("ready")
+    ending = step.pod_count("terminating")
+    ready = step.pod_count("ready")
     wrong: list[Cause] = []
     if step.finished and ending > 0 and step.changes_any("finished", "terminating"):
         detail = "terminating>0 is invalid for finished job"

@@ -53,7 +53,8 @@ class NamespaceStrategy(Strategy):
     def validate_status(self, new: Object, old: Object) -> list[Cause]:  # noqa: ARG002
         """Require the phase Terminating if `deletionTimestamp` is set, and Active otherwise."""
         ends = bool(new["metadata"].get("deletionTimestamp"))
-        phase, wanted = new.get("status", {}).get("phase", ""), "Terminating" if ends else "Active"
+        phase = new.get("status", {}).get("phase", "")
+        wanted = "Terminating" if ends else "Active"
         if phase == wanted:
             return []
         detail = f"may only be '{wanted}' if `deletionTimestamp` is {'not ' if ends else ''}empty"

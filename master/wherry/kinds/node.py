@@ -41,7 +41,8 @@ class NodeStrategy(Strategy):
         """Fill allocatable from capacity, and keep podCIDR and podCIDRs the same."""
         spec = obj.setdefault("spec", {})
         if cidrs := _pod_cidrs(spec):
-            spec["podCIDR"], spec["podCIDRs"] = cidrs[0], cidrs
+            spec["podCIDR"] = cidrs[0]
+            spec["podCIDRs"] = cidrs
         _default_allocatable(obj.get("status", {}))
 
     def prepare_status(self, new: Object, old: Object) -> None:
@@ -70,9 +71,11 @@ class NodeStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of a Node's `podCIDR` and `providerID` once they are set."""
-        was, is_ = old.get("spec", {}), new.get("spec", {})
+        was = old.get("spec", {})
+        is_ = new.get("spec", {})
         wrong: list[Cause] = []
-        before, now = _pod_cidrs(was), _pod_cidrs(is_)
+        before = _pod_cidrs(was)
+        now = _pod_cidrs(is_)
         if before and before != now:
             detail = 'node updates may not change podCIDR except from "" to valid'
             wrong.append(fields.forbidden("spec.podCIDRs", detail))
@@ -103,7 +106,8 @@ def _default_allocatable(status: Object) -> None:
 
 def _pod_cidrs(spec: Object) -> list[str]:
     """Return a Node's `podCIDRs`; just `[podCIDR]` if that field differs from their first."""
-    one, all_ = spec.get("podCIDR"), spec.get("podCIDRs", [])
+    one = spec.get("podCIDR")
+    all_ = spec.get("podCIDRs", [])
     return [one] if one and [one] != all_[:1] else list(all_)
 
 

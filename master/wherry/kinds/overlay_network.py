@@ -109,7 +109,8 @@ def _check_pod_network(version: int, _: str, config: Object) -> list[Cause]:
     if network is None:
         detail = f"must be an IPv{version} network in CIDR form"
         return [fields.invalid(f"{prefix}Network", text, detail)]
-    length, most = config[f"{prefix}SubnetLen"], network.max_prefixlen - 2
+    length = config[f"{prefix}SubnetLen"]
+    most = network.max_prefixlen - 2
     if not network.prefixlen < length <= most:
         detail = f"must be larger than the network's {network.prefixlen} and at most {most}"
         return [fields.invalid(f"{prefix}SubnetLen", length, detail)]
@@ -117,7 +118,8 @@ def _check_pod_network(version: int, _: str, config: Object) -> list[Cause]:
 
 
 def _check_subnet_bounds(config: Object, network: IpNetwork, length: int) -> list[Cause]:
-    prefix, lowest = _PREFIX[network.version], 0
+    prefix = _PREFIX[network.version]
+    lowest = 0
     for field in filter(config.get, (f"{prefix}SubnetMin", f"{prefix}SubnetMax")):
         subnet = _parse_network(f"{config[field]}/{length}", network.version)
         if subnet is None or subnet[0] not in network:
@@ -139,7 +141,8 @@ def _check_wireguard_key(path: str, text: str) -> list[Cause]:
 
 
 def _check_ip_families(_: str, config: Object) -> list[Cause]:
-    backend, dual = config["Backend"], config.get("EnableIPv6")
+    backend = config["Backend"]
+    dual = config.get("EnableIPv6")
     wrong = []
     if not config.get("EnableIPv4", True):
         wrong.append(fields.forbidden("EnableIPv4", "IPv6-only clusters are not supported"))
@@ -212,7 +215,8 @@ class NetworkConfigStrategy(Strategy):
         return () if name == "config" else ["must be 'config': a cluster has one network"]
 
 
-_BACKEND_DATA, _NETWORK_BACKEND = "io.wherry.v1.BackendData", "io.wherry.v1.NetworkBackend"
+_BACKEND_DATA = "io.wherry.v1.BackendData"
+_NETWORK_BACKEND = "io.wherry.v1.NetworkBackend"
 _LEASE_SCHEMA = kind_definitions(
     kinds.SUBNET_LEASE,
     "A pod subnet leased to a node; the name is the subnet with '-' for '/'.",

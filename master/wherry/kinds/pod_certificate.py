@@ -35,7 +35,8 @@ _REFRESH: Final = "status.beginRefreshAt"
 
 def validate_projection(path: str, source: Object) -> list[Cause]:
     """Check a `podCertificate` source of a projected volume."""
-    signer, seconds = source.get("signerName", ""), source.get("maxExpirationSeconds", _HOUR_S)
+    signer = source.get("signerName", "")
+    seconds = source.get("maxExpirationSeconds", _HOUR_S)
     wrong = check_signer(f"{path}.signerName", signer)
     wrong += _check_user_annotations(f"{path}.userAnnotations", source.get("userAnnotations", {}))
     if source.get("keyType") not in _KEY_TYPES:
@@ -78,12 +79,14 @@ class PodCertificateRequestStrategy(Strategy):
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check signer, pod, node, ServiceAccount, `maxExpirationSeconds` and proof of the key."""
         spec = obj["spec"]
-        signer, seconds = spec.get("signerName", ""), spec["maxExpirationSeconds"]
+        signer = spec.get("signerName", "")
+        seconds = spec["maxExpirationSeconds"]
         wrong = check_signer("spec.signerName", signer)
         notes = "unverifiedUserAnnotations"
         wrong += _check_user_annotations(f"spec.{notes}", spec.get(notes, {}))
         for what in ("pod", "serviceAccount", "node"):
-            name, uid = spec.get(f"{what}Name", ""), spec.get(f"{what}UID", "")
+            name = spec.get(f"{what}Name", "")
+            uid = spec.get(f"{what}UID", "")
             wrong += names.check(f"spec.{what}Name", name, names.dns1123_subdomain_errors)
             if not uid:
                 wrong.append(fields.invalid(f"spec.{what}UID", uid, "must not be empty"))
@@ -141,7 +144,8 @@ def _check_public_key(spec: Object) -> list[Cause]:
 def _check_conditions(conditions: list[Object]) -> list[Cause]:
     wrong = []
     for index, condition in enumerate(conditions):
-        at, type_ = f"status.conditions.[{index}]", condition.get("type", "")
+        at = f"status.conditions.[{index}]"
+        type_ = condition.get("type", "")
         if type_ not in _ANSWERS:
             wrong.append(fields.unsupported(f"{at}.type", type_, _ANSWERS))
         elif index:

@@ -29,7 +29,8 @@ _RESERVED = "priority class names with 'system-' prefix are reserved for system 
 
 def _check_reserved_priority(_: str, obj: Object) -> list[Cause]:
     """Refuse a PriorityClass that uses a `system-` name or a value reserved for the system."""
-    name, value = obj["metadata"].get("name", ""), obj["value"]
+    name = obj["metadata"].get("name", "")
+    value = obj["value"]
     if name.startswith("system-"):
         why = _system_class_error(name, value, default=obj.get("globalDefault", False))
         return [fields.forbidden("metadata.name", f"{_RESERVED}. error: {why}")] if why else []

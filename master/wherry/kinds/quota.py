@@ -71,7 +71,8 @@ class ResourceQuotaStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse a change of a ResourceQuota's `scopes`."""
-        was, is_ = old.get("spec", {}), new["spec"]
+        was = old.get("spec", {})
+        is_ = new["spec"]
         if set(was.get("scopes", ())) == set(is_.get("scopes", ())):
             return []
         return [fields.invalid("spec.scopes", is_.get("scopes"), fields.IMMUTABLE)]
@@ -145,7 +146,8 @@ def _check_scope_selector(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_scope_expression(path: str, each: Object, hard: Object, selector: Object) -> list[Cause]:
-    scope, operator = each.get("scopeName", ""), each.get("operator", "")
+    scope = each.get("scopeName", "")
+    operator = each.get("operator", "")
     values = each.get("values", [])
     wrong: list[Cause] = []
     if scope not in _SCOPES:
@@ -249,7 +251,8 @@ def _check_limit_bounds(path: str, item: Object) -> list[Cause]:
                 shown = item[bound if where == "default" else where][name]  # as upstream shows it
                 wrong.append(fields.invalid(f"{path}.{where}[{name}]", shown, text))
         wrong += _check_limit_ratio(f"{path}.maxLimitRequestRatio[{name}]", name, item, parsed)
-        given, asked = parsed["default"].get(name), parsed["defaultRequest"].get(name)
+        given = parsed["default"].get(name)
+        asked = parsed["defaultRequest"].get(name)
         if not may_overcommit(name) and None not in (given, asked) and given != asked:
             shown = item["defaultRequest"][name]
             text = (
@@ -268,7 +271,8 @@ def _check_limit_ratio(path: str, name: str, item: Object, parsed: Parsed) -> li
     wrong: list[Cause] = []
     if ratio < 1:
         wrong.append(fields.invalid(path, shown, f"ratio {shown} is less than 1"))
-    least, most = parsed["min"].get(name), parsed["max"].get(name)
+    least = parsed["min"].get(name)
+    most = parsed["max"].get(name)
     if least and most is not None and ratio > most / least:
         text = f"ratio {shown} is greater than max/min = {float(most / least):f}"
         wrong.append(fields.invalid(path, shown, text))
@@ -303,7 +307,8 @@ _PAIRS = (
 def _usage_cell(*, limits: bool) -> Cell:
     def cell(obj: Obj, _: float) -> str:
         status = obj.get("status", {})
-        hard, used = status.get("hard") or {}, status.get("used") or {}
+        hard = status.get("hard") or {}
+        used = status.get("used") or {}
         return ", ".join(
             f"{name}: {used.get(name, '0')}/{hard[name]}"
             for name in sorted(hard)

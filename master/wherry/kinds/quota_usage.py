@@ -127,7 +127,8 @@ def pod_total(spec: Object, field: str) -> Usage:
         asked = container.get("resources", {}).get(field, {})
         at_once = add_usage(sidecars, asked)
         if container.get("restartPolicy") == "Always":
-            running, sidecars = add_usage(running, asked), at_once
+            running = add_usage(running, asked)
+            sidecars = at_once
         most = _max_usage(most, at_once)
     of_pod: Usage = spec.get("resources", {}).get(field, {})
     return _max_usage(running, most) | of_pod
@@ -140,7 +141,8 @@ def _max_usage(one: Usage, other: Usage) -> Usage:
 
 
 def _pod_usage(spec: Object) -> Usage:
-    requests, limits = pod_total(spec, "requests"), pod_total(spec, "limits")
+    requests = pod_total(spec, "requests")
+    limits = pod_total(spec, "limits")
     overhead = spec.get("overhead", {})
     requests = add_usage(requests, overhead)
     limits = add_usage(limits, {name: more for name, more in overhead.items() if name in limits})
@@ -153,7 +155,8 @@ def _pod_usage(spec: Object) -> Usage:
 
 
 def _service_usage(spec: Object) -> Usage:
-    type_, ports = spec.get("type"), spec.get("ports", [])
+    type_ = spec.get("type")
+    ports = spec.get("ports", [])
     balanced = type_ == "LoadBalancer"
     if balanced and spec.get("allocateLoadBalancerNodePorts") is False:
         ports = [port for port in ports if port.get("nodePort")]
@@ -292,7 +295,8 @@ def _attributes_classes(claim: Object) -> list[str]:
 
 def _scope_selector_matches(wanted: Object, names: Sequence[str]) -> bool:
     """Tell whether a quota's scope selector matches one of the classes that an object names."""
-    scope, operator = wanted["scopeName"], wanted["operator"]
+    scope = wanted["scopeName"]
+    operator = wanted["operator"]
     selector = selector_from({}, [(scope, operator, wanted.get("values", []))])
     return any(selector.matches({scope: name}) for name in names) or (
         not names and selector.matches({})

@@ -27,7 +27,8 @@ _NAMED = ("Group", "User")
 
 
 def _check_rule_targets(path: str, rule: Object) -> list[Cause]:
-    urls, at = rule.get("nonResourceURLs"), f"{path}.nonResourceURLs"
+    urls = rule.get("nonResourceURLs")
+    at = f"{path}.nonResourceURLs"
     if not urls:
         return _RESOURCES(path, rule)
     if not (rule.get("apiGroups") or rule.get("resources") or rule.get("resourceNames")):

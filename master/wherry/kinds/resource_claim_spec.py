@@ -141,7 +141,9 @@ CONFIGURATION: Final = RuleTable(
 
 
 def _check_device_count(path: str, request: Object) -> list[Cause]:
-    mode, count, at = request["allocationMode"], request.get("count", 0), f"{path}.count"
+    mode = request["allocationMode"]
+    count = request.get("count", 0)
+    at = f"{path}.count"
     if mode not in ("All", "ExactCount"):
         return [fields.unsupported(f"{path}.allocationMode", mode, ("All", "ExactCount"))]
     if mode == "All" and count:
@@ -161,7 +163,9 @@ def _check_unique_names(path: str, items: list[Object]) -> list[Cause]:
 
 
 def _check_toleration(path: str, toleration: Object) -> list[Cause]:
-    operator, value, at = toleration["operator"], toleration.get("value", ""), f"{path}.value"
+    operator = toleration["operator"]
+    value = toleration.get("value", "")
+    at = f"{path}.value"
     if operator == "Exists" and value:
         return [fields.invalid(at, value, "must be empty for operator `Exists`")]
     return names.check(at, value, names.label_value_errors) if operator == "Equal" else []
@@ -186,7 +190,8 @@ _SOME = RuleTable(
 
 
 def _check_request_form(path: str, request: Object) -> list[Cause]:
-    exactly, some = request.get("exactly"), request.get("firstAvailable")
+    exactly = request.get("exactly")
+    some = request.get("firstAvailable")
     if exactly is not None and some:
         return [fields.invalid(path, None, f"{_ONE_OF}, but multiple fields are set")]
     if exactly is not None:
@@ -204,7 +209,8 @@ _REQUESTS = RuleTable(
 
 def validate_claim(path: str, spec: Object) -> list[Cause]:
     """Check the requests, constraints and config of a ResourceClaim's defaulted spec."""
-    devices, at = spec.get("devices", {}), f"{path}.devices"
+    devices = spec.get("devices", {})
+    at = f"{path}.devices"
     known = request_names(spec)
     wrong = _REQUESTS(at, devices)
     for field, check in (("constraints", _check_constraint), ("config", CONFIGURATION)):

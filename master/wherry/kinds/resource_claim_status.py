@@ -108,12 +108,14 @@ def _device_share_key(device: Object) -> tuple[str, ...]:
 
 def _check_reported_devices(claim: Object) -> list[Cause]:
     """Check that a ResourceClaim's `status.devices` lists only allocated devices, each once."""
-    allocated, seen = set(map(_device_share_key, allocation_results(claim))), set[tuple[str, ...]]()
+    allocated = set(map(_device_share_key, allocation_results(claim)))
+    seen = set[tuple[str, ...]]()
     wrong: list[Cause] = []
     for index, share in enumerate(
         map(_device_share_key, claim.get("status", {}).get("devices", ()))
     ):
-        at, shown = f"status.devices[{index}]", dict(zip(_IDENTITY, share, strict=True))
+        at = f"status.devices[{index}]"
+        shown = dict(zip(_IDENTITY, share, strict=True))
         if share not in allocated:
             wrong.append(fields.invalid(at, shown, "must be an allocated device in the claim"))
         if share in seen:
@@ -142,7 +144,8 @@ def _allocations_equal(one: Object, other: Object) -> bool:
 
 def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     """Check a ResourceClaim's status update; `allocation` may be set or removed, not changed."""
-    status, was = new.get("status", {}), old.get("status", {})
+    status = new.get("status", {})
+    was = old.get("status", {})
     wrong = _STATUS("status", status) + _check_reported_devices(new)
     consumers = status.get("reservedFor", [])
     if consumers and "allocation" not in status:
@@ -152,7 +155,8 @@ def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     if added and "deletionTimestamp" in new["metadata"]:
         detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set"
         wrong.append(fields.forbidden("status.reservedFor", detail))
-    allocation, at = status.get("allocation"), "status.allocation"
+    allocation = status.get("allocation")
+    at = "status.allocation"
     if allocation is None or (
         "allocation" in was and _allocations_equal(allocation, was["allocation"])
     ):

@@ -101,7 +101,8 @@ class ServiceStrategy(Strategy):
     def prepare_update(self, new: Object, old: Object) -> None:
         """Keep cluster IPs and node ports that an update omits; drop those the new `type` forbids."""
         super().prepare_update(new, old)
-        spec, was = new.setdefault("spec", {}), old["spec"]
+        spec = new.setdefault("spec", {})
+        was = old["spec"]
         sync_cluster_ips(spec, was)
         keep_cluster_ips(spec, was)
         if spec.get("type") == "ExternalName" != was.get("type"):
@@ -126,13 +127,15 @@ class ServiceStrategy(Strategy):
 
     def validate(self, obj: Object) -> list[Cause]:
         """Return everything that is wrong with the Service, in upstream's order."""
-        spec, annotations = obj["spec"], obj.get("metadata", {}).get("annotations", {})
+        spec = obj["spec"]
+        annotations = obj.get("metadata", {}).get("annotations", {})
         wrong = validate_addresses(spec)
         if _ends_validation(wrong):
             return wrong
         wrong += _check_topology_annotations(annotations)
         wrong += _check_type_fields(spec)
-        several, taken = len(spec.get("ports", ())) > 1, set[str]()
+        several = len(spec.get("ports", ())) > 1
+        taken = set[str]()
         for index, port in enumerate(spec.get("ports", ())):
             wrong += _check_service_port(f"spec.ports[{index}]", port, taken, named=several)
         wrong += names.check_labels("spec.selector", spec.get("selector", {}))
@@ -147,7 +150,8 @@ class ServiceStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of cluster IPs, `loadBalancerClass` and `healthCheckNodePort` once set."""
-        was, is_ = old["spec"], new["spec"]
+        was = old["spec"]
+        is_ = new["spec"]
         if _ends_validation(validate_addresses(is_)):
             return []
         wrong = validate_addresses_update(is_, was)
@@ -212,7 +216,8 @@ def _carry_over_node_ports(spec: Object, was: Object) -> None:
     """Keep the node ports of a Service's remaining ports, or drop them if its new type has none."""
     if was.get("type") not in _OUTSIDE:
         return
-    now, before = _node_port_numbers(spec), _node_port_numbers(was)
+    now = _node_port_numbers(spec)
+    before = _node_port_numbers(was)
     if spec.get("type", "ClusterIP") not in _OUTSIDE:
         if now <= before:
             for port in spec.get("ports", ()):
@@ -232,7 +237,8 @@ def _node_port_numbers(spec: Object) -> set[int]:
 
 
 def _check_topology_annotations(annotations: Object) -> list[Cause]:
-    mode, hints = annotations.get(_MODE), annotations.get(_HINTS)
+    mode = annotations.get(_MODE)
+    hints = annotations.get(_HINTS)
     if mode is None or hints is None or mode == hints:
         return []
     detail = f"must match annotations[{_HINTS}] when both are specified"
@@ -240,7 +246,8 @@ def _check_topology_annotations(annotations: Object) -> list[Cause]:
 
 
 def _check_type_fields(spec: Object) -> list[Cause]:
-    kind, headless = spec["type"], is_headless(spec)
+    kind = spec["type"]
+    headless = is_headless(spec)
     wrong: list[Cause] = []
     if not spec.get("ports") and not headless and kind != "ExternalName":
         wrong.append(fields.required("spec.ports"))
@@ -325,7 +332,8 @@ def _check_session_affinity(spec: Object) -> list[Cause]:
 
 
 def _check_traffic_policies(spec: Object) -> list[Cause]:
-    policy, at = spec.get("externalTrafficPolicy"), "spec.externalTrafficPolicy"
+    policy = spec.get("externalTrafficPolicy")
+    at = "spec.externalTrafficPolicy"
     wrong: list[Cause] = []
     if _is_externally_accessible(spec):
         wrong += check_required_enum("spec", spec, "externalTrafficPolicy", _POLICIES)
@@ -368,13 +376,16 @@ def _check_load_balancer(spec: Object, annotations: Object) -> list[Cause]:
             if field in spec
         ]
     if "loadBalancerClass" in spec:
-        at, name = "spec.loadBalancerClass", spec["loadBalancerClass"]
+        at = "spec.loadBalancerClass"
+        name = spec["loadBalancerClass"]
         wrong += names.check(at, name, names.qualified_name_errors)
     return wrong
 
 
 def _check_load_balancer_ingress(path: str, each: Object) -> list[Cause]:
-    ip, mode, host = each.get("ip", ""), each.get("ipMode"), each.get("hostname", "")
+    ip = each.get("ip", "")
+    mode = each.get("ipMode")
+    host = each.get("hostname", "")
     wrong = check_ip(f"{path}.ip", ip) if ip else []
     if mode is not None and not ip:
         detail = "may not be specified when `ip` is not set"

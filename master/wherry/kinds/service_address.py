@@ -50,7 +50,8 @@ def _canonicalize_cluster_ips(spec: Object) -> None:
 def sync_cluster_ips(spec: Object, was: Object) -> None:
     """Copy `clusterIP` to `clusterIPs` if a client changed only the former."""
     _canonicalize_cluster_ips(spec)
-    one, many = spec.get("clusterIP", ""), spec.get("clusterIPs", [])
+    one = spec.get("clusterIP", "")
+    many = spec.get("clusterIPs", [])
     if many == was.get("clusterIPs", []) and one != was.get("clusterIP", ""):
         spec.pop("clusterIPs", None)
         if one:
@@ -106,7 +107,8 @@ def validate_addresses(spec: Object) -> list[Cause]:
 
 
 def _check_cluster_ip_agrees(spec: Object) -> list[Cause]:
-    one, many = spec.get("clusterIP", ""), spec.get("clusterIPs", [])
+    one = spec.get("clusterIP", "")
+    many = spec.get("clusterIPs", [])
     if one and not many:
         return [fields.required(_IPS)]
     if not one and many:
@@ -145,7 +147,8 @@ def _check_cluster_ips(ips: list[str]) -> list[Cause]:
 
 def _check_ips_match_families(spec: Object) -> list[Cause]:
     """Check that `clusterIPs` has one address for each family, in the order of `ipFamilies`."""
-    ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [])
+    ips = spec.get("clusterIPs", [])
+    families = spec.get("ipFamilies", [])
     wrong: list[Cause] = []
     if len(ips) > 1 and len({":" in ip for ip in ips}) < len(ips):
         detail = "may specify no more than one IP for each IP family"
@@ -179,7 +182,8 @@ def fit_ip_families(spec: Object, configured: Collection[str]) -> list[Cause]:
     """
     if _is_headless_selectorless(spec):
         return []
-    ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [IPV4])
+    ips = spec.get("clusterIPs", [])
+    families = spec.get("ipFamilies", [IPV4])
     policy = spec.get("ipFamilyPolicy", "SingleStack")
     wrong: list[Cause] = []
     if policy == "RequireDualStack" and len(configured) < 2:
@@ -213,14 +217,16 @@ def validate_addresses_update(new: Object, old: Object) -> list[Cause]:
         and not is_headless(old)
         and 0 < len(new.get(field, ())) < len(old.get(field, ()))
     ]
-    now, was = new.get("clusterIPs", []), old.get("clusterIPs", [])
+    now = new.get("clusterIPs", [])
+    was = old.get("clusterIPs", [])
     if was and not now:
         wrong.append(fields.invalid(f"{_IPS}[0]", now, "primary clusterIP can not be unset"))
     changed = [index for index in range(min(len(now), len(was))) if now[index] != was[index]]
     wrong += [fields.invalid(f"{_IPS}[{index}]", now, _ONCE) for index in changed]
     if is_headless(new) != is_headless(old):
         return wrong
-    families, before = new.get("ipFamilies", []), old.get("ipFamilies", [])
+    families = new.get("ipFamilies", [])
+    before = old.get("ipFamilies", [])
     if before and families and families[0] != before[0]:
         wrong.append(fields.invalid("spec.ipFamilies[0]", families, _ONCE))
     return wrong

@@ -23,7 +23,8 @@ from wherry.kinds.strategy import Strategy
 
 def _check_cidrs(path: str, spec: Object) -> list[Cause]:
     """Check that a ServiceCIDR has one or two canonical CIDRs, of different IP families."""
-    cidrs, at = spec.get("cidrs", []), f"{path}.cidrs"
+    cidrs = spec.get("cidrs", [])
+    at = f"{path}.cidrs"
     if not cidrs:
         return [fields.required(at, "at least one CIDR required")]
     if len(cidrs) > 2:

@@ -110,7 +110,8 @@ def _template_for_validation(template: Object, claims: Sequence[Object]) -> Obje
 
 
 def _check_update_strategy(path: str, strategy: Object) -> list[Cause]:
-    kind, rolling = strategy["type"], strategy.get("rollingUpdate")
+    kind = strategy["type"]
+    rolling = strategy.get("rollingUpdate")
     at = f"{path}.rollingUpdate"
     if kind not in _UPDATES:
         return [fields.invalid(path, strategy, "must be 'RollingUpdate' or 'OnDelete'")]
@@ -187,7 +188,8 @@ class StatefulSetStrategy(WorkloadStrategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of the immutable fields of a StatefulSet's spec."""
-        was, is_ = old.get("spec", {}), new["spec"]
+        was = old.get("spec", {})
+        is_ = new["spec"]
         changed = {k for k in {*was, *is_} - _MAY_CHANGE if was.get(k) != is_.get(k)}
         return [fields.forbidden("spec", _FIXED)] if changed else []
 

@@ -133,7 +133,8 @@ def _check_immutable_path(path: str, new: Object, old: Object) -> list[Cause]:
     """Refuse a change of the field at a dotted path; an empty value equals an absent one."""
     *parents, name = path.split(".")
     for parent in parents:
-        new, old = new.get(parent) or {}, old.get(parent) or {}
+        new = new.get(parent) or {}
+        old = old.get(parent) or {}
     if (new.get(name) or None) == (old.get(name) or None):
         return []
     return [fields.invalid(path, new.get(name), fields.IMMUTABLE)]

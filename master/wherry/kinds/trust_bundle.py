@@ -28,7 +28,8 @@ class ClusterTrustBundleStrategy(Strategy):
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check a ClusterTrustBundle's name, `signerName` and CA certificates."""
-        spec, name = obj.get("spec", {}), obj["metadata"].get("name", "")
+        spec = obj.get("spec", {})
+        name = obj["metadata"].get("name", "")
         signer = spec.get("signerName", "")
         wrong = [
             fields.invalid("metadata.name", name, why) for why in bundle_name_errors(name, signer)

@@ -153,17 +153,16 @@ class PersistentVolumeClaimStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse spec changes, except binding the claim and resizing a bound one."""
-        was, is_ = with_mirrored_data_source(old.get("spec", {})), new["spec"]
+        was = with_mirrored_data_source(old.get("spec", {}))
+        is_ = new["spec"]
         bound = old.get("status", {}).get("phase") == "Bound"
         wrong = _check_class_annotation_update(new, old)
         if _immutable_claim_spec(is_, was, bound=bound) != _immutable_claim_spec(
             was, was, bound=bound
         ):
             wrong.append(fields.forbidden("spec", _CLAIM_IS_FIXED))
-        size, has = (
-            _requested_storage(is_),
-            old.get("status", {}).get("capacity", {}).get("storage", "0"),
-        )
+        size = _requested_storage(is_)
+        has = old.get("status", {}).get("capacity", {}).get("storage", "0")
         if size < _requested_storage(was) and size <= quantity_value(has):
             detail = "field can not be less than status.capacity"
             wrong.append(fields.forbidden("spec.resources.requests.storage", detail))
@@ -211,7 +210,8 @@ def _immutable_claim_spec(spec: Object, was: Object, *, bound: bool) -> Object:
 
 def _check_attributes_class_update(is_: Object, old: Object) -> list[Cause]:
     """Refuse to clear `volumeAttributesClassName` once a class is in effect."""
-    at, field = "spec.volumeAttributesClassName", "volumeAttributesClassName"
+    at = "spec.volumeAttributesClassName"
+    field = "volumeAttributesClassName"
     current = "currentVolumeAttributesClassName"
     if (
         is_.get(field)
@@ -365,7 +365,8 @@ class PersistentVolumeStrategy(Strategy):
 
     def set_timestamps(self, new: Object, old: Object | None, now: str) -> None:
         """Set `lastPhaseTransitionTime` when the phase changes, unless the client has set it."""
-        status, was = new.get("status", {}), (old or {}).get("status", {})
+        status = new.get("status", {})
+        was = (old or {}).get("status", {})
         stated, since = (each.get("lastPhaseTransitionTime") for each in (status, was))
         if status.get("phase") != was.get("phase") and stated in (None, since):
             status["lastPhaseTransitionTime"] = now
@@ -378,7 +379,8 @@ class PersistentVolumeStrategy(Strategy):
         A local-path volume that is being moved may change `local` and `nodeAffinity`.
         `volumeAttributesClassName` may not be removed.
         """
-        was, is_ = old.get("spec", {}), new["spec"]
+        was = old.get("spec", {})
+        is_ = new["spec"]
         notes = old["metadata"].get("annotations", {})
         if NEXT in notes and local_path.owner(notes) and "local" in was and "local" in is_:
             was = was | {"local": is_["local"], "nodeAffinity": is_.get("nodeAffinity", {})}

@@ -28,7 +28,8 @@ def check_access_modes(path: str, modes: Sequence[str]) -> list[Cause]:
 
 
 def _check_storage_request(path: str, spec: Object) -> list[Cause]:
-    requests, at = spec.get("resources", {}).get("requests", {}), f"{path}.resources[storage]"
+    requests = spec.get("resources", {}).get("requests", {})
+    at = f"{path}.resources[storage]"
     return check_size(at, requests["storage"]) if "storage" in requests else [fields.required(at)]
 
 
@@ -41,7 +42,8 @@ def check_size(path: str, shown: str) -> list[Cause]:
 
 def _check_data_source(path: str, source: Object) -> list[Cause]:
     wrong = [fields.required(f"{path}.{name}") for name in ("name", "kind") if not source.get(name)]
-    group, kind = source.get("apiGroup", ""), source.get("kind", "")
+    group = source.get("apiGroup", "")
+    kind = source.get("kind", "")
     if group:
         wrong += names.check(f"{path}.apiGroup", group, names.dns1123_subdomain_errors)
     elif kind != "PersistentVolumeClaim":
@@ -90,7 +92,8 @@ def _check_data_sources_agree(path: str, spec: Object) -> list[Cause]:
 
     As in Kubernetes, the error quotes a field path in place of the value.
     """
-    old, new = spec.get("dataSource"), spec.get("dataSourceRef")
+    old = spec.get("dataSource")
+    new = spec.get("dataSourceRef")
     if old is None or new is None:
         return []
     shown = f"{path}.dataSource"

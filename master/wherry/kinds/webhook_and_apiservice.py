@@ -181,7 +181,8 @@ class MutatingWebhookConfigurationStrategy(WebhookConfigurationStrategy):
 
 
 def _check_api_service_name(_: str, obj: Object) -> list[Cause]:
-    spec, name = obj["spec"], obj["metadata"].get("name", "")
+    spec = obj["spec"]
+    name = obj["metadata"].get("name", "")
     wanted = f"{spec.get('version', '')}.{spec.get('group', '')}"
     wrong: list[Cause] = []
     if name and name != wanted and not names.path_segment_errors(name):
@@ -200,7 +201,8 @@ def _priority_check(most: int) -> Check:
 
 def _check_api_service_tls(path: str, spec: Object) -> list[Cause]:
     """Check an APIService's `caBundle` and `insecureSkipTLSVerify`; a local one has neither."""
-    bundle, at = spec.get("caBundle", ""), f"{path}.insecureSkipTLSVerify"
+    bundle = spec.get("caBundle", "")
+    at = f"{path}.insecureSkipTLSVerify"
     trusted = spec.get("insecureSkipTLSVerify", False)
     if "service" in spec:
         detail = "may not be true if caBundle is present"

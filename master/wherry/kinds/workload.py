@@ -86,7 +86,8 @@ class WorkloadStrategy(TemplatedStrategy):
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Check that the status counts are not negative and do not exceed their totals."""
-        status, was = new.get("status", {}), old.get("status", {})
+        status = new.get("status", {})
+        was = old.get("status", {})
         wrong = check_not_negative(
             "status", status, *self.counts, "observedGeneration", "collisionCount"
         )
@@ -251,7 +252,8 @@ def _check_deployment_strategy(path: str, strategy: Object) -> list[Cause]:
 
 
 def _check_rolling_update(path: str, rolling: Object) -> list[Cause]:
-    unavailable, surge = rolling["maxUnavailable"], rolling["maxSurge"]
+    unavailable = rolling["maxUnavailable"]
+    surge = rolling["maxSurge"]
     wrong = check_int_or_percent(f"{path}.maxUnavailable", unavailable, most_percent=100)
     wrong += check_int_or_percent(f"{path}.maxSurge", surge)
     if is_zero_or_invalid(unavailable) and is_zero_or_invalid(surge):
@@ -327,7 +329,8 @@ def _default_daemon_set_strategy(spec: Object) -> None:
 
 def _check_daemon_set_selector(path: str, spec: Object) -> list[Cause]:
     """Check a DaemonSet's selector; a missing one is reported as not matching the template."""
-    selector, at = spec.get("selector"), f"{path}.selector"
+    selector = spec.get("selector")
+    at = f"{path}.selector"
     wrong = [] if selector is None else validate_label_selector(at, selector)
     wrong = wrong or check_labels_selected(spec, selector)
     if selector is None or not is_empty_selector(selector):
@@ -336,13 +339,15 @@ def _check_daemon_set_selector(path: str, spec: Object) -> list[Cause]:
 
 
 def _check_daemon_set_strategy(path: str, strategy: Object) -> list[Cause]:
-    kind, at = strategy["type"], f"{path}.rollingUpdate"
+    kind = strategy["type"]
+    at = f"{path}.rollingUpdate"
     if kind == "OnDelete":
         return []
     if kind != "RollingUpdate":
         return [fields.unsupported(path, strategy, ("RollingUpdate", "OnDelete"))]
     rolling: dict[str, Any] = strategy["rollingUpdate"]
-    unavailable, surge = rolling["maxUnavailable"], rolling["maxSurge"]
+    unavailable = rolling["maxUnavailable"]
+    surge = rolling["maxSurge"]
     wrong = check_int_or_percent(f"{at}.maxUnavailable", unavailable, most_percent=100)
     wrong += check_int_or_percent(f"{at}.maxSurge", surge, most_percent=100)
     if is_zero_or_invalid(unavailable) and is_zero_or_invalid(surge):

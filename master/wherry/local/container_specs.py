@@ -191,7 +191,8 @@ def parse_mount(text: str, folder: str, home: str) -> HostMount:
             f"--mount {text!r}: expected HOST_PATH:/PATH or HOST_PATH:/PATH:ro, as ./src:/src"
         )
     host = re.sub(r"^~(?=/|$)", lambda _: home, found[1])
-    host, inside = posixpath.normpath(posixpath.join(folder, host)), found[2]
+    host = posixpath.normpath(posixpath.join(folder, host))
+    inside = found[2]
     inside = posixpath.normpath("/" + inside.lstrip("/"))
     if ":" in host:
         raise ConfigError(f"--mount {text!r}: the engine cannot mount {host}, which has a colon")
@@ -298,7 +299,8 @@ def create_arguments(
     spec: LocalClusterSpec, part: str, subnet: IPv4Network, image: str, *, podman: bool
 ) -> list[str]:
     """Return the arguments of the engine's `create` for one of the cluster's containers."""
-    at, name = container_addresses(spec, subnet), full_name(spec.name, part)
+    at = container_addresses(spec, subnet)
+    name = full_name(spec.name, part)
     labels = {CLUSTER: spec.name, PART: part, API_PORT: spec.api_port, SIZE: len(at)}
     options = [
         *(f"--name={name}", f"--hostname={part}", f"--network={full_name(spec.name)}"),

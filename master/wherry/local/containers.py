@@ -101,7 +101,8 @@ def start_containers(
     Raises:
         WherryError: the host or the engine lacks something.
     """
-    engine, old = cluster.engine, outdated_containers(cluster, record)
+    engine = cluster.engine
+    old = outdated_containers(cluster, record)
     cluster.unpause(parts)
     old = [part for part in old if part in parts or part not in record.spec.container_names]
     old += [part for part in parts if part not in old and _has_old_proxy(cluster, part, say)]
@@ -177,7 +178,8 @@ def _reconnect_network(cluster: LocalCluster, record: SettingsRecord) -> None:
 
 
 def _create_container(cluster: LocalCluster, record: SettingsRecord, part: str) -> None:
-    engine, volume = cluster.engine, full_name(cluster.name, part)
+    engine = cluster.engine
+    volume = full_name(cluster.name, part)
     if volume not in cluster.volumes:
         engine.run("volume", "create", f"--label={CLUSTER}={cluster.name}", volume)
         cluster.volumes.add(volume)

@@ -100,7 +100,8 @@ def available_engines(
     Raises:
         ConfigError: there is none; with the reason for each.
     """
-    reasons, found = [], set[bool]()
+    reasons = []
+    found = set[bool]()
     for program in [wanted] if wanted else PROGRAMS:
         try:
             engine = _probe_engine(program)
@@ -131,7 +132,8 @@ def _probe_engine(program: str) -> ContainerEngine:
         raise EngineError(f"cannot read the output of '{program} info': {error}") from error
     in_vm = platform.system() != "Linux" or info.get("OperatingSystem") == "Docker Desktop"
     if "host" in info:
-        rootless, alias = info["host"]["security"]["rootless"], "host.containers.internal"
+        rootless = info["host"]["security"]["rootless"]
+        alias = "host.containers.internal"
         return ContainerEngine(
             program, is_podman=True, rootless=rootless, host_alias=alias if in_vm else ""
         )

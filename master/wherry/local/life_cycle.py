@@ -50,7 +50,8 @@ def _reserve_name_and_subnet(cluster: LocalCluster, record: SettingsRecord) -> S
     The settings are saved before the network is created. Only that decides between two commands
     with one name: Docker before 25 lets both create a network of that name.
     """
-    engine, others = cluster.engine, list_clusters(cluster.engine)
+    engine = cluster.engine
+    others = list_clusters(cluster.engine)
     if any(each.name == cluster.name for each in others):
         raise ConfigError(f"another command has created the cluster {cluster.name} meanwhile")
     # A pruned cluster has no network, and will need its range again.

@@ -91,7 +91,8 @@ def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
     addon = importlib.import_module(f"{package_of(flags.name)}.master")
 
     async def main(runtime: ProcessRuntime) -> None:
-        clock, rng = runtime.clock, runtime.rng
+        clock = runtime.clock
+        rng = runtime.rng
         api = flags.client.connect(rng)
         elector = LeaderElector(
             api,

@@ -22,7 +22,8 @@ def default_directory() -> Path:
     Raises:
         ConfigError: the only cluster here is an installed one, and the user is not root.
     """
-    own, installed = default_up_directory(), installed_directory()
+    own = default_up_directory()
+    installed = installed_directory()
     if installed not in (None, own) and paths.LAUNCHER.exists() and not os.path.exists(own):  # noqa: PTH110  # never raises
         raise ConfigError(
             f"Wherry is installed here, and {installed} is root's: run this with sudo"

@@ -142,7 +142,8 @@ async def upload_archive(
     for image in images:
         path += "&image=" + quote(" ".join([image.name, *image.platforms]), safe="")
     async with api.stream("POST", path, headers=headers) as response:
-        reader, writer = response.connection.reader, response.connection.writer
+        reader = response.connection.reader
+        writer = response.connection.writer
         try:
             with archive.open("rb") as source:
                 while piece := source.read(_PIECE_BYTES):

@@ -225,7 +225,8 @@ def _sans_to_keep(cluster: ClusterInitOptions) -> list[str]:
     Those are in its store's certificate too; `certificate_subjects` adds them as they are now. Of several
     masters the former addresses stay, because nodes keep them in their lists.
     """
-    pki, masters = cluster.directory / "pki", cluster.masters
+    pki = cluster.directory / "pki"
+    masters = cluster.masters
     own = _certificate_hosts(pki / f"store-{masters[0].name}.crt") if len(masters) == 1 else ()
     return [host for host in _certificate_hosts(pki / "apiserver.crt") if host not in own]
 
@@ -241,7 +242,8 @@ def _ensure_admin_kubeconfig(
     writer: _InitFileWriter, cluster: ClusterInitOptions, ca: KeyPair
 ) -> None:
     """Create `admin.kubeconfig`, or update its server address, CA and client certificate."""
-    path, pki = writer.directory / "admin.kubeconfig", writer.directory / "pki"
+    path = writer.directory / "admin.kubeconfig"
+    pki = writer.directory / "pki"
     before = read_text(path) if path.exists() else ""
     server = cluster.masters[0].address if cluster.masters else "127.0.0.1"
     access = AdminAccess(

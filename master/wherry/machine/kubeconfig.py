@@ -136,7 +136,8 @@ def update_admin_access(config: Kubeconfig, access: AdminAccess) -> bool:
     """
     before = config.format()
     cluster = config.get("clusters", CLUSTER) or {}
-    server, written = cluster.get("server"), _written_extension(cluster)
+    server = cluster.get("server")
+    written = _written_extension(cluster)
     ours = server == written["server"] if written else not server or _is_ip_server_url(server)
     values = {
         **cluster,

@@ -74,8 +74,10 @@ def parse_values(data: bytes) -> Values:
 def parse_machine(data: bytes) -> JoinedMachine | None:
     """Parse `machine.yaml`; return None if it is empty or was not written by Wherry."""
     values = parse_values(data)
-    doors, roles = as_list(values.get("apiserver")), as_list(values.get("role", ["node"]))
-    name, address = str(values.get("name", "")), str(values.get("address", ""))
+    doors = as_list(values.get("apiserver"))
+    roles = as_list(values.get("role", ["node"]))
+    name = str(values.get("name", ""))
+    address = str(values.get("address", ""))
     if not name or not address or not ("master" in roles or any(":" in door for door in doors)):
         return None
     flags = {k: v for k, v in values.items() if k not in IDENTITY and isinstance(v, str)}

@@ -246,7 +246,8 @@ def _client_flags(machine: MachineConfig, identity: str) -> list[str | Path]:
 
 
 def _plan_store(machine: MachineConfig) -> PlannedProcess:
-    ports, name = machine.ports, machine.host.name
+    ports = machine.ports
+    name = machine.host.name
     address = machine.host.address
     cluster = ",".join(
         f"{m.name}={join_host_port(m.address, ports['peer'])}" for m in machine.masters
@@ -269,7 +270,8 @@ def _plan_store(machine: MachineConfig) -> PlannedProcess:
 
 
 def _plan_apiserver(machine: MachineConfig) -> PlannedProcess:
-    pki, ports = machine.pki_directory, machine.ports
+    pki = machine.pki_directory
+    ports = machine.ports
     own = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
     stores = ["--store", "memory://" if machine.ephemeral else own]
     if machine.datastore:
@@ -417,7 +419,8 @@ def required_listen_ports(machine: MachineConfig) -> list[tuple[str, str, int]]:
 
 
 def _plan_node_processes(machine: MachineConfig) -> list[PlannedProcess]:
-    name, directory = machine.host.name, machine.directory
+    name = machine.host.name
+    directory = machine.directory
     addresses = filter(None, (machine.host.address, machine.ipv6_address))
     dns = dns_addresses(machine.service_cidr)
     # Another DNS server runs in pods, so its Service needs rules like any other.

@@ -111,7 +111,8 @@ class SetFlags:
     def _installer_flags(self, flag: str, value: str) -> list[str]:
         """Return the installer's flags, which add to a list where `wherry up` replaces it."""
         if flag == "enable":
-            wanted, have = set(value.split(",")) - {""}, set(self.enabled)
+            wanted = set(value.split(",")) - {""}
+            have = set(self.enabled)
             changes = {"enable": wanted - have, "disable": have - wanted}
             return [
                 f"--{verb}={','.join(sorted(names))}" for verb, names in changes.items() if names

@@ -75,7 +75,9 @@ def compile_pod_terms(affinity: Affinity | None, namespace: str) -> PodTerms:
     """Compile the inter-pod affinity and anti-affinity terms of a pod in `namespace`."""
     if affinity is None or (affinity.pod_affinity is None and affinity.pod_anti_affinity is None):
         return NO_TERMS
-    near, apart, wishes = [], [], []
+    near = []
+    apart = []
+    wishes = []
     if affinity.pod_affinity is not None:
         near = [_compile_term(term, namespace) for term in affinity.pod_affinity.required]
         wishes += [

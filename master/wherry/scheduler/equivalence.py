@@ -42,7 +42,8 @@ class EquivalenceClass:
     def invalidate_changed_nodes(self, cluster: ClusterView) -> None:
         """Invalidate the cached results of the nodes that have changed since the last call."""
         if self._positions_generation != cluster.positions_generation:  # positions have changed
-            self.judged, self._positions_generation = 0, cluster.positions_generation
+            self.judged = 0
+            self._positions_generation = cluster.positions_generation
         if self.judged:
             self.judged &= ~cluster.changed_since(self._revision)
         self._revision = cluster.revision

@@ -112,7 +112,8 @@ class SchedulingLoop:
             old = None
         if new is None:
             return
-        meta, node = new.metadata, new.spec.node_name
+        meta = new.metadata
+        node = new.spec.node_name
         # An unbound pod matters only if this scheduler still has to place it.
         is_irrelevant = not node and (meta.deleting or not self._is_ours(new))
         if new.finished or is_irrelevant:
@@ -135,7 +136,8 @@ class SchedulingLoop:
 
     def _on_pod_bound(self, old: Pod | None, new: Pod) -> None:
         """Add a bound pod to the cache, and wake the waiting pods that it concerns."""
-        uid, node = new.metadata.uid, new.spec.node_name
+        uid = new.metadata.uid
+        node = new.spec.node_name
         self.queue.remove(uid)
         self._end_nomination(uid)
         cached = self.cache.pod(uid) if self.cache.node_of(uid) == node else None
@@ -174,7 +176,8 @@ class SchedulingLoop:
             self._wake.set()
 
     def _on_pod_removed(self, pod: Pod) -> None:
-        uid, node = pod.metadata.uid, self.cache.node_of(pod.metadata.uid)
+        uid = pod.metadata.uid
+        node = self.cache.node_of(pod.metadata.uid)
         entry = self.queue.remove(uid)
         self._end_nomination(uid)
         self._pre_binder.abandon(uid, "pod does not exist any more")
@@ -257,7 +260,8 @@ class SchedulingLoop:
         """Wake the waiting pods that fit a node which has changed since the last decision."""
         while self._changed_nodes:
             name = self._changed_nodes.pop()
-            info, waiting = self.cache.node(name), self.queue.unschedulable_groups
+            info = self.cache.node(name)
+            waiting = self.queue.unschedulable_groups
             if info is not None and waiting:
                 nominated_uids = self._nominations.uids
                 fitting, may_preempt, wake_events_by_uid = offer_node_to_waiting_pods(

@@ -172,9 +172,11 @@ def _escape_dollars_in_all(words: Iterable[str]) -> list[str]:
 
 
 def _command_fields(service: ComposeMapping) -> Object:
-    entrypoint, command = service.consume("entrypoint"), service.consume("command")
+    entrypoint = service.consume("entrypoint")
+    command = service.consume("command")
     if entrypoint == []:  # a pod can replace the image's entry point, but not clear it
-        entrypoint, command = command, None
+        entrypoint = command
+        command = None
         if not entrypoint:
             service.add_refusal("entrypoint", "an empty entrypoint needs a `command`")
     elif command == [] and not entrypoint:
@@ -203,11 +205,13 @@ def _probe_from_healthcheck(check: ComposeMapping) -> Object | None:
 
 def _translate_resources(service: ComposeMapping) -> Object:
     resources = service.child("deploy").child("resources")
-    most, least = resources.child("limits"), resources.child("reservations")
+    most = resources.child("limits")
+    least = resources.child("reservations")
     for key in ("devices", "generic_resources"):
         if least.consume(key):
             least.add_refusal(key, _REFUSED["gpus"])
-    cpus, memory = service.consume("cpus"), service.consume("mem_limit")
+    cpus = service.consume("cpus")
+    memory = service.consume("mem_limit")
     limits = _quantities(most.consume("cpus", cpus), most.consume("memory", memory))
     reserved = _quantities(
         least.consume("cpus"), least.consume("memory", service.consume("mem_reservation"))

@@ -177,7 +177,8 @@ def _kind_and_replicas(
     project: ComposeProject, name: str, service: ComposeMapping
 ) -> tuple[str, int]:
     """Return the workload kind (Deployment, DaemonSet or Job) and replicas of a Compose service."""
-    kind, deploy = workload_kind(project, name, service), service.child("deploy")
+    kind = workload_kind(project, name, service)
+    deploy = service.child("deploy")
     return kind, 1 if kind == "DaemonSet" else deploy.consume(
         "replicas", service.consume("scale", 1)
     )
@@ -213,7 +214,8 @@ def _build_workload(
     stack: Stack,
     followed: list[str],
 ) -> Object:
-    service, deploy = pod.service, pod.service.child("deploy")
+    service = pod.service
+    deploy = pod.service.child("deploy")
     if pod.claims:
         if pod.kind == "DaemonSet":
             deploy.add_refusal("mode", "global needs a volume on each node, and a PVC is on one")
@@ -309,7 +311,8 @@ def _dependencies(
     needs: dict[str, str] = {}
     followed = []
     for name, keys in _depends_on_entries(pod):
-        condition, restart = keys.consume("condition", STARTED), keys.consume("restart")
+        condition = keys.consume("condition", STARTED)
+        restart = keys.consume("restart")
         if keys.consume("required") is False and name in hosts:
             keys.add_note("required", "no effect: the deploy fails if this service does")
         if name not in hosts:  # not required, and of another profile
@@ -340,7 +343,8 @@ def _set_update_strategy(
     service: ComposeMapping, workload: Object, replicas: int, *, exclusive: bool
 ) -> None:
     """Translate Compose's `deploy.update_config` into a Deployment's or DaemonSet's strategy."""
-    update, spec = service.child("deploy").child("update_config"), workload["spec"]
+    update = service.child("deploy").child("update_config")
+    spec = workload["spec"]
     start_first = update.consume("order") == "start-first"
     if start_first and exclusive:
         update.add_note("order", "no effect: the old pod must first release its volume or port")

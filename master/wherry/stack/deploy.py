@@ -115,7 +115,10 @@ class Deployer:
     def __init__(
         self, api: RestApi, name: str, say: Callable[[str], None], timeout_s: float
     ) -> None:
-        self._api, self._name, self._say, self._timeout_s = api, name, say, timeout_s
+        self._api = api
+        self._name = name
+        self._say = say
+        self._timeout_s = timeout_s
 
     async def deploy(
         self,
@@ -245,7 +248,8 @@ class Deployer:
             if await self._get(_KINDS[kind], name) is None
         ]
         for obj in stack.manifests():
-            kind, old = _KINDS[obj["kind"]], actual.get(kind_and_name(obj))
+            kind = _KINDS[obj["kind"]]
+            old = actual.get(kind_and_name(obj))
             if old is None and await self._get(kind, kind_and_name(obj)[1]):
                 problems.append(f"{format_kind_name(obj)} exists and does not belong to the stack")
             elif old and "deletionTimestamp" in old["metadata"] and kind != kinds.JOB:
@@ -261,7 +265,8 @@ class Deployer:
 
     async def _dry_run_object(self, obj: Object, old: Object | None, namespace: str) -> None:
         """Send the create or patch of one stack object to the API server as a dry run."""
-        kind, query = _KINDS[obj["kind"]], "?dryRun=All&fieldValidation=Strict"
+        kind = _KINDS[obj["kind"]]
+        query = "?dryRun=All&fieldValidation=Strict"
         path = kind.path(namespace, kind_and_name(obj)[1]) + query
         if namespace != self._name or kind == kinds.JOB:  # the name may be taken at present
             body = json.dumps(
@@ -269,10 +274,12 @@ class Deployer:
             ).encode()
             await self._api.request("POST", kind.path(namespace) + query, body)
         elif old and kind in WORKLOADS:
-            body, how = json.dumps(replacement_patch(obj, old)).encode(), PatchType.STRATEGIC
+            body = json.dumps(replacement_patch(obj, old)).encode()
+            how = PatchType.STRATEGIC
             await self._api.request("PATCH", path, body, headers={"Content-Type": how})
         else:
-            path, body = f"{path}&force=true&fieldManager={_MANAGER}", json.dumps(obj).encode()
+            path = f"{path}&force=true&fieldManager={_MANAGER}"
+            body = json.dumps(obj).encode()
             await self._api.request("PATCH", path, body, headers={"Content-Type": PatchType.APPLY})
 
     async def _write_dns_rewrites(self, lines: Sequence[str], *, dry_run: bool = False) -> None:
@@ -280,7 +287,8 @@ class Deployer:
 
         Without lines the key is removed. Other keys are left alone.
         """
-        (kind, name), text = _DNS, "".join(f"{line}\n" for line in lines) or None
+        (kind, name) = _DNS
+        text = "".join(f"{line}\n" for line in lines) or None
         data = {"data": {dns_rewrites_key(self._name): text}}
         query = "?dryRun=All" if dry_run else ""
         try:
@@ -291,7 +299,8 @@ class Deployer:
                 body = json.dumps({"metadata": {"name": name}, **data}).encode()
                 await self._api.request("POST", kind.path("kube-system") + query, body)
             else:
-                path, headers = kind.path("kube-system", name), {"Content-Type": PatchType.MERGE}
+                path = kind.path("kube-system", name)
+                headers = {"Content-Type": PatchType.MERGE}
                 await self._api.request(
                     "PATCH", path + query, json.dumps(data).encode(), headers=headers
                 )
@@ -303,7 +312,8 @@ class Deployer:
                 ) from error
 
     async def _apply_object(self, obj: Object, old: Object | None) -> None:
-        kind, name = _KINDS[obj["kind"]], kind_and_name(obj)[1]
+        kind = _KINDS[obj["kind"]]
+        name = kind_and_name(obj)[1]
         pods = (
             await list_stack_objects(self._api, [kinds.POD], self._name)
             if old and kind in WORKLOADS
@@ -323,7 +333,8 @@ class Deployer:
         if old and kind in (CLAIM, kinds.JOB):  # a claim's owner may have enlarged it
             new = old
         elif old and kind in WORKLOADS:
-            body, how = json.dumps(replacement_patch(obj, old)).encode(), PatchType.STRATEGIC
+            body = json.dumps(replacement_patch(obj, old)).encode()
+            how = PatchType.STRATEGIC
             new = json.loads(await self._api.patch(kind, name, body, self._name, patch_type=how))
         else:
             body = json.dumps(obj).encode()
@@ -339,7 +350,8 @@ class Deployer:
         `word` is printed after each object's name: "deleted" or "pruned".
         """
         for obj in objects:
-            kind, uid = _KINDS[obj["kind"]], obj["metadata"]["uid"]
+            kind = _KINDS[obj["kind"]]
+            uid = obj["metadata"]["uid"]
             how = "Foreground" if kind in WORKLOADS else ""
             with suppress(NotFoundError, ConflictError):
                 await self._api.delete(
@@ -358,7 +370,8 @@ class Deployer:
     async def _roll_out_workloads(
         self, stack: Stack, old: dict[tuple[str, str], Object], *, detach: bool
     ) -> None:
-        pending, wait = [*stack.workloads], DeployWaiter()
+        pending = [*stack.workloads]
+        wait = DeployWaiter()
         applied: list[StackWorkload] = []
         balancers = [
             obj
@@ -419,7 +432,8 @@ class Deployer:
 
         Return a clause for the error message that says what was done, or "".
         """
-        desired, name = found.object, kind_and_name(found.object)[1]
+        desired = found.object
+        name = kind_and_name(found.object)[1]
         if desired["kind"] != kinds.DEPLOYMENT.kind:
             return ""
         actual = await self._get(kinds.DEPLOYMENT, name)
@@ -440,7 +454,8 @@ class Deployer:
         The deadline might otherwise never pass: each start of a crashing container counts as
         progress. Return a clause for the error message that gives the outcome.
         """
-        spec, name = actual["spec"], kind_and_name(actual)[1]
+        spec = actual["spec"]
+        name = kind_and_name(actual)[1]
         sets = await list_stack_objects(self._api, [kinds.REPLICA_SET], self._name)
         if not can_roll_back(actual, sets):
             return "; there is no complete revision to roll back to"

@@ -117,7 +117,8 @@ class DeployWaiter:
         lines: list[str] = []
         self.late = []
         own: dict[str, list[Object]] = {}
-        ended, starting = set(), False
+        ended = set()
+        starting = False
         for workload in applied:
             actual = self._without_stale_deadline(seen.objects.get(kind_and_name(workload.object)))
             if actual is None or permanent_failure_reason(workload.object, actual):
@@ -189,7 +190,8 @@ class DeployWaiter:
         """
         for pod in pods:
             for status in container_statuses(pod):
-                at, count = (pod["metadata"]["name"], status["name"]), status.get("restartCount", 0)
+                at = (pod["metadata"]["name"], status["name"])
+                count = status.get("restartCount", 0)
                 if excused or at not in self._excused:
                     self._excused[at] = count
                 end = _last_termination(status)
@@ -251,7 +253,8 @@ def _has_succeeded(pod: Object, status: Object) -> bool:
 
 
 def _crash_message(pod: Object, status: Object) -> str:
-    end, name = _last_termination(status) or {}, pod["metadata"]["name"]
+    end = _last_termination(status) or {}
+    name = pod["metadata"]["name"]
     text = f"container {status['name']} terminated with exit code {end['exitCode']}"
     if end["exitCode"] == 0:
         return f'{text}, and was started again; if it is to run once, give it restart: "no"'
@@ -282,7 +285,8 @@ def _events_of(obj: Object, events: Sequence[Object]) -> list[Object]:
 
 
 def _pod_problems(pod: Object, events: Sequence[Object]) -> Iterator[_ReadinessProblem]:
-    status, own = pod.get("status", {}), _events_of(pod, events)
+    status = pod.get("status", {})
+    own = _events_of(pod, events)
     if status.get("phase") == "Failed" and status.get("reason"):
         text = f"{status['reason']} on node {pod['spec'].get('nodeName')}: {status.get('message')}"
         if status["reason"] == "SysctlForbidden":
@@ -307,7 +311,8 @@ def _container_problems(pod: Object, own: Sequence[Object]) -> Iterator[_Readine
     """Yield the problems that keep a pod's containers from running; `own` are the pod's Events."""
     for container in container_statuses(pod):
         waiting = container.get("state", {}).get("waiting", {})
-        reason, message = waiting.get("reason", ""), waiting.get("message", "")
+        reason = waiting.get("reason", "")
+        message = waiting.get("message", "")
         if reason in ("InvalidImageName", "ErrImageNeverPull"):
             yield _ReadinessProblem(f"{message}; {_LOAD}", 0)
         elif reason in ("ErrImagePull", "ImagePullBackOff"):
@@ -364,7 +369,8 @@ def _unserved_port_problem(
     """
     errors = {(it["port"], it["protocol"]): it.get("error") for it in listed}
     for port in ports if listed else ():
-        at, name = (port["port"], port["protocol"]), f"port {port['port']}/{port['protocol']}"
+        at = (port["port"], port["protocol"])
+        name = f"port {port['port']}/{port['protocol']}"
         if at not in errors:
             return _ReadinessProblem(f"{name} has no address", _FOR_EVER)
         if errors[at]:

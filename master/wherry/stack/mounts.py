@@ -102,7 +102,10 @@ class MountTranslator:
         self.filled: set[str] = set()
         self.unfilled: dict[str, str] = {}
         self.writes = self.pinned = False
-        self._project, self._top, self._stack, self._single = project, top, stack, single
+        self._project = project
+        self._top = top
+        self._stack = stack
+        self._single = single
 
     def translate_service(self, service: ComposeMapping, name: str) -> None:
         """Translate a Compose service's volumes, tmpfs, shm_size, devices, secrets and configs."""
@@ -188,7 +191,8 @@ class MountTranslator:
         return {"persistentVolumeClaim": {"claimName": name}}
 
     def _mount_compose_volume(self, entry: ComposeMapping, service: str) -> None:
-        source, target = entry.consume("source"), entry.consume("target")
+        source = entry.consume("source")
+        target = entry.consume("target")
         entry.child("volume").consume("nocopy")
         sub_path = entry.child("volume").consume("subpath", "")
         if not source and not self._single:
@@ -203,7 +207,8 @@ class MountTranslator:
             self._mount_storage(entry, self._claim_source(entry, name, "remove the mount"))
             return
         volume = self._top.child("volumes").child(source)
-        given, options = volume.consume("name", source), volume.consume("driver_opts", {})
+        given = volume.consume("name", source)
+        options = volume.consume("driver_opts", {})
         name = volume_claims(self._project)[source]
         flags = dict(flag.partition("=")[::2] for flag in options.get("o", "").split(","))
         if volume.consume("external"):
@@ -326,7 +331,8 @@ class MountTranslator:
         The claim's name does not depend on where the project's folder is.
         """
         root = self._shared_root(path) or path
-        shown, local = self._project.format_path(root), self._project.local.get(root, OutsidePath())
+        shown = self._project.format_path(root)
+        local = self._project.local.get(root, OutsidePath())
         name = self._folder_claim_name(root)
         remedy = (
             f"remove the mount, or {self._node_path_advice(path)}. Or copy the folder with "

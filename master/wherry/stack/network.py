@@ -220,9 +220,11 @@ def publish_ports(
     random: dict[str, Object] = {}
     on_node: dict[tuple[int, str], Object] = {}
     for port in service.child_list("ports"):
-        target, protocol = port.consume("target"), port.consume("protocol", "tcp").upper()
+        target = port.consume("target")
+        protocol = port.consume("protocol", "tcp").upper()
         first, _, last = str(port.consume("published", "")).partition("-")
-        address, mode = port.consume("host_ip", ""), port.consume("mode")
+        address = port.consume("host_ip", "")
+        mode = port.consume("mode")
         if not re.fullmatch("[0-9]*", first):
             port.add_refusal("published", f"{first!r} is not a port")
             continue

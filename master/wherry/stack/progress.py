@@ -64,7 +64,8 @@ def keeps_running_job(desired: Object, actual: Object, pods: Iterable[Object]) -
 
     `docker compose up` likewise leaves a running container alone.
     """
-    old, new = actual["spec"], desired["spec"]
+    old = actual["spec"]
+    new = desired["spec"]
     return (
         "deletionTimestamp" not in actual["metadata"]
         and not permanent_failure_reason(desired, actual)
@@ -104,7 +105,8 @@ def keep_shared_addresses(stack: Stack, actual: Iterable[Object]) -> None:
 
 def replica_counts(workload: Object) -> tuple[int, int]:
     """Return a workload's (available, desired) pods; a Job counts ready and succeeded pods."""
-    spec, status = workload["spec"], workload.get("status", {})
+    spec = workload["spec"]
+    status = workload.get("status", {})
     if workload["kind"] == "Job":
         return status.get("succeeded", 0) + status.get("ready", 0), spec.get("completions", 1)
     if workload["kind"] == "DaemonSet":

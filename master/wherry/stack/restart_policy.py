@@ -108,7 +108,8 @@ def _restart_condition(service: ComposeMapping) -> tuple[str, str]:
 
 
 def _is_server(service: ComposeMapping) -> bool:
-    deploy, check = service.values.get("deploy", {}), service.values.get("healthcheck", {})
+    deploy = service.values.get("deploy", {})
+    check = service.values.get("healthcheck", {})
     checked = not check.get("disable") and check.get("test", ["NONE"]) != ["NONE"]
     several = deploy.get("replicas", service.values.get("scale", 1)) > 1
     return bool(checked or several or service.values.get("ports") or deploy.get("update_config"))

@@ -105,7 +105,8 @@ def _describe_claim(name: str) -> str:
 
 def _compare_mounts(before: _Mounts, after: _Mounts) -> Iterator[str]:
     for path in sorted({*before, *after}):
-        old, new = _storage_at_path(before, path), _storage_at_path(after, path)
+        old = _storage_at_path(before, path)
+        new = _storage_at_path(after, path)
         if old is None or old == new:
             continue
         if path not in after:  # the same storage may be mounted at another path instead

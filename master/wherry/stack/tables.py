@@ -26,7 +26,9 @@ def format_pods_table(pods: Iterable[Object], now: float) -> str:
     """Return the table of `wherry stack ps`, with a row for each pod."""
     rows = [["NAME", "SERVICE", "IMAGE", "NODE", "READY", "STATUS", "RESTARTS"]]
     for pod in pods:
-        meta, spec, state = pod["metadata"], pod["spec"], pod_state(pod, now)
+        meta = pod["metadata"]
+        spec = pod["spec"]
+        state = pod_state(pod, now)
         where = [spec["containers"][0]["image"], spec.get("nodeName") or "<none>"]
         service = meta["labels"].get(SERVICE, "<none>")
         rows.append([meta["name"], service, *where, state.ready, state.status, state.restarts])

@@ -102,7 +102,8 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
     """Run a member of the replicated key-value store, or administer one with a subcommand."""
     if click.get_current_context().invoked_subcommand is not None:
         return
-    name, snapshots = flags.name, flags.snapshots
+    name = flags.name
+    snapshots = flags.snapshots
     snapshots_in = snapshots.snapshot_dir or flags.data_dir.absolute().parent / "snapshots"
 
     async def main(runtime: ProcessRuntime) -> None:
@@ -194,7 +195,8 @@ async def _join_cluster(
 ) -> tuple[str, JoinResult]:
     """Ask the other members until one admits this member; return cluster id and membership."""
     runtime.health.add_check("raft", lambda: "no member of the cluster has admitted it yet")
-    asked, before = list(others.values()), read_pin(pin_file(flags.socket))
+    asked = list(others.values())
+    before = read_pin(pin_file(flags.socket))
     welcome = await request_admission(
         network, asked, flags.name, address, runtime.rng, prefer=before
     )
@@ -253,12 +255,16 @@ async def _release_memory_periodically(replica: Replica) -> None:
     shrunk = False
     while True:
         await asyncio.sleep(_TIDY_S)
-        state, length = replica.state, replica.node.log_length
-        shrunk, kept, since = shrunk or length < kept, length, since + 1
+        state = replica.state
+        length = replica.node.log_length
+        shrunk = shrunk or length < kept
+        kept = length
+        since = since + 1
         late = since >= _TIDY_AT_MOST
         if (state.compact_revision != given and (state.swept or late)) or (shrunk and late):
             given = state.compact_revision if state.swept else given
-            shrunk, since = False, 0
+            shrunk = False
+            since = 0
             await asyncio.to_thread(trim_heap)
 
 

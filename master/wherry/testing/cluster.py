@@ -406,7 +406,8 @@ class Cluster(Client):
                 *_parse_namespaced_name(service_account)
             )
         else:
-            user, kubeconfig = name, self.kubeconfig_for(name, ["system:masters"])
+            user = name
+            kubeconfig = self.kubeconfig_for(name, ["system:masters"])
         given = {"KUBECONFIG": kubeconfig, "PYTHONUNBUFFERED": 1, **(env or {})}
         output = self.call(
             "run",
@@ -461,7 +462,8 @@ class Cluster(Client):
         """
         path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{quote(name)}/token"
         issued = self.request("POST", path, {"spec": {"expirationSeconds": _TOKEN_S}})
-        user, token = f"system:serviceaccount:{namespace}:{name}", issued["status"]["token"]
+        user = f"system:serviceaccount:{namespace}:{name}"
+        token = issued["status"]["token"]
         account = {"token": token, "namespace": namespace}
         return user, Path(self.call("kubeconfig", user=user, groups=[], **account)), account
 

@@ -148,7 +148,8 @@ class ClusterProcess:
             )
             self.components.outbound.operators = self._injector.operators
             await self.components.start(self.spawn)
-            fleet, agents = self.components.beside.fleet, self.components.beside.listener
+            fleet = self.components.beside.fleet
+            agents = self.components.beside.listener
             if fleet is not None and agents is not None:
                 agents.handler = StandInHandler(
                     agents.handler, fleet, self._stand_ins, lambda: self.directory
@@ -209,7 +210,8 @@ class ClusterProcess:
         return self._write_kubeconfig(f"user-{next(self._serial)}", entry, namespace)
 
     def _write_kubeconfig(self, name: str, user: dict[str, str], namespace: str) -> str:
-        path, components = self.directory / f"{name}.kubeconfig", self.components
+        path = self.directory / f"{name}.kubeconfig"
+        components = self.components
         text = components.pki.kubeconfig(components.rest.port, user, namespace)
         write_private(path, text.encode())
         return str(path)

@@ -70,7 +70,8 @@ class InPodEnvironment:
 
 
 def _unshare() -> None:
-    uid, gid = os.geteuid(), os.getegid()
+    uid = os.geteuid()
+    gid = os.getegid()
     try:
         _call_libc("unshare", _NEW_MOUNTS)  # root would lose its privileges in a user namespace
     except PermissionError:

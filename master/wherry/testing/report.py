@@ -206,11 +206,13 @@ def _unready_objects(cluster: ReportedCluster) -> Iterator[tuple[Kind, Object]]:
 
 
 def _explain_unready(cluster: ReportedCluster) -> list[str]:
-    found, lines = list(_unready_objects(cluster)), []
+    found = list(_unready_objects(cluster))
+    lines = []
     with closing(RestReader(load(cluster.kubeconfig), SystemClock())) as server:
         reader = CachedReader(server, thorough=False)
         for kind, obj in found[:_EXPLAINED]:
-            name, namespace = obj["metadata"]["name"], obj["metadata"].get("namespace", "")
+            name = obj["metadata"]["name"]
+            namespace = obj["metadata"].get("namespace", "")
             with suppress(NotFoundError):
                 text = format_text(explain_with_evidence(kind, name, namespace, reader)).rstrip()
                 lines.append(f"{namespace}: {text}" if namespace else text)

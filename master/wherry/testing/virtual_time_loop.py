@@ -99,7 +99,8 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         After each operator activity (`record_activity`), skipping pauses for `settle_s` real seconds.
         """
         self._owed_s += seconds
-        self._settle_s, self._skipped_at = settle_s, REAL.monotonic()
+        self._settle_s = settle_s
+        self._skipped_at = REAL.monotonic()
         if self._owed_s > 0:
             self._paid.append(paid := self.create_future())
             await paid

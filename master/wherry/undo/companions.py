@@ -61,7 +61,9 @@ class CompanionReader:
     def __init__(
         self, reader: ObjectReader, indirect: IndirectDeletionReader, state: UndoState
     ) -> None:
-        self._reader, self._indirect, self._state = reader, indirect, state
+        self._reader = reader
+        self._indirect = indirect
+        self._state = state
         self._deletions: dict[Ref, Change] = {}
 
     async def find_costly_edit(self, changes: Sequence[Change], last: Change) -> Change | None:
@@ -83,7 +85,8 @@ class CompanionReader:
 
     async def read_deleted_with(self) -> None:
         """Add what has gone with the target or its custom objects, and name the rest."""
-        state, target = self._state, self._state.target
+        state = self._state
+        target = self._state.target
         gone = {
             ref: obj
             for ref, obj in state.desired.items()
@@ -108,7 +111,8 @@ class CompanionReader:
     async def _read_deletions(self) -> None:
         """Read who has begun to delete what, shortly before and after the state's time."""
         state = self._state
-        begin, end = state.time - BURST_S, min(state.time + _AFTER_S, state.now)
+        begin = state.time - BURST_S
+        end = min(state.time + _AFTER_S, state.now)
         namespace = "" if state.is_new_namespace else state.target.namespace
         with suppress(ForbiddenError):
             for change in await self._reader.timeline(namespace, begin, end):
@@ -118,7 +122,8 @@ class CompanionReader:
                     self._deletions[ref] = change
 
     async def _read_operators_state(self, namespace: str, parents: Objects) -> None:
-        time, peers = self._state.time, list(parents)
+        time = self._state.time
+        peers = list(parents)
         for kind in {ref.kind for ref in parents}:
             with suppress(ForbiddenError):
                 peers += await self._reader.objects(kind, namespace, time)

@@ -78,14 +78,18 @@ class Displacer:
     """
 
     def __init__(self, sender: RequestSender, state: UndoState, say: Callable[[str], None]) -> None:
-        self._sender, self._api, self._state, self._say = sender, sender.api, state, say
+        self._sender = sender
+        self._api = sender.api
+        self._state = state
+        self._say = say
         self._orphans: list[tuple[Ref, Ref, Json]] = []
         self.stopped: Objects = {}
         self.set_aside: list[str] = []
 
     async def check(self, step: UndoStep) -> None:
         """Try the first writes of a `refill` or `recreate` step; the sender makes them a dry run."""
-        actual, claims = step.actual or {}, Objects()
+        actual = step.actual or {}
+        claims = Objects()
         if step.verb == "recreate":
             claims = owned_claims(self._state, step.ref, actual)
             await self._sender.delete(step.ref, actual)
@@ -143,7 +147,8 @@ class Displacer:
 
     async def stop_operator(self, step: UndoStep) -> None:
         """Delete and hold an operator's object, and wait until its pods and new PVCs are gone."""
-        ref, actual = step.ref, step.actual or {}
+        ref = step.ref
+        actual = step.actual or {}
         self._say(f"stopping {ref}")
         await self._set_finalizer(ref, actual, is_held=True)
         try:
@@ -202,7 +207,8 @@ class Displacer:
 
     async def _new_claims(self, step: UndoStep) -> Objects:
         """List the PVCs of an operator's object; it may have made more since the plan."""
-        state, found = self._state, Objects()
+        state = self._state
+        found = Objects()
         for namespace in {step.ref.namespace, *(each.namespace for each in step.needs)} - {""}:
             storage = await list_objects(self._api, k.PERSISTENT_VOLUME_CLAIM, namespace)
             storage |= await list_objects(self._api, k.STATEFUL_SET, namespace)

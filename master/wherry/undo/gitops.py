@@ -36,7 +36,8 @@ class Deployer:
 def deployer_of(obj: Json) -> Deployer | None:
     """Return what deploys an object from git."""
     meta = obj["metadata"]
-    labels, notes = meta.get("labels", {}), meta.get("annotations", {})
+    labels = meta.get("labels", {})
+    notes = meta.get("annotations", {})
     if any(each.get("controller") for each in meta.get("ownerReferences", ())):
         return None  # operators copy the marks of the owner
     for prefix, kind in _FLUX.items():

@@ -47,13 +47,15 @@ class IndirectDeletionReader:
     """
 
     def __init__(self, reader: ObjectReader, state: UndoState) -> None:
-        self._reader, self._state = reader, state
+        self._reader = reader
+        self._state = state
         self.unowned: dict[Ref, Objects] = {}
         self._stateful_sets: dict[str, Objects] = {}
 
     async def read_prune(self, deletion: Change) -> list[Ref]:
         """Return what was pruned with the target, and move the state's time before all of it."""
-        state, target = self._state, self._state.target
+        state = self._state
+        target = self._state.target
         deployer = gitops.deployer_of(target_change.object_of_change(deletion))
         if deployer is None or not target_change.may_be_prune(deletion):
             return []
@@ -177,7 +179,8 @@ class IndirectDeletionReader:
 
         A StatefulSet makes its PVCs whether it owns them or not.
         """
-        time, found = self._state.time, Objects()
+        time = self._state.time
+        found = Objects()
         if ref.kind == k.PERSISTENT_VOLUME_CLAIM and not is_generated(ref, obj):
             if ref.namespace not in self._stateful_sets:
                 listed = Objects()

@@ -29,7 +29,8 @@ async def run_concurrently(items: Iterable[T], work: Callable[[T], Awaitable[obj
 
     Requests that are under way then may end: the outcome of a cancelled write would be unknown.
     """
-    waiting, errors = iter(items), list[WherryError]()
+    waiting = iter(items)
+    errors = list[WherryError]()
 
     async def worker() -> None:
         for item in waiting:
@@ -83,7 +84,8 @@ async def list_objects(
     path = kind.path(quote(namespace, safe=""))
     query = {"limit": "500"}
     if time is not None:
-        path, query = history.past_path(path, time), {FORMER: str(former)}
+        path = history.past_path(path, time)
+        query = {FORMER: str(former)}
     found: Objects = {}
     while True:
         page = orjson.loads(await api.request("GET", f"{path}?{urlencode(query)}"))
@@ -105,7 +107,8 @@ class ObjectReader:
     """
 
     def __init__(self, api: RestApi, say: Callable[[str], None]) -> None:
-        self.api, self.say = api, say
+        self.api = api
+        self.say = say
         self.kinds: dict[str, Kind] = {}
         self.former: Literal["no", "if allowed", "yes"] = "no"
         self._past: dict[tuple[Ref, float], Json | None] = {}
@@ -131,7 +134,8 @@ class ObjectReader:
 
         A deletion that a restore of the store has taken back is left out, with all before it.
         """
-        found, token = list[Change](), ""
+        found = list[Change]()
+        token = ""
         read = partial(history.changes, self.api, ref.kind, ref.name, ref.namespace, since=since)
         while True:
             page = await self._read_past(partial(read, continue_token=token))

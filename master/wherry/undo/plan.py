@@ -102,7 +102,8 @@ def wanted_secrets(situation: UndoState) -> dict[tuple[str, str], Ref]:
 
 def make_plan(situation: UndoState) -> UndoPlan:
     """Return the steps that give the objects their state of `situation.time`."""
-    plan, desired = UndoPlan(situation), situation.desired
+    plan = UndoPlan(situation)
+    desired = situation.desired
     for ref in sorted(desired, key=lambda r: (write_stage(r), r.kind.kind, r.namespace, r.name)):
         if step := _plan_object(plan, ref):
             plan.steps.append(step)
@@ -140,7 +141,8 @@ def make_plan(situation: UndoState) -> UndoPlan:
 
 def _plan_object(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     situation = plan.situation
-    desired, actual = situation.desired[ref], situation.actual.get(ref)
+    desired = situation.desired[ref]
+    actual = situation.actual.get(ref)
     is_claim = ref.kind == k.PERSISTENT_VOLUME_CLAIM
     # A claim that waits for its pods to end still has its data.
     if is_terminating(desired) and not is_claim:
@@ -207,7 +209,8 @@ def _with_fields_from_git(situation: UndoState, desired: Json, actual: Json | No
     is_recreated = actual is not None and uid_of(actual) != uid_of(desired)
     if not (situation.cause and actual and is_recreated and gitops.deployer_of(actual)):
         return desired
-    old, new = desired["metadata"], actual["metadata"]
+    old = desired["metadata"]
+    new = actual["metadata"]
     merged = {name: old.get(name, {}) | new.get(name, {}) for name in ("labels", "annotations")}
     managers = [e for e in new.get("managedFields", ()) if e.get("manager") != MANAGER]
     return desired | {
@@ -218,7 +221,8 @@ def _with_fields_from_git(situation: UndoState, desired: Json, actual: Json | No
 
 def _plan_claim(plan: UndoPlan, ref: Ref) -> UndoStep | None:
     situation = plan.situation
-    desired, actual = situation.desired[ref], situation.actual.get(ref)
+    desired = situation.desired[ref]
+    actual = situation.actual.get(ref)
     data = pvc_plan.missing_data(situation, ref)
     wanted = _with_fields_from_git(situation, desired, actual)
     if data and (creation := _build_step(situation, ref, wanted, None)):
@@ -237,7 +241,8 @@ def _plan_claim(plan: UndoPlan, ref: Ref) -> UndoStep | None:
 
 def _with_secret_details(situation: UndoState, step: UndoStep) -> UndoStep:
     """Say where a Secret's values come from, and keep those that somebody has generated since."""
-    then, actual = situation.desired[step.ref], step.actual
+    then = situation.desired[step.ref]
+    actual = step.actual
     if copy := situation.secrets.get(version_key(then)):
         step = replace(step, notes=(f"with its values from {copy.place}", *step.notes))
     if actual is None:
@@ -255,7 +260,8 @@ def _describe_rewrite(situation: UndoState, ref: Ref) -> str:
     What git or an operator has made again is left to them, except for the content that they
     cannot make: the files of a PVC and the values of a Secret.
     """
-    desired, verb = situation.desired[ref], situation.rewritten.get(ref)
+    desired = situation.desired[ref]
+    verb = situation.rewritten.get(ref)
     if ref.kind == k.SECRET and desired.get("type") == gitops.HELM_RECORD:
         release = ref.namespace, ref.name.rpartition(".v")[0]
         created = (each for each, how in situation.rewritten.items() if how == "created")
@@ -275,7 +281,8 @@ def _describe_rewrite(situation: UndoState, ref: Ref) -> str:
 
 
 def _reason_to_skip(situation: UndoState, ref: Ref) -> str:
-    desired, actual = situation.desired[ref], situation.actual.get(ref)
+    desired = situation.desired[ref]
+    actual = situation.actual.get(ref)
     if ref.namespace == fence.USERS and ref.kind in (k.SERVICE_ACCOUNT, k.SECRET) and not actual:
         return "a removed user or token is never restored; 'wherry user add' creates a new one"
     if situation.cause and (reason := _describe_rewrite(situation, ref)):
@@ -322,7 +329,8 @@ def _build_step(
     situation: UndoState, ref: Ref, desired: Json, actual: Json | None
 ) -> UndoStep | None:
     """Return the step that makes the object as `desired`; None if it is so."""
-    meta, managers = desired["metadata"], pvc_plan.applied_managers(desired)
+    meta = desired["metadata"]
+    managers = pvc_plan.applied_managers(desired)
     references = [r for r in meta.get("ownerReferences", ()) if r["uid"] in situation.owners]
     owners = tuple((each, situation.owners[each["uid"]]) for each in references)
     present = actual["metadata"].get("ownerReferences", ()) if actual else ()
@@ -394,7 +402,8 @@ def _with_risk(situation: UndoState, step: UndoStep) -> UndoStep:
 
 
 def _find_risk(situation: UndoState, step: UndoStep, baseline: Json | None) -> Risk | None:
-    ref, desired = step.ref, step.desired
+    ref = step.ref
+    desired = step.desired
     if reason := describe_deleted_volumes(situation, step):
         return Risk(Consent.DELETE_VOLUMES, reason)
     has_new_values = ref.kind == k.SECRET and (step.actual or {}).get("data") != desired.get("data")

@@ -95,7 +95,8 @@ def had_volume(claim: Json) -> bool:
 
 def last_files(found: DeletedClaim, listed: Sequence[KeptVolume]) -> KeptVolume | None:
     """Return the entry with the files that a deleted claim had last; `listed` is the oldest first."""
-    uid, volume = uid_of(found.claim), found.deleted_volume
+    uid = uid_of(found.claim)
+    volume = found.deleted_volume
     path = volume["spec"].get("local", {}).get("path") if volume else None
     for each in reversed(listed):
         is_left_behind = each.directory == path and not (
@@ -154,12 +155,14 @@ def newest_backup(claim: Json) -> BackupSource | None:
     notes = annotations_of(claim)
     uid, _, time = notes.get(UNDONE_BACKUP, "").partition(" ")
     if notes.get(backup.UID) == uid_of(claim) and backup.LAST in notes:
-        uid, time = uid_of(claim), notes[backup.LAST]
+        uid = uid_of(claim)
+        time = notes[backup.LAST]
     return BackupSource(uid, backup.time_of(time), notes.get(SELECTED_NODE, "")) if time else None
 
 
 def _is_retained(volume: Json, claim: Json) -> bool:
-    spec, meta = volume["spec"], claim["metadata"]
+    spec = volume["spec"]
+    meta = claim["metadata"]
     if not (holder := spec.get("claimRef")):
         return True
     if (holder.get("namespace"), holder.get("name")) != (meta["namespace"], meta["name"]):
@@ -172,7 +175,8 @@ def _is_retained(volume: Json, claim: Json) -> bool:
 def _describe_unusable_volume(volume: Json | None, claim: Json) -> str:
     if volume is None:
         return ""
-    name, holder = volume["metadata"]["name"], volume["spec"].get("claimRef", {})
+    name = volume["metadata"]["name"]
+    holder = volume["spec"].get("claimRef", {})
     if holder.get("uid", "") == uid_of(claim) or is_terminating(volume):
         return f"its volume {name} is still being deleted (run this command again when it is gone)"
     return f"its volume {name} was given to PVC {holder.get('name')} in {holder.get('namespace')}"

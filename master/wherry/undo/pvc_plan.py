@@ -40,7 +40,8 @@ from wherry.undo.volume_deletion import owned_claims
 
 def missing_data(state: UndoState, ref: Ref) -> DataCopy | LostData | None:
     """Return where the data is that a desired PVC lacks; None if it lacks none."""
-    found, actual = state.claims.get(ref), state.actual.get(ref)
+    found = state.claims.get(ref)
+    actual = state.actual.get(ref)
     if found is None:
         return None
     source = pvc_data_source.data_source(ref, found, has_backups=state.has_backups)
@@ -71,8 +72,10 @@ def missing_data(state: UndoState, ref: Ref) -> DataCopy | LostData | None:
 
 def plan_data(plan: UndoPlan, step: UndoStep, data: DataCopy | LostData) -> UndoStep | None:
     """Complete the step that would create a deleted PVC; None if the data cannot return."""
-    state, ref = plan.situation, step.ref
-    found, actual = state.claims[ref], state.actual.get(ref)
+    state = plan.situation
+    ref = step.ref
+    found = state.claims[ref]
+    actual = state.actual.get(ref)
     operator = state.operator_objects.get(ref)
     if isinstance(data, LostData):
         peers = (r for r, each in state.operator_objects.items() if each == operator)
@@ -183,7 +186,8 @@ def order_after_data(plan: UndoPlan) -> None:
 
 def _set_notes(plan: UndoPlan, step: UndoStep) -> tuple[str, ...]:
     """Warn if a PVC gets a backup, and the others of its pod or its operator get newer data."""
-    state, ref = plan.situation, step.ref
+    state = plan.situation
+    ref = step.ref
     if not isinstance(step.data, BackupSource):
         return ()
     names = set(annotations_of(state.claims[ref].claim).get(backup.SET, "").split(",")) - {""}

@@ -44,7 +44,8 @@ class ClaimReader:
     """Adds to an `UndoState` where the data of its deleted PVCs is."""
 
     def __init__(self, reader: ObjectReader, state: UndoState) -> None:
-        self._reader, self._state = reader, state
+        self._reader = reader
+        self._state = state
         self._changes: dict[Ref, list[Change]] = {}
         self._silent_nodes: dict[str, str] = {}
         self._node_locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
@@ -52,7 +53,8 @@ class ClaimReader:
     async def read(self, ref: Ref) -> None:
         """Look for the data of a desired PVC, if that PVC was deleted."""
         state = self._state
-        claim, actual = state.desired[ref], state.actual.get(ref)
+        claim = state.desired[ref]
+        actual = state.actual.get(ref)
         if actual and uid_of(actual) == uid_of(claim):
             return
         # An earlier undo may have passed the data on to a PVC that was deleted in its turn.
@@ -244,7 +246,8 @@ class ClaimReader:
     async def _first_deletion(self, ref: Ref, claim: Json) -> tuple[Ref, float]:
         """Return the object whose undo brings a deleted PVC back, and the time to go back to."""
         own = [each for each in await self._claim_changes(ref) if each.uid == uid_of(claim)]
-        first, time = ref, time_just_before(last_deletion(own) or own[-1])
+        first = ref
+        time = time_just_before(last_deletion(own) or own[-1])
         reference = controller_of(claim)
         owner = self._reader.owner_ref(ref, reference) if reference else None
         for parent in filter(None, (owner, Ref(k.NAMESPACE, ref.namespace))):

@@ -35,7 +35,10 @@ class ClaimRestore:
         post: Callable[[Json], Awaitable[Json]],
         say: Callable[[str], None],
     ) -> None:
-        self._api, self._ref, self._post, self._say = api, ref, post, say
+        self._api = api
+        self._ref = ref
+        self._post = post
+        self._say = say
 
     async def run(self, name: str, source: BackupSource, *, exists: bool, is_resumed: bool) -> None:
         """Run the BackupTask `name`; raise `ConfigError` if it fails.
@@ -43,7 +46,8 @@ class ClaimRestore:
         `exists` says that the plan has seen the claim, and `is_resumed` that an earlier task of
         this name was about that very claim.
         """
-        api, ref = self._api, self._ref
+        api = self._api
+        ref = self._ref
         if earlier := await get_object(api, Ref(BACKUP_TASK, name, ref.namespace)):
             is_current = is_resumed or not msgspec.convert(earlier, BackupTask).ended
             task = await self._wait_for_task(earlier)
@@ -84,7 +88,9 @@ class ClaimRestore:
             await self._api.delete(BACKUP_TASK, name, self._ref.namespace)
 
     async def _wait_for_task(self, created: Json) -> BackupTask:
-        task, said, silent = msgspec.convert(created, BackupTask), "", 0
+        task = msgspec.convert(created, BackupTask)
+        said = ""
+        silent = 0
         while not task.ended:
             await asyncio.sleep(_POLL_S)
             silent += 1

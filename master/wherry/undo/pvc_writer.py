@@ -56,8 +56,11 @@ class ClaimWriter:
         state: UndoState,
         say: Callable[[str], None],
     ) -> None:
-        self._sender, self._api, self._displacer = sender, sender.api, displacer
-        self._state, self._say = state, say
+        self._sender = sender
+        self._api = sender.api
+        self._displacer = displacer
+        self._state = state
+        self._say = say
 
     async def create_empty(self, step: UndoStep) -> Json:
         body = creation_manifest(step.ref.kind, step.desired)
@@ -232,7 +235,8 @@ class ClaimWriter:
     @asynccontextmanager
     async def _inheriting_backups(self, steps: Sequence[UndoStep]) -> AsyncIterator[None]:
         """Let a namespace that came back read its predecessors' backups, during the block."""
-        state, home = self._state, Ref(k.NAMESPACE, steps[0].ref.namespace)
+        state = self._state
+        home = Ref(k.NAMESPACE, steps[0].ref.namespace)
         uids = {s.data.uid for s in steps if isinstance(s.data, BackupSource)}
         are_own = uids == {uid_of(state.claims[step.ref].claim) for step in steps}
         is_new = state.is_new_namespace and home.name == (

@@ -27,7 +27,8 @@ def was_ready(kind: Kind, obj: Json) -> bool:
 
 def is_ready(kind: Kind, obj: Json) -> bool:
     """Tell whether the status says so, for the present spec; False for a kind that never does."""
-    status, generation = obj.get("status"), obj["metadata"].get("generation", 0)
+    status = obj.get("status")
+    generation = obj["metadata"].get("generation", 0)
     if not isinstance(status, dict) or "deletionTimestamp" in obj["metadata"]:
         return False
     if _is_outdated(status, generation):
@@ -69,7 +70,9 @@ def _wanted_pods(kind: Kind, obj: Json) -> int:
 
 
 def _is_rolled_out(kind: Kind, obj: Json) -> bool:
-    spec, status, wanted = obj["spec"], obj["status"], _wanted_pods(kind, obj)
+    spec = obj["spec"]
+    status = obj["status"]
+    wanted = _wanted_pods(kind, obj)
     if status.get("readyReplicas", status.get("numberReady", 0)) < wanted:
         return False
     strategy = spec.get("updateStrategy", {})

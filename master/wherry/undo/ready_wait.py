@@ -27,7 +27,8 @@ def expected_ready(plan: UndoPlan, left: Collection[Ref]) -> list[Ref]:
     """Return what was ready, except what cannot be because the objects `left` are not restored."""
     state = plan.situation
     absent = {ref for ref in (*left, *plan.skipped) if ref not in state.actual}
-    missing, excluded = absent.intersection(left), absent.union(left)
+    missing = absent.intersection(left)
+    excluded = absent.union(left)
     lacks_owner = any(ref.kind not in k.KINDS for ref in absent)
     return [
         ref
@@ -45,9 +46,11 @@ async def wait_until_ready(
     say: Callable[[str], None],
 ) -> list[Ref]:
     """Wait for `expected`, and for operators to adopt their PVCs; return what is not ready."""
-    now, adopters = asyncio.get_running_loop().time, writer.adopters
+    now = asyncio.get_running_loop().time
+    adopters = writer.adopters
     places = {(ref.kind, ref.namespace) for ref in (*expected, *adopters)}
-    unready, has_looked = list(expected), set[Ref]()
+    unready = list(expected)
+    has_looked = set[Ref]()
     status_since: dict[Ref, float] = {}
     unready_at = now()
 

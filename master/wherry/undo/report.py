@@ -54,7 +54,8 @@ def display_name(ref: Ref, target: Ref) -> str:
 
 def headline(situation: UndoState) -> str:
     """Say which change is taken back, or which time returns."""
-    cause, target = situation.cause, situation.target
+    cause = situation.cause
+    target = situation.target
     if cause is None:
         age = format_duration(max(situation.now - situation.time, 0))
         return f"{target} goes back to {format_micro_time(situation.time)}, {age} ago."
@@ -120,7 +121,8 @@ def deletion_burst_hint(target: Ref, burst: Sequence[Change]) -> str:
 
 def format_plan(plan: UndoPlan) -> Iterator[str]:
     """Yield the plan's lines: the steps, those that need a consent, and what is left alone."""
-    situation, target = plan.situation, plan.situation.target
+    situation = plan.situation
+    target = plan.situation.target
     yield headline(situation)
     yield from headline_notes(situation)
     whole = len(plan.steps) <= MAX_WHOLE
@@ -217,7 +219,8 @@ def step_diff(step: UndoStep) -> list[str]:
     old = mutable_fields(kind, step.actual) if step.actual else None
     new = mutable_fields(kind, step.desired) if old else creation_manifest(kind, step.desired)
     if kind == k.SECRET:
-        new, old = _mask_secret(new, old), old and _mask_secret(old, None)
+        new = _mask_secret(new, old)
+        old = old and _mask_secret(old, None)
     return diff_between_changes(_as_change(old) if old else None, _as_change(new))
 
 
@@ -239,7 +242,8 @@ def _mask_secret(secret: Json, present: Json | None) -> Json:
 
 def format_yaml(steps: Sequence[UndoStep], target: Ref) -> tuple[str, dict[Ref, str]]:
     """Return the objects of `steps` for `kubectl apply`, and those that only the command can write."""
-    objects, left = list[Json](), dict[Ref, str]()
+    objects = list[Json]()
+    left = dict[Ref, str]()
     for step in steps:
         if step.ref.kind == k.SECRET:
             left[step.ref] = "the values of a Secret are never printed"

@@ -31,7 +31,8 @@ class RequestSender:
     """Writes through `api` as the field manager `manager`; as a dry run while `is_dry` is set."""
 
     def __init__(self, api: RestApi, manager: str) -> None:
-        self.api, self.manager = api, manager
+        self.api = api
+        self.manager = manager
         self.is_dry = False
         self._failing_since: float | None = None
 

@@ -130,7 +130,8 @@ def _describe_weaker_limits(ref: Ref, old: Json, new: Json) -> str:
     if ref.kind == k.NAMESPACE:
         return _describe_weaker_namespace(old["metadata"], new["metadata"])
     if ref.kind == k.RESOURCE_QUOTA:
-        was, spec = old.get("spec", {}), new.get("spec", {})
+        was = old.get("spec", {})
+        spec = new.get("spec", {})
         hard = spec.get("hard", {})
         for name, amount in was.get("hard", {}).items():
             if name not in hard or parse_quantity(hard[name]) > parse_quantity(amount):
@@ -143,8 +144,10 @@ def _describe_weaker_limits(ref: Ref, old: Json, new: Json) -> str:
 
 
 def _describe_weaker_namespace(old: Json, new: Json) -> str:
-    was, labels = old.get("labels", {}), new.get("labels", {})
-    had, notes = old.get("annotations", {}), new.get("annotations", {})
+    was = old.get("labels", {})
+    labels = new.get("labels", {})
+    had = old.get("annotations", {})
+    notes = new.get("annotations", {})
     if fence.is_fenced(was) and not fence.is_fenced(labels):
         return "removes the fence"
     if _LEVELS.get(labels.get(_ENFORCE), 0) < _LEVELS.get(was.get(_ENFORCE), 0):

@@ -201,7 +201,8 @@ class UndoPlan:
         self, given: Collection[Consent]
     ) -> tuple[list[UndoStep], dict[Ref, str]]:
         """Return the steps to perform with these consents, and why each other one is left out."""
-        steps, withheld = list[UndoStep](), dict[Ref, str]()
+        steps = list[UndoStep]()
+        withheld = dict[Ref, str]()
         for step in self.steps:
             risk = next((r for r in (self.risk, step.risk) if r and not r.is_allowed(given)), None)
             if risk:

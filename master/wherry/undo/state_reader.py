@@ -85,7 +85,9 @@ async def read_undo_state(
 
 class _UndoStateReader:
     def __init__(self, api: RestApi, target: Ref, say: Callable[[str], None]) -> None:
-        self._api, self._target, self._say = api, target, say
+        self._api = api
+        self._target = target
+        self._say = say
         self._reader = ObjectReader(api, say)
         self._situation = UndoState(target=target, time=0, now=0)
         self._indirect = IndirectDeletionReader(self._reader, self._situation)
@@ -93,7 +95,9 @@ class _UndoStateReader:
         self._claims = ClaimReader(self._reader, self._situation)
 
     async def read(self, when: str) -> UndoState:
-        api, target, situation = self._api, self._target, self._situation
+        api = self._api
+        target = self._target
+        situation = self._situation
         actual = await self._get_when_settled()
         home_changes = await self._read_namespace_changes()
         changes = home_changes if target.kind == k.NAMESPACE else await self._reader.changes(target)
@@ -158,7 +162,8 @@ class _UndoStateReader:
 
     async def _read_scope(self, changes: Sequence[Change], span: Span, pruned: list[Ref]) -> None:
         """Add the other objects that the undo concerns, and note which of them were ready."""
-        target, situation = self._target, self._situation
+        target = self._target
+        situation = self._situation
         if situation.cause is None or is_deletion(situation.cause):
             if target.kind == k.NAMESPACE:
                 await self._read_namespace(changes)
@@ -186,7 +191,9 @@ class _UndoStateReader:
 
     async def _read_workloads(self) -> Objects:
         """Return the past workloads that the target has made, or that still use a desired object."""
-        situation, namespace, found = self._situation, self._target.namespace, Objects()
+        situation = self._situation
+        namespace = self._target.namespace
+        found = Objects()
         for kind in WORKLOADS if namespace else ():
             with suppress(ForbiddenError):
                 listed = await self._reader.objects(kind, namespace, situation.time)
@@ -231,7 +238,8 @@ class _UndoStateReader:
         return actual
 
     async def _find_change_to_undo(self, changes: Sequence[Change], span: Span) -> Change:
-        target, situation = self._target, self._situation
+        target = self._target
+        situation = self._situation
         cause = target_change.change_to_undo(target, changes)
         if target.kind == k.NAMESPACE:
             is_deleted = cause is not None and is_deletion(cause)
@@ -262,7 +270,9 @@ class _UndoStateReader:
         raise ConfigError(text)
 
     async def _get_desired(self, actual: Json | None) -> Json:
-        target, cause, time = self._target, self._situation.cause, self._situation.time
+        target = self._target
+        cause = self._situation.cause
+        time = self._situation.time
         then = await self._reader.get(target, time)
         if then is None or (is_terminating(then) and target.kind != k.PERSISTENT_VOLUME_CLAIM):
             state = "was being deleted" if then else "did not exist"
@@ -300,7 +310,8 @@ class _UndoStateReader:
         return desired
 
     async def _read_namespace(self, changes: Sequence[Change]) -> None:
-        situation, name = self._situation, self._target.name
+        situation = self._situation
+        name = self._target.name
         definitions = await self._reader.objects(k.CUSTOM_RESOURCE_DEFINITION, "", situation.time)
         deleted = {
             crd_kind(crd): ref
@@ -352,7 +363,8 @@ class _UndoStateReader:
 
     async def _read_deletion_baseline(self, time: float, kinds: Sequence[Kind]) -> None:
         """Read what the namespace had when its deletion began, as the baseline for consents."""
-        situation, target = self._situation, self._target
+        situation = self._situation
+        target = self._target
         found = dict(situation.desired) if situation.cause else {}
 
         async def read_kind(kind: Kind) -> None:
@@ -375,7 +387,8 @@ class _UndoStateReader:
                 situation.deleted_with.pop(target, None)
 
     async def _read_custom_objects(self, changes: Sequence[Change], span: Span) -> None:
-        situation, target = self._situation, self._target
+        situation = self._situation
+        target = self._target
         kind = self._reader.kinds.get(target.name) or crd_kind(situation.desired[target])
         for namespace, begins in span.trimmed.items():
             if kind.namespaced and begins > situation.time:
@@ -410,7 +423,8 @@ class _UndoStateReader:
 
     async def _read_details(self, ref: Ref) -> None:
         situation = self._situation
-        desired, actual = situation.desired[ref], situation.actual.get(ref)
+        desired = situation.desired[ref]
+        actual = situation.actual.get(ref)
         if is_generated(ref, desired) and ref != self._target:
             return
         if actual and ref != self._target and await self._is_changed_by_controllers(ref, actual):
@@ -438,8 +452,10 @@ class _UndoStateReader:
 
     async def _is_changed_by_controllers(self, ref: Ref, actual: Json) -> bool:
         """Tell whether only controllers, such as an autoscaler, have changed an object since."""
-        time, desired = self._situation.time, self._situation.desired[ref]
-        old, new = desired["metadata"], actual["metadata"]
+        time = self._situation.time
+        desired = self._situation.desired[ref]
+        old = desired["metadata"]
+        new = actual["metadata"]
         if old["uid"] != new["uid"] or old["resourceVersion"] == new["resourceVersion"]:
             return False
         if mutable_fields(ref.kind, desired) == mutable_fields(ref.kind, actual) or is_terminating(
@@ -457,7 +473,8 @@ class _UndoStateReader:
         return bool(self._situation.cause) and ref in self._situation.deleted_with
 
     async def _read_claim(self, ref: Ref) -> None:
-        situation, desired = self._situation, self._situation.desired[ref]
+        situation = self._situation
+        desired = self._situation.desired[ref]
         situation.makers[ref] = await self._indirect.makers(ref, desired)
         await self._claims.read(ref)
         reference = controller_of(desired)
@@ -468,7 +485,8 @@ class _UndoStateReader:
                     situation.operator_objects[ref] = owner, now
 
     async def _read_owner(self, ref: Ref, reference: Json) -> None:
-        situation, owner = self._situation, self._reader.owner_ref(ref, reference)
+        situation = self._situation
+        owner = self._reader.owner_ref(ref, reference)
         if owner is None or reference["uid"] in situation.owners:
             return
         if (ref.kind, owner.kind) == (k.PERSISTENT_VOLUME_CLAIM, k.POD):

@@ -88,7 +88,8 @@ def crd_kind(crd: Json) -> Kind:
     """Return a definition's kind; in the stored version if possible, which needs no webhook."""
     spec = crd["spec"]
     version = max(spec["versions"], key=lambda each: (each["served"], each["storage"]))
-    names, namespaced = spec["names"], spec["scope"] == "Namespaced"
+    names = spec["names"]
+    namespaced = spec["scope"] == "Namespaced"
     return Kind(spec["group"], version["name"], names["kind"], names["plural"], namespaced)
 
 
@@ -146,7 +147,8 @@ def creation_manifest(kind: Kind, obj: Json) -> Json:
 
 def _drop_assigned_fields(kind: Kind, obj: Json) -> None:
     """Remove in place the fields that tie `obj` to its uid, its node or its volume."""
-    meta, spec = obj["metadata"], obj.get("spec", {})
+    meta = obj["metadata"]
+    spec = obj.get("spec", {})
     if kind == k.JOB and not spec.get("manualSelector"):
         spec.pop("selector", None)
         for labels in (meta.get("labels", {}), spec["template"]["metadata"].get("labels", {})):
@@ -196,7 +198,8 @@ def patch_between(old: Json, new: Json) -> Json:
 def _merge_patch(old: Json, new: Json) -> Json:
     patch: Json = {}
     for name in {**old, **new}:
-        before, after = old.get(name), new.get(name)
+        before = old.get(name)
+        after = new.get(name)
         if before != after:
             are_maps = isinstance(before, dict) and isinstance(after, dict)
             patch[name] = _merge_patch(old[name], new[name]) if are_maps else after

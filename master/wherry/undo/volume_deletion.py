@@ -52,7 +52,8 @@ def describe_deleted_volumes(state: UndoState, step: UndoStep) -> str:
 
 def owned_claims(state: UndoState, owner: Ref, obj: Json) -> Objects:
     """Return the PVCs that belong to `obj`, directly or through a StatefulSet that deletes them."""
-    namespace, found = storage_namespace(owner, obj), Objects()
+    namespace = storage_namespace(owner, obj)
+    found = Objects()
     for ref, each in state.storage.items():
         meta = each["metadata"]
         is_owned = any(r["uid"] == obj["metadata"]["uid"] for r in meta.get("ownerReferences", ()))
@@ -68,7 +69,8 @@ def owned_claims(state: UndoState, owner: Ref, obj: Json) -> Objects:
 
 
 def _describe_reclaim(state: UndoState, step: UndoStep) -> str:
-    spec, policy = (step.actual or {}).get("spec", {}), step.desired["spec"].get(_POLICY)
+    spec = (step.actual or {}).get("spec", {})
+    policy = step.desired["spec"].get(_POLICY)
     holder = spec.get("claimRef", {})
     if spec.get(_POLICY) != "Retain" or policy == "Retain" or not holder.get("uid"):
         return ""
@@ -85,7 +87,8 @@ def _describe_reclaim(state: UndoState, step: UndoStep) -> str:
 def _describe_scale_down(state: UndoState, ref: Ref, actual: Json | None, desired: Json) -> str:
     if not _deletes_when_scaled(desired) or not desired["spec"].get("volumeClaimTemplates"):
         return ""
-    kept, running = _ordinals(desired), _ordinals(actual or desired)
+    kept = _ordinals(desired)
+    running = _ordinals(actual or desired)
     if ref.namespace in state.unread_storage:
         shrinks = running and not (running[0] in kept and running[-1] in kept)
         return "whenScaled: Delete deletes the PVCs of its surplus pods" if shrinks else ""
@@ -99,7 +102,8 @@ def _describe_scale_down(state: UndoState, ref: Ref, actual: Json | None, desire
 
 
 def _describe_autoscaler(state: UndoState, step: UndoStep) -> str:
-    spec, was = step.desired["spec"], (step.actual or {}).get("spec", {})
+    spec = step.desired["spec"]
+    was = (step.actual or {}).get("spec", {})
     target = spec["scaleTargetRef"]
     ref = Ref(k.STATEFUL_SET, target["name"], step.ref.namespace)
     if target["kind"] != ref.kind.kind or spec == was or not (actual := state.storage.get(ref)):

@@ -71,7 +71,9 @@ class PlanWriter:
     """
 
     def __init__(self, api: RestApi, plan: UndoPlan, say: Callable[[str], None]) -> None:
-        self._api, self._plan, self._say = api, plan, say
+        self._api = api
+        self._plan = plan
+        self._say = say
         self._sender = RequestSender(api, field_manager(plan.situation))
         self._displacer = Displacer(self._sender, plan.situation, say)
         self._claims = ClaimWriter(self._sender, self._displacer, plan.situation, say)
@@ -161,7 +163,8 @@ class PlanWriter:
         Raises:
             UnavailableError: the API server does not answer.
         """
-        stale_pods, descriptions = Objects(), [step for step in steps if step.describes]
+        stale_pods = Objects()
+        descriptions = [step for step in steps if step.describes]
         for _, group in groupby(steps, key=lambda step: write_stage(step.ref)):
             stage = list(group)
             if write_stage(stage[0].ref) >= write_stage(Ref(k.SECRET, "")):
@@ -312,7 +315,8 @@ class PlanWriter:
         return created
 
     async def _create(self, step: UndoStep) -> Json:
-        ref, body = step.ref, creation_manifest(step.ref.kind, step.desired)
+        ref = step.ref
+        body = creation_manifest(step.ref.kind, step.desired)
         if ref.kind == k.PERSISTENT_VOLUME_CLAIM and "volumeName" in step.desired["spec"]:
             body["spec"]["volumeName"] = step.desired["spec"]["volumeName"]  # it was waiting for it
         if step.restarts_pods:
@@ -336,7 +340,8 @@ class PlanWriter:
 
     async def _update(self, step: UndoStep, actual: Json) -> Json:
         ref = step.ref
-        seen, desired = mutable_fields(ref.kind, actual), mutable_fields(ref.kind, step.desired)
+        seen = mutable_fields(ref.kind, actual)
+        desired = mutable_fields(ref.kind, step.desired)
         uid = actual["metadata"]["uid"]
         while patch := _update_patch(step, actual):
             pin = {"resourceVersion": actual["metadata"]["resourceVersion"]}

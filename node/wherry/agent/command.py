@@ -141,7 +141,8 @@ def command(process: ProcessOptions, flags: AgentFlags) -> None:
             additional_ips=tuple(additional_ips),
         )
 
-    client, resources = flags.client, flags.resources.parse_settings()
+    client = flags.client
+    resources = flags.resources.parse_settings()
     files = TlsFiles(
         flags.tls_cert_file or client.cert_file,
         flags.tls_key_file or client.key_file,

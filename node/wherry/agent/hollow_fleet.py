@@ -287,8 +287,11 @@ def _volume_guards(
 ) -> dict[str, LostVolumeGuard]:
     if config.local_path_dir is None:
         return {}
-    root, keep_s, threads = config.local_path_dir.resolve(), config.keep_deleted_s, VolumeThreads()
-    disks, guards = KnownMountPoints(root / ".disks"), {}
+    root = config.local_path_dir.resolve()
+    keep_s = config.keep_deleted_s
+    threads = VolumeThreads()
+    disks = KnownMountPoints(root / ".disks")
+    guards = {}
     for node in config.nodes:
         kept = KeptVolumes(node.name, root / node.name, keep_s, event, clock, rng, threads)
         survey = DirectorySurvey(api, LocalPathDirectories(kept), None)

@@ -212,7 +212,8 @@ def encode_reply(
     flags = _RESPONSE | _RECURSION_AVAILABLE | answer.rcode
     flags |= _AUTHORITATIVE if authoritative else 0
     flags |= _RECURSION_DESIRED if query.recursion_desired else 0
-    buffer, additional = _ReplyBuffer(query), []
+    buffer = _ReplyBuffer(query)
+    additional = []
     try:
         question = buffer.write(query.question)
         answers = buffer.write_section(answer.records, _with_query_name_case(extra.records, query))
@@ -255,12 +256,14 @@ class _ReplyBuffer(DNSBuffer):  # type: ignore[misc]
 
     def _write_record(self, record: ResourceRecord) -> bytes:
         # The owner has the query's upper and lower case, which some resolvers check.
-        asked, data = record.name == self._query.name, record.data
+        asked = record.name == self._query.name
+        data = record.data
         if isinstance(data, (Soa, str, tuple)):
             owner = self._query.question.qname if asked else _to_dns_label(record.name)
             rdata = _rdata(record.type, data)
             return self.write(RR(owner, int(record.type), ttl=record.ttl_s, rdata=rdata))
-        start, raw = self.offset, _encode_srv(data) if isinstance(data, Srv) else data.packed
+        start = self.offset
+        raw = _encode_srv(data) if isinstance(data, Srv) else data.packed
         if asked:
             self.append(_POINTER_TO_QUESTION)
         else:

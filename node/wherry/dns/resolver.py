@@ -57,7 +57,8 @@ class Resolver:
 
     def load(self, records: Iterable[ServiceRecord]) -> None:
         """Replace all Service records of the cluster's zone by `records`."""
-        self._zone, self.loaded = Zone(records), True
+        self._zone = Zone(records)
+        self.loaded = True
         self._udp_replies.clear()
         self._tcp_replies.clear()
 
@@ -97,9 +98,11 @@ class Resolver:
         began_s = self._clock.monotonic()
         query = parse_query(message, tcp=tcp)
         if isinstance(query, RejectedQuery):
-            wanted, reply = 0, query.reply
+            wanted = 0
+            reply = query.reply
         else:
-            wanted, reply = query.type, await self._resolve_query(query, message, tcp=tcp)
+            wanted = query.type
+            reply = await self._resolve_query(query, message, tcp=tcp)
         if reply is not None:
             metrics.record_query(wanted, reply, self._clock.monotonic() - began_s, tcp=tcp)
         return reply

@@ -38,15 +38,19 @@ class EncodedReply:
 
     def pack(self, identifier: int) -> bytes:
         """Return the message, of at most `limit_bytes`."""
-        flags, answers = self.flags, self.answers
-        authority, additional = self.authority, self.additional
+        flags = self.flags
+        answers = self.answers
+        authority = self.authority
+        additional = self.additional
         room = self.limit_bytes - HEADER_BYTES - len(self.question) - sum(map(len, self.options))
         fitting = bisect_right(list(accumulate(map(len, answers + authority + additional))), room)
         needed = len(answers) + len(authority)
         if fitting < needed + len(additional):
             additional = []
         if fitting < needed:
-            flags, answers, authority = flags | _TRUNCATED, answers[:fitting], []
+            flags = flags | _TRUNCATED
+            answers = answers[:fitting]
+            authority = []
         counts = len(answers), len(authority), len(additional) + len(self.options)
         header = struct.pack("!6H", identifier, flags, 1, *counts)
         return b"".join([header, self.question, *answers, *authority, *additional, *self.options])

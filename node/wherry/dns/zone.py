@@ -67,7 +67,8 @@ class ServiceRecord(msgspec.Struct, frozen=True):
 
 def service_record(service: Service, slices: Iterable[EndpointSlice]) -> ServiceRecord:
     """Make the record of a Service and the EndpointSlices that carry its name."""
-    spec, meta = service.spec, service.metadata
+    spec = service.spec
+    meta = service.metadata
     if spec.type == "ExternalName":
         return ServiceRecord(meta.namespace, meta.name, external_name=spec.external_name)
     addresses = _valid_ips([spec.cluster_ip, *spec.cluster_ips])

@@ -29,7 +29,8 @@ class ApiServerAbsences:
 
     def record_endpoints(self, endpoints: Iterable[ServiceBackend], now: float) -> None:
         """Record the endpoints that the rules have from `now` on."""
-        before, self.present = self.present, frozenset(endpoints)
+        before = self.present
+        self.present = frozenset(endpoints)
         if not before:
             self._since = now
         recent = {each: left for each, left in self._left.items() if now < left + ABSENT_S}

@@ -132,7 +132,8 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
     """Make Services reachable from this node, and enforce NetworkPolicies."""
 
     async def main(runtime: ProcessRuntime) -> None:
-        config, mode = _config_from_flags(flags), flags.proxy_mode
+        config = _config_from_flags(flags)
+        mode = flags.proxy_mode
         if mode == "nftables" and shutil.which(PROGRAMS[mode]) is None:
             raise ConfigError("--proxy-mode nftables needs the program nft: install nftables")
         variant = "" if flags.iptables == "auto" else flags.iptables
@@ -157,7 +158,8 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
         # A sidecar translates the Service's address itself.
         dns = config.cluster_dns | {DNS_ENDPOINT} if config.cluster_dns else config.cluster_dns
         policy = PolicyConfig(config.node, dns, config.resync_s)
-        state, clock = flags.state_dir, runtime.clock
+        state = flags.state_dir
+        clock = runtime.clock
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(proxy.run(), name="proxy")
@@ -171,7 +173,9 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
                     policies = remove_policy_rules(host, state)
                 tasks.create_task(policies, name="policy")
                 if not flags.rehearsal:
-                    node, pods, rng = config.node, config.cluster_cidrs[0], runtime.rng
+                    node = config.node
+                    pods = config.cluster_cidrs[0]
+                    rng = runtime.rng
                     tasks.create_task(announce(node, state, proxy, clock), name="balancer")
                     links = run_gateway_while_enabled(
                         proxy.services, node, pods, state, api, clock, rng

@@ -137,7 +137,8 @@ def _local_addresses(route: Any, family: str) -> frozenset[str]:
 
 def _list_routes(route: Any, family: str) -> tuple[list[tuple[str, int]], list[str]]:
     """Return the proxy's routes as (destination, ifindex), and all other destinations."""
-    ours, others = [], []
+    ours = []
+    others = []
     everywhere = "0.0.0.0" if family == IPV4 else "::"  # noqa: S104  a route, not a listener
     for found in route.get_routes(family=ADDRESS_FAMILIES[family], table=_RT_TABLE_MAIN):
         dst = f"{found.get_attr('RTA_DST') or everywhere}/{found['dst_len']}"
@@ -180,7 +181,8 @@ def _underlay_ifindex(route: Any, interface: str) -> int:
         a["index"] for a in route.get_addr(family=socket.AF_INET) if a["scope"] == _SCOPE_UNIVERSE
     }
     for link in route.get_links():
-        name, info = link.get_attr("IFLA_IFNAME"), link.get_attr("IFLA_LINKINFO")
+        name = link.get_attr("IFLA_IFNAME")
+        info = link.get_attr("IFLA_LINKINFO")
         kind = info.get_attr("IFLA_INFO_KIND") if info else ""
         fits = name != "lo" and link["index"] in addressed and kind not in _VIRTUAL
         if name == interface or (not interface and fits):

@@ -61,7 +61,8 @@ class FamilyRules:
         desired = set(portals)
         old = sorted(self._applied - desired, key=lambda portal: portal.key)
         new = sorted(desired - self._applied, key=lambda portal: portal.key)
-        known, self._settings = self._settings == settings, None
+        known = self._settings == settings
+        self._settings = None
         if resync or not known:
             await self._proxier.sync(portals, settings)
         elif old or new:
@@ -69,7 +70,8 @@ class FamilyRules:
         for protocol in PROTOCOLS:
             if not known or any(portal.protocol == protocol for portal in (*old, *new)):
                 await self._delete_stale_conntrack(protocol, portals, old, settings)
-        self._applied, self._settings = desired, settings
+        self._applied = desired
+        self._settings = settings
         self.lost_masters.record_ports(self._by_service.get(SERVICE, ()))
 
     async def _delete_stale_conntrack(

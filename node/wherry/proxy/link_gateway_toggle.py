@@ -36,7 +36,8 @@ async def run_gateway_while_enabled(
 
     After a restart, a gateway with a checkpoint resumes at once, without an API server.
     """
-    checkpoint, flipped = state_dir / CHECKPOINT, asyncio.Event()
+    checkpoint = state_dir / CHECKPOINT
+    flipped = asyncio.Event()
 
     def on_service_change(old: Any, new: Any) -> None:
         if (new or old).metadata.key == SWITCH:

@@ -57,7 +57,8 @@ class LostMasterDisconnector:
 
     async def run(self) -> None:
         """Check the connections whenever an API server becomes overdue, until cancelled."""
-        checked_at, again_at = -math.inf, math.inf
+        checked_at = -math.inf
+        again_at = math.inf
         while True:
             self._changed.clear()
             due = min(self._absences.next_due(after=checked_at) or math.inf, again_at)
@@ -67,7 +68,8 @@ class LostMasterDisconnector:
                     async with asyncio.timeout(None if due == math.inf else due - now):
                         await self._changed.wait()
                 continue
-            checked_at, again_at = now, now + _AGAIN_S
+            checked_at = now
+            again_at = now + _AGAIN_S
             try:
                 if await self._reset_lost_connections():
                     again_at = math.inf

@@ -127,7 +127,8 @@ class Proxy:
 
         The status is always 200, which shows that the process lives; the body has `healthy`.
         """
-        now, age_s = self._clock.now(), self._clock.monotonic() - self._synced_at
+        now = self._clock.now()
+        age_s = self._clock.monotonic() - self._synced_at
         told = {
             "lastUpdated": format_time(max(now - age_s, 0)),
             "currentTime": format_time(now),
@@ -164,7 +165,8 @@ class Proxy:
         zone = new.metadata.labels.get(ZONE, "")
         addresses = [each.address for each in new.status.addresses if each.type.endswith("IP")]
         if (zone, addresses) != (self._zone, self._node_addresses):
-            self._zone, self._node_addresses = zone, addresses
+            self._zone = zone
+            self._node_addresses = addresses
             self._dirty.update(self.services.items)
             self._wake.set()
 
@@ -201,7 +203,8 @@ class Proxy:
     async def _serve_from_checkpoint(self) -> None:
         """Keep the last known rules until the informers have listed."""
         self._checkpoint.load_checkpoint()
-        known, wait_s = self._checkpoint.known, _LIST_S
+        known = self._checkpoint.known
+        wait_s = _LIST_S
         self._ranges = known.service_cidrs if known else []
         if known and not known.checked:
             self._drop_saved_shadowing_ips(known)
@@ -247,7 +250,8 @@ class Proxy:
 
     async def _sync(self, *, resync: bool) -> list[str]:
         """Checkpoint and program the Services that changed; return the error messages."""
-        dirty, self._dirty = self._dirty | self._suspects, set()
+        dirty = self._dirty | self._suspects
+        self._dirty = set()
         for key in dirty:
             self._update_health_check(key)
         families = (rules.family for rules in self._families)
@@ -257,7 +261,8 @@ class Proxy:
         if self.cidrs.synced.is_set():
             further = (each for each in self.cidrs.items.values() if not each.is_default)
             ranges = sorted(str(network) for each in further for network in each.networks)
-            resync, self._ranges = resync or ranges != self._ranges, ranges
+            resync = resync or ranges != self._ranges
+            self._ranges = ranges
         await self._checkpoint.update(changes, self._node_addresses, self._ranges)
         return await self._apply(changes, self._node_addresses, resync=resync)
 
@@ -268,7 +273,9 @@ class Proxy:
         masters = self.slices.by_index("service", SERVICE)
         ports = cluster_ports(each.port for one in masters for each in one.ports if each.port)
         addresses = [a for one in masters for each in one.endpoints for a in each.addresses]
-        dns, known, self._suspects = self._config.cluster_dns, self._suspects, set()
+        dns = self._config.cluster_dns
+        known = self._suspects
+        self._suspects = set()
         for family, changed in changes.items():
             suspects = {
                 k
@@ -307,7 +314,8 @@ class Proxy:
 
         A family that fails does not hold up the other.
         """
-        errors, addresses = [], set[str]()
+        errors = []
+        addresses = set[str]()
         for rules in self._families:
             settings = self._config.rule_settings(rules.family, node_addresses, self._ranges)
             try:

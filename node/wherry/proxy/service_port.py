@@ -142,7 +142,8 @@ def build_service_ports(
 
     The list is empty if the Service has no cluster IP of `family`.
     """
-    spec, found = service.spec, []
+    spec = service.spec
+    found = []
     cluster_ips = parse_addresses(spec.cluster_ips or [spec.cluster_ip], family)
     if spec.type == "ExternalName" or not cluster_ips:
         return []
@@ -270,7 +271,8 @@ def _endpoints(
     """
 
     def rank(endpoint: Endpoint) -> tuple[bool, ...]:
-        state, local = endpoint.conditions, endpoint.node_name == node
+        state = endpoint.conditions
+        local = endpoint.node_name == node
         return state.ready is not False, not state.terminating, state.serving is not False, local
 
     found: dict[ServiceBackend, Endpoint] = {}

@@ -23,7 +23,8 @@ def syn_ack(flow: Flow) -> bytes:
     addresses = sender.packed + ip_address(flow.source).packed
 
     def pack_segment(checksum: int) -> bytes:
-        ports, words = (flow.destination_port, flow.source_port), _HEADER_BYTES // 4
+        ports = (flow.destination_port, flow.source_port)
+        words = _HEADER_BYTES // 4
         return struct.pack("!HH8xBB2xH2x", *ports, words << 4, _SYN_ACK, checksum)
 
     # The ones' complement sum of 16-bit words is their big number modulo 0xFFFF.

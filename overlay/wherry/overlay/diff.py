@@ -90,7 +90,8 @@ def desired_tables(peers: Iterable[OverlayPeer]) -> ForwardingTables:
         if not peer.identity:
             tables.routes[subnet] = SubnetRoute(subnet, peer.public_ip, direct=True)
             continue
-        gateway, mac = subnet.network_address, MacAddress(peer.identity)
+        gateway = subnet.network_address
+        mac = MacAddress(peer.identity)
         tables.fdb[mac] = Fdb(mac, peer.public_ip)
         tables.neigh[gateway] = Neigh(gateway, mac)
         tables.routes[subnet] = SubnetRoute(subnet, gateway)

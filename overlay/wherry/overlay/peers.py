@@ -105,7 +105,8 @@ class _PeerCollector:
         return data.vtep_mac.lower(), port
 
     def _why_unreachable(self, peer: OverlayPeer, data: BackendData) -> str:
-        backend, host = self._backend, peer.public_ip
+        backend = self._backend
+        host = peer.public_ip
         broadcast = host == self._segment.broadcast_address and self._segment.num_addresses > 2
         if broadcast or host.is_multicast or host.is_unspecified:
             return f"PublicIP {host} is not the address of a host"

@@ -117,9 +117,11 @@ def plan_host_network(
         raise ConfigError(
             "this node's SubnetLease has different IP families than the cluster: delete it"
         )
-    backend, mac = network.backend, vtep_mac(underlays[0].public_ip)
+    backend = network.backend
+    mac = vtep_mac(underlays[0].public_ip)
     mtu = _pod_mtu(backend, underlays)
-    families, refused = list[FamilyPlan](), list[str]()
+    families = list[FamilyPlan]()
+    refused = list[str]()
     for pods, subnet, underlay in zip(network.ranges, subnets, underlays, strict=True):
         peers, why = find_peers(leases, pods, subnet, underlay, backend)
         refused += why
@@ -189,7 +191,8 @@ def _wireguard_device(
     peers: Iterable[OverlayPeer],
     private_key: str,
 ) -> Wireguard:
-    ipv4, port = subnet.version == 4, backend.udp_port(subnet.version)
+    ipv4 = subnet.version == 4
+    port = backend.udp_port(subnet.version)
     by_key = defaultdict[str, list[OverlayPeer]](list)  # a renamed node has two leases for a while
     for peer in peers:
         by_key[peer.identity].append(peer)

@@ -93,7 +93,8 @@ async def probe(path: ProbePath, packets: PacketSender) -> ProbeFinding | None:
     if not await packets.ping(gateway, _SMALL):
         return ProbeFinding("PodNetworkUnreachable", await _diagnose_unreachable(path, packets))
     if not await packets.ping(gateway, path.mtu):
-        passes, lost = _SMALL, path.mtu
+        passes = _SMALL
+        lost = path.mtu
         while lost - passes > 1:
             size = (passes + lost) // 2
             passes, lost = (size, lost) if await packets.ping(gateway, size) else (passes, size)
@@ -166,7 +167,8 @@ class Prober:
             await wait_for_event(self._wake, _RETRY_S if self._failing else _ROUTINE_S)
             await asyncio.sleep(_SETTLE_S)  # the peers program their side at the same time
             self._wake.clear()
-            before, self._failing = self._failing, {}
+            before = self._failing
+            self._failing = {}
             self._reported = {p: f for p, f in self._reported.items() if p in self._paths}
             try:
                 for path in self._paths:

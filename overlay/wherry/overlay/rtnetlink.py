@@ -27,15 +27,32 @@ _NDMSG: Final = Struct("=BxxxiHBx")  # family, interface, state, flags
 _RTATTR: Final = Struct("=HH")  # length, type
 _INT: Final = Struct("=i")
 
-_NLMSG_ERROR, _NLMSG_DONE = 2, 3
-_RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
-_RTM_NEWNEIGH, _RTM_DELNEIGH, _RTM_GETNEIGH = 28, 29, 30
-_NLM_F_REQUEST, _NLM_F_REPLACE, _NLM_F_DUMP, _NLM_F_CREATE = 0x1, 0x100, 0x300, 0x400
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY = 1, 4, 5
-_NDA_DST, _NDA_LLADDR = 1, 2
-_RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK, _RT_SCOPE_NOWHERE = 0, 253, 255
-_RT_TABLE_MAIN, _RTN_UNICAST, _RTPROT_KERNEL, _RTNH_F_ONLINK = 254, 1, 2, 0x4
-_NUD_PERMANENT, _NTF_SELF = 0x80, 0x2
+_NLMSG_ERROR = 2
+_NLMSG_DONE = 3
+_RTM_NEWROUTE = 24
+_RTM_DELROUTE = 25
+_RTM_GETROUTE = 26
+_RTM_NEWNEIGH = 28
+_RTM_DELNEIGH = 29
+_RTM_GETNEIGH = 30
+_NLM_F_REQUEST = 0x1
+_NLM_F_REPLACE = 0x100
+_NLM_F_DUMP = 0x300
+_NLM_F_CREATE = 0x400
+_RTA_DST = 1
+_RTA_OIF = 4
+_RTA_GATEWAY = 5
+_NDA_DST = 1
+_NDA_LLADDR = 2
+_RT_SCOPE_UNIVERSE = 0
+_RT_SCOPE_LINK = 253
+_RT_SCOPE_NOWHERE = 255
+_RT_TABLE_MAIN = 254
+_RTN_UNICAST = 1
+_RTPROT_KERNEL = 2
+_RTNH_F_ONLINK = 0x4
+_NUD_PERMANENT = 0x80
+_NTF_SELF = 0x2
 
 _BATCH: Final = 64
 """Operations in one system call: if all of them fail, the errors still fit the socket's buffer."""
@@ -117,7 +134,8 @@ def _read_errors(link: socket.socket) -> Iterator[tuple[int, int]]:
 
 
 def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
-    put, entry = isinstance(op, PutEntry), op.entry
+    put = isinstance(op, PutEntry)
+    entry = op.entry
     flags = _NLM_F_CREATE | _NLM_F_REPLACE if put else 0
     if not isinstance(entry, SubnetRoute):
         kind = _RTM_NEWNEIGH if put else _RTM_DELNEIGH
@@ -134,9 +152,11 @@ def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
 
 def _encode_neighbour(entry: Fdb | Neigh, tunnel: int) -> bytes:
     if isinstance(entry, Fdb):
-        head, ip = _NDMSG.pack(socket.AF_BRIDGE, tunnel, _NUD_PERMANENT, _NTF_SELF), entry.dst
+        head = _NDMSG.pack(socket.AF_BRIDGE, tunnel, _NUD_PERMANENT, _NTF_SELF)
+        ip = entry.dst
     else:
-        head, ip = _NDMSG.pack(FAMILY[entry.ip.version], tunnel, _NUD_PERMANENT, 0), entry.ip
+        head = _NDMSG.pack(FAMILY[entry.ip.version], tunnel, _NUD_PERMANENT, 0)
+        ip = entry.ip
     mac = bytes.fromhex(entry.mac.replace(":", ""))
     return head + _encode_attribute(_NDA_DST, ip.packed) + _encode_attribute(_NDA_LLADDR, mac)
 

@@ -23,9 +23,11 @@ def transition_time(old: Condition | Mapping[str, Any] | None, status: str, now:
     The date of the `old` condition, a view or decoded JSON, is kept while the status is the same.
     """
     if isinstance(old, Condition):
-        was, since = old.status, old.last_transition_time
+        was = old.status
+        since = old.last_transition_time
     else:
-        was, since = (old or {}).get("status", ""), (old or {}).get("lastTransitionTime")
+        was = (old or {}).get("status", "")
+        since = (old or {}).get("lastTransitionTime")
     return since if since and was == status else format_time(now)
 
 

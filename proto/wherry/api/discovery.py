@@ -33,7 +33,8 @@ def parse_served(document: bytes) -> Iterator[Served]:
 
 
 def _parse_discovery_entry(group: str, version: str, entry: Mapping[str, Any]) -> Served:
-    plural, singular = entry["resource"], entry.get("singularResource") or ""
+    plural = entry["resource"]
+    singular = entry.get("singularResource") or ""
     kind = Kind(
         group, version, entry["responseKind"]["kind"], plural, entry["scope"] == "Namespaced"
     )

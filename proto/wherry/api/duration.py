@@ -30,7 +30,8 @@ def parse_duration(text: str) -> float:
     rest = text.removeprefix("-") if text.startswith("-") else text.removeprefix("+")
     if rest == "0":
         return 0.0
-    seconds, at = 0.0, 0
+    seconds = 0.0
+    at = 0
     while at < len(rest) or not rest:
         part = _PART.match(rest, at)
         if part is None:

@@ -61,7 +61,8 @@ def directory(node_annotations: Mapping[str, str], volume: str, suffix: str) -> 
 
 def why_foreign(claim: ObjectMeta, volume: PersistentVolume) -> str:
     """Return why `volume` is not a local-path volume bound to `claim`; "" if it is one."""
-    name, ref = volume.metadata.name, volume.spec.claim_ref
+    name = volume.metadata.name
+    ref = volume.spec.claim_ref
     if ref is None or ref.uid != claim.uid:
         return f"volume {name} is not bound to PVC {claim.name}"
     if not (owner(volume.metadata.annotations) and path_of(volume)):

@@ -77,7 +77,8 @@ class LogQuery:
             since, until = (int(text(name) or 0) for name in ("sinceNanos", "untilNanos"))
         except (InvalidSelectorError, ValueError) as error:
             raise BadRequestError(f"invalid log search: {error}") from error
-        owner, pattern = text("owner"), text("pattern")
+        owner = text("owner")
+        pattern = text("pattern")
         follow, deleted = (text(name).lower() in ("1", "true") for name in ("follow", "deleted"))
         if owner and not all(owner.partition("/")):
             raise BadRequestError(f"invalid log search: the owner {owner!r} is not KIND/NAME")
@@ -85,7 +86,8 @@ class LogQuery:
             raise BadRequestError(f"invalid log search: a pattern has at most {MAX_PATTERN} bytes")
         if follow and until:
             raise BadRequestError("invalid log search: a search with an end cannot follow")
-        labels, container = text("labelSelector"), text("container")
+        labels = text("labelSelector")
+        container = text("container")
         return cls(owner, labels, container, pattern, since, until, follow, deleted)
 
 

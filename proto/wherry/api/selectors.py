@@ -42,7 +42,8 @@ class Requirement:
 
     def _matches_numeric_bound(self, value: str | None) -> bool:
         try:
-            number, bound = int(value or ""), int(next(iter(self.values)))
+            number = int(value or "")
+            bound = int(next(iter(self.values)))
         except ValueError:
             return False
         return number > bound if self.op == "gt" else number < bound

@@ -182,10 +182,12 @@ def original_text(value: str | float) -> str:
 
 def _build_documents(events: Iterable[yaml.Event], *, as_written: bool) -> list[Document]:
     found: list[Document] = []
-    builder, line = _DocumentBuilder(), 0
+    builder = _DocumentBuilder()
+    line = 0
     for event in events:
         if isinstance(event, yaml.DocumentStartEvent):
-            builder, line = _DocumentBuilder(as_written=as_written), 0
+            builder = _DocumentBuilder(as_written=as_written)
+            line = 0
         elif isinstance(event, yaml.DocumentEndEvent):
             found.append(Document(builder.document, line, builder.repeats, builder.entries))
         else:
@@ -276,7 +278,8 @@ class _DocumentBuilder:
         elif top.key is None:
             if text is None:
                 raise _unreadable_error(event, "invalid map key")
-            top.key, top.key_line = text, line
+            top.key = text
+            top.key_line = line
             plain = isinstance(event, yaml.ScalarEvent) and event.implicit[0]
             top.merging = plain and text == "<<"
         else:
@@ -300,7 +303,8 @@ class _DocumentBuilder:
             return
         if key in top.value:
             self.repeats.append(Repeat(key, top.key_line, top.key_lines[key], line))
-        top.value[key], top.key_lines[key] = value, top.key_line
+        top.value[key] = value
+        top.key_lines[key] = top.key_line
 
 
 def _format_error(error: Exception) -> str:
@@ -317,7 +321,8 @@ def _format_file_error(error: Exception, text: str) -> str:
         return _format_error(error)
     # A line without a colon is noticed only in the next one.
     lacks_colon = error.context == "while scanning a simple key" and error.context_mark
-    mark, lines = lacks_colon or error.problem_mark, text.split("\n")
+    mark = lacks_colon or error.problem_mark
+    lines = text.split("\n")
     line = min(mark.line + 1, len(lines))  # libyaml puts the end of a file on a line of its own
     character = lines[line - 1][mark.column : mark.column + 1]
     if character == "\t":

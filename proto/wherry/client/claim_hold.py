@@ -74,7 +74,8 @@ async def provision(api: Api, namespace: str, claim: str, node: str | None) -> N
 
 def check_stoppable(pod: Pod) -> None:
     """Raise `HoldError` if deleting a pod would lose it, or count as a failure of its Job."""
-    name, owner = pod.metadata.name, pod.metadata.controller
+    name = pod.metadata.name
+    owner = pod.metadata.controller
     if not pod.spec.node_name or pod.metadata.deleting:
         return
     if owner is None:
@@ -196,7 +197,8 @@ class Hold:
         return await pods_of(self.api, self.namespace, self.claim)
 
     async def _delete_pod(self, pod: Pod, *, force: bool) -> None:
-        meta, grace_s = pod.metadata, 0 if force else None
+        meta = pod.metadata
+        grace_s = 0 if force else None
         if force or not meta.deleting:
             with suppress(NotFoundError, ConflictError):
                 await self.api.delete(POD, meta.name, meta.namespace, uid=meta.uid, grace_s=grace_s)

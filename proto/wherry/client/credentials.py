@@ -173,7 +173,8 @@ class ExecPlugin:
                 f"printed apiVersion {printed.api_version!r}, but the kubeconfig asks for "
                 f"{self.api_version!r}"
             )
-        certificate, key = status.client_certificate_data or "", status.client_key_data or ""
+        certificate = status.client_certificate_data or ""
+        key = status.client_key_data or ""
         if bool(certificate) != bool(key) or not (status.token or key):
             raise self._plugin_error("must print a token, or a client certificate with its key")
         authorization = _bearer_header(status.token) if status.token else ""

@@ -175,7 +175,8 @@ class EventRecorder:
                 await asyncio.sleep(_REFILL_S / _BURST)
 
     async def _write(self, entry: _QueuedEvent) -> None:
-        ref, key = entry.ref, entry.series
+        ref = entry.ref
+        key = entry.series
         namespace = ref.get("namespace") or "default"
         now = format_time(entry.at_s)
         known = self._series.get(key)

@@ -85,7 +85,8 @@ class FakeApi:
         matches = _Matcher(namespace, labels, fields)
         seen = next((i for i, h in enumerate(self._history) if h[4] > revision), len(self._history))
         while True:
-            fresh, seen = self._history[seen:], len(self._history)
+            fresh = self._history[seen:]
+            seen = len(self._history)
             batch = [e for h in fresh if h[0] == kind and (e := _event_for_selector(h, matches))]
             if batch:
                 yield batch
@@ -307,7 +308,8 @@ def _event_for_selector(
 ) -> WatchEvent | None:
     """Turn a change into the event that a watcher with a selector gets."""
     _, event, new, old, revision = entry
-    before, now = old is not None and matches(old), matches(new)
+    before = old is not None and matches(old)
+    now = matches(new)
     if event is not EventType.DELETED and before != now:
         event = EventType.ADDED if now else EventType.DELETED
     elif not (now or before):

@@ -46,7 +46,8 @@ class WriteBatcher:
         """
         if request.ByteSize() > _MAX_BYTES:
             return None
-        resource, part = request.resource, getattr(request, "subresource", "")
+        resource = request.resource
+        part = getattr(request, "subresource", "")
         key = (method, resource.group, resource.plural, part, request.namespace)
         answer: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         batch = self._open.setdefault(key, [])

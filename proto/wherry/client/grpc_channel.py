@@ -87,7 +87,9 @@ class Files:
     """The PEM files behind a channel, and whether they have changed since they were read."""
 
     def __init__(self, ca: Path, cert: Path | None, key: Path | None) -> None:
-        self._ca, self._cert, self._key = ca, cert, key
+        self._ca = ca
+        self._cert = cert
+        self._key = key
         self._seen: tuple[int, ...] = ()
         self._unfit: tuple[int, ...] = ()
 
@@ -347,13 +349,15 @@ class Server:
 
     async def give_up(self) -> None:
         """Retire the current channel: running calls finish, and new calls get a new channel."""
-        links, self._links = self._links, []
+        links = self._links
+        self._links = []
         self._given_up = [one for one in (*self._given_up, *links) if one.busy]
         for link in links:
             await link.give_up()
 
     async def close(self) -> None:
         """Close the channels; calls under way are cancelled."""
-        links, self._links = self._links, []
+        links = self._links
+        self._links = []
         for one in (*self._given_up, *links):
             await one.close()

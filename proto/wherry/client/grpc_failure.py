@@ -51,7 +51,8 @@ class UnimplementedError(InternalError):
 
 def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | LostError:
     """Convert a gRPC error to the server's StatusError, or LostError if it is unavailable."""
-    code, details = failure.code(), failure.details() or ""
+    code = failure.code()
+    details = failure.details() or ""
     trailers: Any = failure.trailing_metadata()  # typed wrongly: it is a sequence of pairs
     for name, value in trailers or ():
         if name == STATUS_KEY:

@@ -157,7 +157,8 @@ class Informer(Generic[T]):
             except (UnavailableError, StatusError) as error:
                 # Logged once, not at each retry.
                 level = logging.DEBUG if self._failing else logging.WARNING
-                self._failing, self._failed_at = True, asyncio.get_running_loop().time()
+                self._failing = True
+                self._failed_at = asyncio.get_running_loop().time()
                 log.log(level, "%s: %s", self.kind.qualified, error)
                 await asyncio.sleep(self._backoff.next_s())
 

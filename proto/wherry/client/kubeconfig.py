@@ -293,7 +293,8 @@ def _credentials(
 def _exec_plugin(
     plugin: _KubeconfigEntry, cluster: _KubeconfigEntry, environment: Mapping[str, str]
 ) -> ExecPlugin:
-    command, version = plugin.text("command"), plugin.text("apiVersion")
+    command = plugin.text("command")
+    version = plugin.text("apiVersion")
     mode = plugin.text("interactiveMode") or ("IfAvailable" if version.endswith("beta1") else "")
     added = {each.text("name"): each.text("value") for each in plugin.entries("env")}
     if not command:

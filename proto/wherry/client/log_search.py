@@ -192,7 +192,8 @@ class _ClusterLogSearch:
                 await self._find_nodes()
 
     async def _read_node_logs(self, node: str, answer: asyncio.Queue[Batch]) -> None:
-        cursor, reported = Cursor(self._query.since_ns), False
+        cursor = Cursor(self._query.since_ns)
+        reported = False
         while True:
             try:
                 async with aclosing(self._batches(node, cursor.since_ns)) as batches:

@@ -109,7 +109,8 @@ class RestApi:
         Watches and other reads from the former one raise `UnavailableError`: a server that is cut
         off from the store would keep them open and send nothing. Writes and upgrades go on.
         """
-        former, self._transport = self._transport, self._transport_to(config)
+        former = self._transport
+        self._transport = self._transport_to(config)
         self.config = config
         former.abort_reads()
         await former.close()
@@ -368,7 +369,8 @@ def _error_from_response(response: Response, body: bytes) -> StatusError:
     except (msgspec.DecodeError, ValueError):
         status = None
     if not (isinstance(status, dict) and status.get("kind") == "Status"):
-        code, text = response.status, body[:200].decode(errors="replace").strip()
+        code = response.status
+        text = body[:200].decode(errors="replace").strip()
         reason = InternalError.reason if code >= 500 and code != 503 else ""
         status = {"message": f"HTTP {code}: {text}", "code": code, "reason": reason}
     error = error_from_status(status)

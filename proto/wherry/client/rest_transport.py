@@ -36,7 +36,8 @@ class UntrustedError(UnavailableError):
     """The server's certificate was refused; `code` is one of OpenSSL's `X509_V_ERR_*`."""
 
     def __init__(self, server: str, error: ssl.SSLCertVerificationError) -> None:
-        self.code, self.reason = error.verify_code, error.verify_message
+        self.code = error.verify_code
+        self.reason = error.verify_message
         super().__init__(
             f"{server} presents a certificate that the kubeconfig does not trust: {self.reason}"
         )
@@ -53,7 +54,8 @@ class Response:
     """
 
     def __init__(self, answer: ClientResponse, server: str) -> None:
-        self.status, self.headers = answer.status, answer.headers
+        self.status = answer.status
+        self.headers = answer.headers
         self.connection = answer.connection
         self._answer = answer
         self._server = server
@@ -99,7 +101,9 @@ class Transport:
         self._prefix = url.path.rstrip("/")
         self._config = config
         self._proxy = parse_proxy(config.proxy) if config.proxy else None
-        self._timeout_s, self._connect_s, self._least_tls = timeout_s, connect_s, least_tls
+        self._timeout_s = timeout_s
+        self._connect_s = connect_s
+        self._least_tls = least_tls
         self._tls: ssl.SSLContext | None = None
         self._tls_of: tuple[bytes, bytes, bytes] | None = None  # authority, certificate, key
         self._idle: list[ClientConnection] = []
@@ -189,7 +193,8 @@ class Transport:
         sent = [_encode_header(name, value) for name, value in (*own, *headers)]
         target = quote(self._prefix + path, safe=_AS_GIVEN)
         while True:
-            tls, idle = self._tls, self._take_idle()
+            tls = self._tls
+            idle = self._take_idle()
             connection = idle or await self._connect(tls)
             async with self.deadline(connection):
                 try:

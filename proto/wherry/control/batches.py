@@ -23,7 +23,8 @@ def batches(actions: Sequence[Action]) -> Iterator[list[Action]]:
         target = (action.namespace, action.name) if isinstance(action, Patch) else None
         if run and (target in patched or not _can_run_in_parallel(run[0], action)):
             yield run
-            run, patched = [], set()
+            run = []
+            patched = set()
         run.append(action)
         if target is not None:
             patched.add(target)
@@ -68,7 +69,8 @@ async def slow_start(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:
     Raises:
         WherryError: the first failure, after the calls of its batch have ended.
     """
-    done, size = 0, 1
+    done = 0
+    size = 1
     while done < len(calls):
         batch = calls[done : done + size]
         for outcome in await _run_concurrently(batch):

@@ -304,10 +304,8 @@ class Driver:
                     break
                 await asyncio.sleep(UNAVAILABLE_S)
         except Exception as error:  # a bug in one task must not end the others
-            level, is_bug = (
-                logging.DEBUG if failures else logging.WARNING,
-                not isinstance(error, WherryError),
-            )
+            level = logging.DEBUG if failures else logging.WARNING
+            is_bug = not isinstance(error, WherryError)
             log.log(level, "%s %s: %s", self._controller.name, action.name, error, exc_info=is_bug)
             self._task_failure_counts[action.name] = failures + 1
             return exponential_s(failures, first_s=1, most_s=120)
@@ -409,7 +407,8 @@ class Driver:
         self._record_success_event(action.telling, action.name)
 
     async def _apply(self, key: str, action: Apply) -> None:
-        body, manager = orjson.dumps(action.body), self._controller.name
+        body = orjson.dumps(action.body)
+        manager = self._controller.name
         try:
             raw = await self._api.apply(
                 action.kind, action.name, body, action.namespace, manager=manager

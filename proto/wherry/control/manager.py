@@ -38,7 +38,8 @@ async def run_controllers(
         informers: The caller's own informers, for kinds that need a selector.
         most_delay_s: The longest back-off of a key that keeps failing.
     """
-    clock, rng = clock or SystemClock(), rng or SystemRandom()
+    clock = clock or SystemClock()
+    rng = rng or SystemRandom()
     caches = InformerSet(api, rng, views, informers)
     drivers = [
         Driver(controller, api, caches, clock=clock, rng=rng, most_delay_s=most_delay_s)

@@ -61,7 +61,8 @@ class ClientConnection:
 
     def is_reusable(self) -> bool:
         """Tell whether an idle connection is open, and has been silent since its last answer."""
-        reader, writer = self.reader, self.writer
+        reader = self.reader
+        writer = self.writer
         if writer.is_closing() or reader.at_eof() or reader.exception() or self._has_unread_bytes():
             return False
         if (raw := writer.get_extra_info("socket")) is None or raw.fileno() < 0:
@@ -289,7 +290,8 @@ def _normalize_head(lines: list[bytes]) -> bytes:
     if status.startswith(b"HTTP/1.0"):  # which has no chunks
         headers = [line for line in headers if not _CHUNKED.fullmatch(line)]
     is_chunked = any(map(_CHUNKED.fullmatch, headers))
-    kept, lengths = [re.sub(rb" +", b" ", status, count=1)], set()
+    kept = [re.sub(rb" +", b" ", status, count=1)]
+    lengths = set()
     for line in headers:
         if length := _LENGTH.fullmatch(line):
             if is_chunked or length[1] in lengths:

@@ -595,7 +595,8 @@ class ServerConnection(asyncio.Protocol):
 
         Return a 429 response instead if too many wait, or the request timeout passes.
         """
-        host, wake = self._host, self._wakeup.wake
+        host = self._host
+        wake = self._wakeup.wake
         until = host.now + self._limits.request_s
         if not host.holdings.enqueue(wake, len(response.body)):
             return _overloaded_response()

@@ -35,7 +35,8 @@ def proxy_from_environment(server: str, environment: Mapping[str, str]) -> str:
 
     try:
         url = urlsplit(server)
-        host, port = url.hostname or "", url.port or _PORTS.get(url.scheme)
+        host = url.hostname or ""
+        port = url.port or _PORTS.get(url.scheme)
     except ValueError:  # the transport reports it
         return ""
     exempt = ["localhost", "127.0.0.0/8", "::1", *env_value("no_proxy").lower().split(",")]

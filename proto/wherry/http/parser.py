@@ -160,7 +160,8 @@ class RequestParser:
         if self._header_bytes > self._limits.header_bytes:
             self._refuse_headers()
             raise _RefusedError
-        key, text = name.decode("latin-1").lower(), value.decode("latin-1")
+        key = name.decode("latin-1").lower()
+        text = value.decode("latin-1")
         if key in self._headers:
             if key in ("host", "content-length", "transfer-encoding", "authorization"):
                 self._abort_parsing(400, "BadRequest", f"header {key} is given twice")

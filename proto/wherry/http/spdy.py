@@ -87,7 +87,9 @@ class Codec:
         Raises:
             zlib.error, struct.error, ValueError: they are malformed.
         """
-        block, texts, at = self._inflate.decompress(opening.payload[10:], _HEADER_BYTES), [], 4
+        block = self._inflate.decompress(opening.payload[10:], _HEADER_BYTES)
+        texts = []
+        at = 4
         while at < len(block):
             (length,) = struct.unpack_from(">I", block, at)
             texts.append(block[at + 4 : at + 4 + length].decode())

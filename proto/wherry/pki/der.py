@@ -51,7 +51,8 @@ class DerReader:
 
     def read(self, tag: int | None = None) -> Element:
         """Read the next element, which must have `tag` if one is given."""
-        data, begin = self._data, self._at
+        data = self._data
+        begin = self._at
         start = begin + 2
         if start > len(data) or tag not in (None, data[begin]) or data[begin] & 0x1F == 0x1F:
             raise ValueError("missing or unexpected ASN.1 element")
@@ -120,7 +121,8 @@ class DerReader:
 
     def read_oid(self) -> str:
         """Read an OBJECT IDENTIFIER as dotted numbers."""
-        numbers, number = [], 0
+        numbers = []
+        number = 0
         for byte in self.read_encoded_oid():
             number = number << 7 | byte & 0x7F
             if number >> 31:

@@ -12,7 +12,9 @@ from contextlib import suppress
 from typing import Any, Final
 
 _TLS_1_2: Final = b"\x03\x03"
-_HANDSHAKE_RECORD, _SERVER_HELLO, _CERTIFICATE = b"\x16", b"\x02", b"\x0b"
+_HANDSHAKE_RECORD = b"\x16"
+_SERVER_HELLO = b"\x02"
+_CERTIFICATE = b"\x0b"
 _RECORD_BYTES: Final = 1 << 14
 _SUITES: Final = (b"\xc0\x2b", b"\xc0\x2f")
 """ECDHE with AES-128-GCM, for elliptic and for RSA keys: the suite must fit the certificate."""
@@ -38,7 +40,9 @@ def openssl_accepts(context: ssl.SSLContext, chain: Sequence[bytes], host: str) 
 
 
 def _server_flight(suite: bytes, chain: Sequence[bytes]) -> bytes:
-    random, no_session, no_compression = bytes(32), b"\0", b"\0"
+    random = bytes(32)
+    no_session = b"\0"
+    no_compression = b"\0"
     hello = (
         _TLS_1_2 + random + no_session + suite + no_compression + _length_prefixed(2, _EXTENSIONS)
     )

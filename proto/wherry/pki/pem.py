@@ -37,7 +37,8 @@ def parse_pem_blocks(data: bytes) -> Iterator[PemBlock]:
     for raw in data.replace(b"\r\n", b"\n").split(b"\n"):
         line = raw.rstrip(b" \t")
         if line.startswith(_BEGIN) and line.endswith(_DASHES):
-            label, lines = line.removeprefix(_BEGIN).removesuffix(_DASHES), []
+            label = line.removeprefix(_BEGIN).removesuffix(_DASHES)
+            lines = []
         elif label is not None and line == b"-----END %b-----" % label:
             body = list(dropwhile(lambda each: b":" in each, lines))
             text = b"".join(body).translate(None, b" \t\r")

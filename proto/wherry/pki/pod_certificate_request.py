@@ -50,7 +50,8 @@ def requested_key(spec: Mapping[str, Any]) -> PublicKey:
         return _proven_key(spec)
     try:
         request = x509.load_der_x509_csr(base64.b64decode(spec["stubPKCS10Request"]))
-        key, signed = request.public_key(), request.is_signature_valid
+        key = request.public_key()
+        signed = request.is_signature_valid
     except _UNREADABLE as error:
         raise ValueError("must be a valid PKCS#10 CSR") from error
     if not signed:
@@ -67,8 +68,10 @@ def _proven_key(spec: Mapping[str, Any]) -> PublicKey:
         found = serialization.load_der_public_key(base64.b64decode(spec["pkixPublicKey"]))
     except _UNREADABLE as error:
         raise ValueError("must be a valid PKIX-serialized public key") from error
-    key, digest = _require_supported_key(found), hashes.SHA256()
-    proof, uid = base64.b64decode(spec["proofOfPossession"]), spec.get("podUID", "").encode()
+    key = _require_supported_key(found)
+    digest = hashes.SHA256()
+    proof = base64.b64decode(spec["proofOfPossession"])
+    uid = spec.get("podUID", "").encode()
     try:
         if isinstance(key, rsa.RSAPublicKey):
             key.verify(proof, uid, padding.PSS(padding.MGF1(digest), padding.PSS.AUTO), digest)

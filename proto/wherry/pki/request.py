@@ -83,7 +83,8 @@ def parse_request(pem: bytes) -> CertificateRequest:
         signed = request.is_signature_valid or _is_signed_with_sha1(request)
         key = request.public_key()
         with allow_long_names():
-            subject, names = request.subject, _alternative_names(request)
+            subject = request.subject
+            names = _alternative_names(request)
     except (
         UnsupportedAlgorithm,
         x509.DuplicateExtension,
@@ -166,8 +167,10 @@ def _is_signed_with_sha1(request: x509.CertificateSigningRequest) -> bool:
     Kubernetes accepts such requests. The signature only proves that the requester has the key; the
     certificate is never signed with SHA-1.
     """
-    key, algorithm = request.public_key(), request.signature_algorithm_oid
-    signed, sha1 = (request.signature, request.tbs_certrequest_bytes), hashes.SHA1()  # noqa: S303
+    key = request.public_key()
+    algorithm = request.signature_algorithm_oid
+    signed = (request.signature, request.tbs_certrequest_bytes)
+    sha1 = hashes.SHA1()  # noqa: S303
     try:
         if algorithm == SignatureAlgorithmOID.RSA_WITH_SHA1 and isinstance(key, rsa.RSAPublicKey):
             key.verify(*signed, padding.PKCS1v15(), sha1)

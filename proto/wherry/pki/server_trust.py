@@ -56,7 +56,8 @@ def verifying_context(
     from wherry.pki.chain.verify import parse_roots  # `cryptography` costs memory
 
     context = _VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.bundle, context.legacy = bundle, legacy
+    context.bundle = bundle
+    context.legacy = legacy
     context.options |= ssl.OP_NO_RENEGOTIATION
     context.check_hostname = False
     if legacy is None:
@@ -79,7 +80,8 @@ def verifying_context(
 def insecure_context() -> ssl.SSLContext:
     """Return a client context that accepts every server, as Go's `InsecureSkipVerify` does."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -214,8 +216,10 @@ class _VerifyingContext(ssl.SSLContext):
             refusal = ssl.SSLCertVerificationError(
                 ssl.SSL_ERROR_SSL, f"tls: failed to verify certificate: {error}"
             )
-            refusal.library, refusal.reason = "SSL", "CERTIFICATE_VERIFY_FAILED"
-            refusal.verify_code, refusal.verify_message = int(error.reason), str(error)
+            refusal.library = "SSL"
+            refusal.reason = "CERTIFICATE_VERIFY_FAILED"
+            refusal.verify_code = int(error.reason)
+            refusal.verify_message = str(error)
             raise refusal from None
 
     @cached_property
@@ -225,7 +229,8 @@ class _VerifyingContext(ssl.SSLContext):
             return None
         if self.legacy is LegacyCaller.OIDC and self.bundle is None:
             return ssl.create_default_context()
-        context, bundle = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), self.bundle
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        bundle = self.bundle
         if self.legacy is LegacyCaller.KUBECONFIG:
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             bundle = bundle and (b"\n".join(_LOOSE_PEM.findall(bundle)) or bundle)

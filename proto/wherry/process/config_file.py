@@ -121,7 +121,8 @@ def _coerce_struct_fields(given: dict[str, Any], struct: inspect.StructType) -> 
 
 
 def _coerce_scalar(value: str | float, options: tuple[inspect.Type, ...]) -> Any:
-    types, text = {type(option) for option in options}, yaml_text.original_text(value)
+    types = {type(option) for option in options}
+    text = yaml_text.original_text(value)
     if _SCALARS.get(type(value)) in types:
         return value
     if inspect.StrType in types:

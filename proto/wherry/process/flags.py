@@ -206,7 +206,8 @@ def _build_option(name: str, of: Any, default: object) -> Callable[[Any], Any]:
 
 def _option_arguments_for_type(of: Any) -> dict[str, Any]:
     """Return the `click.option` arguments that follow from a flag field's Python type."""
-    origin, parts = get_origin(of), get_args(of)
+    origin = get_origin(of)
+    parts = get_args(of)
     if origin is tuple:
         return {**_option_arguments_for_type(parts[0]), "multiple": True}
     if origin in (Union, UnionType):  # with None

@@ -55,7 +55,8 @@ async def with_neighbour_metrics(own: bytes, ports: Mapping[str, int]) -> bytes:
         asyncio.gather(*(fetch(port, "/metrics") for port in ports.values())),
         asyncio.gather(*(fetch(port, "/readyz") for port in ports.values())),
     )
-    known, parts = set(_HELP.findall(own.decode())), []
+    known = set(_HELP.findall(own.decode()))
+    parts = []
     for ok, page in filter(None, pages):
         for family in _FAMILY.split(page)[1:] if ok else ():
             name = family.split(maxsplit=3)[2]

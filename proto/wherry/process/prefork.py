@@ -59,7 +59,8 @@ class SpareProcess:
 
     async def wait(self) -> int:
         """Wait for the process to exit; return its exit code, or minus the signal's number."""
-        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        ended = asyncio.Event()
         handle = _open_pidfd(self.pid)
         loop.add_reader(handle, ended.set)
         try:

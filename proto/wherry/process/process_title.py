@@ -37,5 +37,6 @@ def set_command_line(argv: Sequence[str]) -> bool:
         *(field[50], field[51]),  # environment
         *(0, 0, -1),  # both stay
     )
-    size, unused = ctypes.c_ulong(len(bounds)), ctypes.c_ulong(0)
+    size = ctypes.c_ulong(len(bounds))
+    unused = ctypes.c_ulong(0)
     return bool(_libc.prctl(_PR_SET_MM, ctypes.c_ulong(_PR_SET_MM_MAP), bounds, size, unused) == 0)

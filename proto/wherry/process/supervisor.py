@@ -290,7 +290,8 @@ class Supervisor:
 
     async def _run_once(self, child: ChildSpec, life: _ChildStatus) -> int:
         with life.log.pipe() if life.log else nullcontext() as output:
-            first, life.started = not life.started, True
+            first = not life.started
+            life.started = True
             if self._spares and output is not None and first:
                 spare = self._spares.pop(0)
                 if spare.run_as_child(child.argv, output, child.inherits):
@@ -332,11 +333,13 @@ class Supervisor:
     async def _probe_readiness(self, child: ChildSpec, life: _ChildStatus) -> None:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        patience_s, said = PATIENCE_S, ""
+        patience_s = PATIENCE_S
+        said = ""
         while child.not_ready is not None and (why := await child.not_ready()):
             elapsed_s = loop.time() - began_s
             if elapsed_s > patience_s and why != said:
-                patience_s, said = 3 * elapsed_s, why
+                patience_s = 3 * elapsed_s
+                said = why
                 values = {"child": child.name, "why": why, "log": str(child.log_file)}
                 log.warning("not ready yet", extra=values)
             await asyncio.sleep(probe_delay_s(elapsed_s))
@@ -348,7 +351,8 @@ class Supervisor:
         if not life.failure:
             log.info("running", extra={"child": child.name, "pid": life.pid})
         await asyncio.sleep(max(0, began_s + self._healthy_s - loop.time()))
-        life.short_lives, life.failure = 0, ""
+        life.short_lives = 0
+        life.failure = ""
 
 
 def _record_exit(child: ChildSpec, life: _ChildStatus, code: int, message: str) -> None:

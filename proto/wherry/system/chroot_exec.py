@@ -38,7 +38,8 @@ def _write_proc_self(name: str, text: str) -> None:
 
 
 def _enter_chroot(root: str) -> None:
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     _write_proc_self("oom_score_adj", "1000")  # the kernel takes it before the store
     if user:  # in a user namespace everybody may call chroot; exec drops that right again
         _call_libc("unshare", _CLONE_NEWUSER)

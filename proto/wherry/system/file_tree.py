@@ -95,14 +95,16 @@ class TreeReader:
 
     def __init__(self, top: Path, top_metadata: TreeEntry | None = None) -> None:
         self.tally = TreeTotals()
-        self._top, self._top_metadata = top, top_metadata
+        self._top = top
+        self._top_metadata = top_metadata
         self._path = b""
         self._linked: dict[tuple[int, int], tuple[bytes, bytes, int]] = {}
         """By device and inode: the first path, its fingerprint, and the links yet to come."""
 
     def batches(self) -> Generator[list[TreeEntry], None, None]:
         """Yield the directory tree's entries in lists of about 512 KiB."""
-        batch, size_bytes = [], 0
+        batch = []
+        size_bytes = 0
         fd = os.open(self._top, os.O_RDONLY | os.O_DIRECTORY)
         try:
             for entry in self._read_directory(fd, b"", 0):
@@ -110,7 +112,8 @@ class TreeReader:
                 size_bytes += len(entry.data) + 512 + sum(map(len, entry.attributes.values()))
                 if size_bytes >= 2 * _PIECE_BYTES:
                     yield batch
-                    batch, size_bytes = [], 0
+                    batch = []
+                    size_bytes = 0
         except OSError as error:
             raise _error_with_path(error, self._path) from error
         finally:
@@ -170,10 +173,14 @@ class TreeReader:
             yield TreeEntry(EntryType.LINK, name, first)
         else:
             entry = piece = _entry_from_stat(EntryType.FILE, name, status, fd)
-            first, links, size_bytes, crc = path, status.st_nlink, 0, 0
+            first = path
+            links = status.st_nlink
+            size_bytes = 0
+            crc = 0
             while True:  # up to its size at the start: a log may grow faster than it is read
                 piece.data = os.read(fd, min(status.st_size - size_bytes, _PIECE_BYTES))
-                size_bytes, crc = size_bytes + len(piece.data), zlib.crc32(piece.data, crc)
+                size_bytes = size_bytes + len(piece.data)
+                crc = zlib.crc32(piece.data, crc)
                 self.tally.size_bytes += len(piece.data)
                 yield piece
                 if size_bytes >= status.st_size or not piece.data:
@@ -223,7 +230,8 @@ class TreeWriter:
             os.close(self._file[0])
         for fd in self._open:
             os.close(fd)
-        self._file, self._open = None, []
+        self._file = None
+        self._open = []
 
     def write(self, entries: Iterable[TreeEntry]) -> None:
         """Create the files, directories and links for the next `entries` of the stream."""
@@ -243,7 +251,8 @@ class TreeWriter:
             return
         if self._file is not None:
             self._apply_metadata(*self._file)
-            fd, self._file = self._file[0], None
+            fd = self._file[0]
+            self._file = None
             os.close(fd)
         if not 0 < len(self._open) <= MAX_DEPTH + 1:
             raise ValueError("the stream has a path outside the tree")
@@ -290,7 +299,8 @@ class TreeWriter:
     def _append(self, data: bytes) -> None:
         if self._file is None:
             raise ValueError("the stream has data that belongs to no file")
-        fd, rest = self._file[0], memoryview(data)
+        fd = self._file[0]
+        rest = memoryview(data)
         self.tally.size_bytes += len(data)
         if data == _ZEROS:  # a sparse file stays sparse
             os.ftruncate(fd, os.lseek(fd, len(data), os.SEEK_CUR))

@@ -36,7 +36,8 @@ class Installation:
 
 
 def detect_installation() -> Installation:
-    own, prefix = metadata.distribution("wherry"), Path(sys.prefix)
+    own = metadata.distribution("wherry")
+    prefix = Path(sys.prefix)
     origin = json.loads(own.read_text("direct_url.json") or "{}")
     source = origin.get("url", _ANY_SOURCE)
     if vcs := origin.get("vcs_info"):
@@ -47,14 +48,16 @@ def detect_installation() -> Installation:
     if (prefix / "pipx_metadata.json").exists():
         tool = "pipx" if prefix.parent.name == "venvs" else "other"  # that of `pipx run`
     elif (receipt := prefix / "uv-receipt.toml").exists():
-        tool, asked = "uv tool", tomllib.loads(receipt.read_text())["tool"]["requirements"][0]
+        tool = "uv tool"
+        asked = tomllib.loads(receipt.read_text())["tool"]["requirements"][0]
         extras = asked.get("extras", []) if isinstance(asked, dict) else []  # once a string
     elif (
         prefix.name == ".venv"
         and (prefix.parent / "scripts/env").exists()
         and not release.FILE.exists()
     ):
-        tool, source = "checkout", str(prefix.parent)
+        tool = "checkout"
+        source = str(prefix.parent)
     elif (own.read_text("INSTALLER") or "").strip() == "uv":
         tool = "uvx" if prefix.parent.name.startswith("archive-v") else "uv pip"
     elif own.read_text("RECORD") and util.find_spec("pip"):

@@ -58,7 +58,8 @@ def format_file() -> str:
 
 def version_string() -> str:
     """Return the version and the revision, as `0.2.0 (5c1e90b2)`."""
-    version, commit = metadata.version("wherry"), revision()
+    version = metadata.version("wherry")
+    commit = revision()
     return f"{version} ({commit})" if commit else version
 
 

@@ -26,7 +26,8 @@ def find_replaced_program(pid: int) -> Path | None:
         program = Path(os.fsdecode((process / "cmdline").read_bytes().partition(b"\0")[0]))
         if not program.is_absolute():
             program = Path(str((process / "exe").readlink()).removesuffix(" (deleted)"))
-        running, on_disk = (process / "exe").stat(), process / "root" / program.relative_to("/")
+        running = (process / "exe").stat()
+        on_disk = process / "root" / program.relative_to("/")
         if not (on_disk.exists() and os.path.samestat(running, on_disk.stat())):
             return program
     return None

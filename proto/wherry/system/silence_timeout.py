@@ -26,7 +26,8 @@ class SilenceTimeout:
         self._loop = asyncio.get_running_loop()
         self._timeout = asyncio.timeout(None)
         now = self._loop.time()
-        self._due, self._latest = now + seconds, now + most_s
+        self._due = now + seconds
+        self._latest = now + most_s
         self._seen: int | None = None
         self._timer: asyncio.Handle | None = None
 
@@ -48,7 +49,8 @@ class SilenceTimeout:
         self._timer = self._loop.call_later(min(_LOOK_S, self._seconds / 3, left_s), self._look)
 
     def _look(self) -> None:
-        now, moved = self._loop.time(), self._moved_bytes()
+        now = self._loop.time()
+        moved = self._moved_bytes()
         if self._seen is not None and moved - self._seen >= PROGRESS_BYTES:
             self._due = min(now + self._seconds, self._latest)
         self._seen = moved

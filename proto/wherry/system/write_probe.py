@@ -32,7 +32,8 @@ class WriteProbe:
         Raises:
             OSError: it cannot be written.
         """
-        skips, self._skips = self._skips, 0
+        skips = self._skips
+        self._skips = 0
         if skips and self._looks_writable():
             self._skips = skips - 1
             return

@@ -185,7 +185,8 @@ class Relay:
             wake.set()
 
     async def _follow_pilot(self) -> None:
-        backoff, told = Backoff(self._pilots.rng, first_s=0.2, most_s=2.0), False
+        backoff = Backoff(self._pilots.rng, first_s=0.2, most_s=2.0)
+        told = False
         while True:
             hosts = list(self._pilots.hosts())
             self._pilots.rng.shuffle(hosts)

@@ -113,7 +113,8 @@ class DeltaSession:
         for kind in (LISTENER, ROUTES):
             yield from self._change_responses(kind, store)
         if self._unused and not self._awaits_ack(LISTENER) and not self._awaits_ack(ROUTES):
-            names, self._unused = sorted(self._unused), set()
+            names = sorted(self._unused)
+            self._unused = set()
             yield self._build_response(CLUSTER, [], names)
 
     def _awaits_ack(self, kind: str) -> bool:
@@ -122,8 +123,10 @@ class DeltaSession:
     def _change_responses(self, kind: str, store: Store) -> Iterator[DeltaDiscoveryResponse]:
         if (one := self._types.get(kind)) is None:
             return
-        names, one.changed = sorted(one.changed), set()
-        found, gone = [], []
+        names = sorted(one.changed)
+        one.changed = set()
+        found = []
+        gone = []
         for name in names:
             resource = self._find_resource(kind, name, store)
             if resource is None:

@@ -55,7 +55,8 @@ class Cluster:
 
     def etcdctl(self, name: str, *arguments: str, stdin: str | None = None) -> str | None:
         """Ask a member from its own host; None if that fails."""
-        tls, host = self.members.tls("admin"), self.members.hosts[name]
+        tls = self.members.tls("admin")
+        host = self.members.hosts[name]
         command = [
             *(*host.enter, "etcdctl", f"--endpoints=https://{self.members.etcd(name)}"),
             *(f"--cacert={tls.ca}", f"--cert={tls.cert}", f"--key={tls.key}"),
@@ -95,8 +96,10 @@ class EtcdCluster(Cluster):
     """Debian's etcd with its default timeouts, pre-vote and TLS, under the same names and ports."""
 
     def start(self, name: str) -> None:
-        members, tls = self.members, self.members.tls(name)
-        client, peer = f"https://{members.etcd(name)}", f"https://{members.peer(name)}"
+        members = self.members
+        tls = self.members.tls(name)
+        client = f"https://{members.etcd(name)}"
+        peer = f"https://{members.peer(name)}"
         everyone = ",".join(f"{each}=https://{members.peer(each)}" for each in self.names)
         files = {"cert-file": tls.cert, "key-file": tls.key, "trusted-ca-file": tls.ca}
         command = [

@@ -105,7 +105,8 @@ class Nodes:
         """Return how long a new pod takes to run on each node."""
 
         def start_pod(host: Host) -> float | None:
-            name, began = f"pod-{secrets.token_hex(3)}", time.perf_counter()
+            name = f"pod-{secrets.token_hex(3)}"
+            began = time.perf_counter()
             pod = pods.idle_pod(name, host.name)
             pod["spec"]["volumes"] = [{"name": n, "configMap": {"name": n}} for n in config_maps]
             mounts = [{"name": n, "mountPath": f"/{n}"} for n in config_maps]
@@ -131,8 +132,10 @@ def measure_bytes(report: Report, nodes: Nodes) -> None:
 
 
 def measure_download(report: Report, nodes: Nodes, queue_s: int) -> None:
-    layout, master = nodes.layout, nodes.layout.of(Role.MASTER)[0]
-    program, address = [sys.executable, "-I", download.__file__], str(layout.address(master))
+    layout = nodes.layout
+    master = nodes.layout.of(Role.MASTER)[0]
+    program = [sys.executable, "-I", download.__file__]
+    address = str(layout.address(master))
     nodes.slow_down(LinkShape("10mbit", queue_ms=1000 * queue_s))
     nodes.processes.start(master, "download", [*program, "serve", address])
     wait_until(

@@ -32,8 +32,10 @@ class Writes:
 
 def write_for(seconds: float, size: int, cluster: Cluster) -> Writes:
     """Write one value after another at the member that leads at first."""
-    leader, term = cluster.roles()[0], cluster.term()
-    times_s, end = [], time.perf_counter() + seconds
+    leader = cluster.roles()[0]
+    term = cluster.term()
+    times_s = []
+    end = time.perf_counter() + seconds
     while time.perf_counter() < end:
         times_s.append(cluster.put_s(leader, "key", secrets.token_urlsafe(size * 3 // 4)))
         time.sleep(0.3)

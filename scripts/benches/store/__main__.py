@@ -42,7 +42,8 @@ class Options(argparse.Namespace):
 
 async def bench(report: Report, options: Options) -> None:
     parts = set(options.parts or PARTS)
-    seconds, rounds = options.seconds, options.rounds
+    seconds = options.seconds
+    rounds = options.rounds
     if parts & {"idle", "requests", "watch"}:
         async with pair() as both:
             if "idle" in parts:
@@ -82,7 +83,9 @@ def main() -> int:
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
     if options.quick:
-        options.seconds, options.rounds, options.kills = 0.3, 1, 2
+        options.seconds = 0.3
+        options.rounds = 1
+        options.kills = 2
     print(subprocess.check_output(["etcd", "--version"], text=True).splitlines()[0], flush=True)
     report = Report("store")
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

@@ -34,7 +34,8 @@ async def alternate(
     ours: Call, theirs: Call, pair: Pair, workers: int, seconds: float, rounds: int
 ) -> tuple[Rate, Rate]:
     """Return the better of `rounds` runs of each: what others do on this machine is not ours."""
-    mine, etcds = [], []
+    mine = []
+    etcds = []
     for _ in range(rounds):
         mine.append(await measure(ours, workers, seconds, pair.pids))
         etcds.append(await measure(theirs, workers, seconds, pair.etcd_pids))
@@ -138,12 +139,14 @@ class Pipeline:
 async def serializable_gets(report: Report, pair: Pair, seconds: float, rounds: int) -> None:
     """1 KB values, several connections to one follower, pipelined on the store's own link."""
     pid = pair.processes.processes[pair.follower].pid
-    rates, costs = [], []
+    rates = []
+    costs = []
     for _ in range(rounds):
         pipelines = [Pipeline(128) for _ in range(4)]
         for one in pipelines:
             one.begin(await SocketNetwork().dial(pair.processes.socket(pair.follower), one))
-        used, began = cpu_of([pid]), time.perf_counter()
+        used = cpu_of([pid])
+        began = time.perf_counter()
         await asyncio.sleep(seconds)
         answers = sum(one.answers for one in pipelines)
         rates.append(answers / (time.perf_counter() - began))

@@ -10,9 +10,11 @@ from store.rig import Pair
 async def idle(report: Report, pair: Pair, seconds: float) -> None:
     """Of one core, in percent; both clusters over the same time."""
     await asyncio.sleep(1)
-    used, etcd_used = cpu_of(pair.pids), cpu_of(pair.etcd_pids)
+    used = cpu_of(pair.pids)
+    etcd_used = cpu_of(pair.etcd_pids)
     await asyncio.sleep(seconds)
-    used, etcd_used = cpu_of(pair.pids) - used, cpu_of(pair.etcd_pids) - etcd_used
+    used = cpu_of(pair.pids) - used
+    etcd_used = cpu_of(pair.etcd_pids) - etcd_used
     report.add("idle, three members", used / seconds * 100, "% core")
     report.add("idle, three members, etcd", etcd_used / seconds * 100, "% core")
     report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.72")

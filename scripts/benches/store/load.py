@@ -35,7 +35,8 @@ async def measure(call: Call, workers: int, seconds: float, pids: Sequence[int])
     """Call as fast as `workers` can, each one call at a time."""
     took: list[float] = []
     number = 0
-    used, began = cpu_of(pids), time.perf_counter()
+    used = cpu_of(pids)
+    began = time.perf_counter()
     end = began + seconds
 
     async def work() -> None:

@@ -107,7 +107,8 @@ class Etcd:
         """Start those that do not run."""
         everyone = ",".join(f"{name}=http://{peer}" for name, peer in self._peers.items())
         for name in self._peers.keys() - self.processes.keys():
-            url, peer = f"http://{name}", f"http://{self._peers[name]}"
+            url = f"http://{name}"
+            peer = f"http://{self._peers[name]}"
             with (self._directory / f"{name}.log").open("ab") as log:
                 self.processes[name] = subprocess.Popen(
                     [

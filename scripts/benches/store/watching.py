@@ -129,7 +129,8 @@ async def _write(pair: Pair, seconds: float) -> list[float]:
 
 def _send_s() -> float:
     """Return the CPU seconds in which 1 KB is sent to a Unix socket."""
-    value, costs = bytes(1024), []
+    value = bytes(1024)
+    costs = []
     sender, receiver = socket.socketpair()
     with sender, receiver:
         for _ in range(1000):
@@ -147,7 +148,8 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
     endpoints = [pair.processes.socket(followers[n % 2]) for n in range(WATCHERS)]
     start = (await pair.near.status()).revision
     context = multiprocessing.get_context("spawn")
-    pipes, children = [], []
+    pipes = []
+    children = []
     busy = endpoints[_TIMED:]
     for timed, some in [(True, endpoints[:_TIMED])] + [
         (False, busy[n::_PROCESSES]) for n in range(_PROCESSES)
@@ -160,7 +162,8 @@ async def watching(report: Report, pair: Pair, seconds: float) -> None:
     for pipe in pipes:
         await asyncio.to_thread(pipe.recv)
     pids = [pair.processes.processes[name].pid for name in followers]
-    used, leader_used = cpu_of(pids), cpu_of([pair.processes.processes[pair.leader].pid])
+    used = cpu_of(pids)
+    leader_used = cpu_of([pair.processes.processes[pair.leader].pid])
     puts = await _write(pair, seconds)
     count = len(puts)
     for pipe in pipes:

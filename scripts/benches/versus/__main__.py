@@ -36,7 +36,8 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
         name = row if codec is JSON else f"{row}, {codec.name}"
         table.add(name, *wherry_first(both, figures), unit)
 
-    loads, codecs = Loads(both, size), (JSON, PROTOBUF)
+    loads = Loads(both, size)
+    codecs = (JSON, PROTOBUF)
     add("CPU of an idle second", await loads.idle(), "ms")
     add("memory when idle", [master.pss_mb() for master in both], "MB")
     for clients in size.requests:
@@ -84,7 +85,9 @@ def run(
     """Start two new masters, and give each load to one and then to the other."""
     starts = [masters.wherry, masters.kubernetes]
     with ExitStack() as stack:
-        both, used, took = [], [], []
+        both = []
+        used = []
+        took = []
         for start in reversed(starts) if kubernetes_first else starts:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-bench-"))
             began = time.perf_counter()

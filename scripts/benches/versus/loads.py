@@ -110,7 +110,8 @@ class Loads:
 
     async def watch(self, codec: Codec) -> tuple[list[float], list[float]]:
         """Return an event's cost for one watcher, with its share of the write, and its p99 delay."""
-        watchers, count = self._size.watchers, self._size.watched_writes
+        watchers = self._size.watchers
+        count = self._size.watched_writes
         first = 0 if codec is JSON else count
         writes = [
             codec.request("POST", CONFIG_MAPS, _config_map(first + n, _MARK)) for n in range(count)
@@ -127,7 +128,8 @@ class Loads:
             )
 
         async def write(connections: list[Connection]) -> None:
-            began, sent = time.perf_counter(), []
+            began = time.perf_counter()
+            sent = []
             for number, request in enumerate(writes):
                 await asyncio.sleep(began + number / _WRITES_PER_S - time.perf_counter())
                 sent.append(time.perf_counter())
@@ -185,7 +187,8 @@ class Loads:
         took = []
         for master in self._masters:
             async with connected(master.port, master.user, 1) as (connection,):
-                version, began = await _version(connection, PODS), time.perf_counter()
+                version = await _version(connection, PODS)
+                began = time.perf_counter()
                 await connection.ask(JSON.request("POST", DEPLOYMENTS, body))
             path = f"{PODS}?labelSelector=app%3Dmany"
             replicas = self._size.replicas
@@ -227,7 +230,8 @@ class Loads:
                 connections = await stack.enter_async_context(opening)
                 if prepare:
                     await prepare(connections)
-                used_s, began = master.cpu_s(), time.perf_counter()
+                used_s = master.cpu_s()
+                began = time.perf_counter()
                 await work(connections)
                 totals.append(tasks.create_task(total(master, used_s, began)))
                 await asyncio.sleep(0)  # a read's total is taken before the next master's load

@@ -94,7 +94,9 @@ def compile_wherry() -> None:
 @contextmanager
 def wherry(directory: Path) -> Iterator[Master]:
     """Run `wherry up --role master`, otherwise with its defaults."""
-    port, data, log = claim_row(len(PORTS)), directory / "data", directory / "up.log"
+    port = claim_row(len(PORTS))
+    data = directory / "data"
+    log = directory / "up.log"
     argv = [*_WHERRY, "up", "--role=master", f"--data-dir={data}", f"--ports-from={port}"]
     pki = data / "pki"
 
@@ -137,7 +139,8 @@ def kubernetes(directory: Path) -> Iterator[Master]:
             return path
 
         def start(name: str, *flags: str) -> int:
-            (port,), config = claim(1), kubeconfig(name)
+            (port,) = claim(1)
+            config = kubeconfig(name)
             argv = [
                 *(servers.program(name), "--bind-address=127.0.0.1", f"--secure-port={port}"),
                 *(f"--tls-cert-file={files.cert}", f"--tls-private-key-file={files.key}"),
@@ -145,7 +148,8 @@ def kubernetes(directory: Path) -> Iterator[Master]:
                 *(f"--authentication-kubeconfig={config}", f"--authorization-kubeconfig={config}"),
                 *(f"--kube-api-qps={_QPS}", f"--kube-api-burst={_QPS}", *flags),
             ]
-            url, log = f"https://127.0.0.1:{port}/healthz", directory / f"{name}.log"
+            url = f"https://127.0.0.1:{port}/healthz"
+            log = directory / f"{name}.log"
             return stack.enter_context(servers.healthy(argv, url, files.ca, log))
 
         def second_scheduler() -> AbstractContextManager[object]:

@@ -74,7 +74,8 @@ def started(names: list[str], olds: dict[str, Object], source: Path | None) -> I
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-compare-")))
         pki = Pki(directory)
-        serving, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
+        serving = pki.issue_tls_files("apiserver")
+        admin = pki.issue_tls_files("admin")
         theirs = stack.enter_context(servers.kubernetes(directory, serving))
         ours = stack.enter_context(servers.wherry(directory, serving, source))
 
@@ -213,7 +214,8 @@ def main() -> int:
     if min(options.expressions, options.limit) < 1:
         parser.error("--expressions and --limit must be at least 1")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # stops the servers
-    random, findings = Random(options.seed), Findings()  # noqa: S311
+    random = Random(options.seed)  # noqa: S311
+    findings = Findings()
     names = options.only or list(PLACES)
     olds = {f"old-{number}": samples.random_spec(random) for number in range(_OLD_OBJECTS)}
     with started(names, olds, options.source and options.source.resolve()) as sides:

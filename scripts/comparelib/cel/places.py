@@ -204,7 +204,8 @@ class Rules(Place):
         _wait(lambda: self._update(batch, batch.specs[0]), lambda got: self._mark in str(got))
         outcomes: Outcomes = {index: [] for index in indices}
         for spec in batch.specs:
-            failed, causes = {}, _causes(self._update(batch, spec))
+            failed = {}
+            causes = _causes(self._update(batch, spec))
             if self._mark not in str(causes):
                 raise SystemExit(f"not all rules were evaluated: {causes[-1:]}")
             for cause in causes:

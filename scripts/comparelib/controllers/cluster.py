@@ -110,7 +110,8 @@ class Cluster:
     def _record(self, kind: str, line: bytes) -> str:
         """Store the object of a watch event; return its resourceVersion."""
         event = orjson.loads(_STORY_NAME.sub(STORY.encode(), line))
-        obj, story = event["object"], _STORY_NAME.search(line)
+        obj = event["object"]
+        story = _STORY_NAME.search(line)
         if event["type"] == "ERROR":
             raise RuntimeError(f"the watch of {kind} has failed: {obj['message']}")
         if story and (stage := self.stages.get(story[0].decode())):

@@ -68,14 +68,16 @@ async def _judge(player: Player, story: Story, report: Report, *, shrink: bool) 
             steps = story.steps[:index] + story.steps[index + 1 : last.steps]
             outcome = await player.play(replace(story, steps=steps))
             if last.unlisted[0] in outcome.unlisted:
-                story, last = replace(story, steps=steps), outcome
+                story = replace(story, steps=steps)
+                last = outcome
     report.add(story, first, last)
 
 
 async def _run(
     planes: control_planes.ControlPlanes, stories: Iterator[Story], options: argparse.Namespace
 ) -> Report:
-    report, running_steps = Report(), 0
+    report = Report()
+    running_steps = 0
 
     async def work(player: Player) -> None:
         nonlocal running_steps

@@ -39,12 +39,14 @@ def started(source: Path | None) -> Iterator[ControlPlanes]:
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-compare-")))
         pki = Pki(directory)
-        serving, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
+        serving = pki.issue_tls_files("apiserver")
+        admin = pki.issue_tls_files("admin")
         theirs = stack.enter_context(servers.kubernetes(directory, serving, [_GATES]))
         ours = stack.enter_context(servers.wherry(directory, serving, source))
         stack.enter_context(servers.schedulers(directory, pki, theirs, ours, source))
 
-        config, ca_key = directory / "controllers.kubeconfig", directory / "ca.key"
+        config = directory / "controllers.kubeconfig"
+        ca_key = directory / "ca.key"
         user = pki.issue_user_entry("controllers", ("system:masters",))
         write_private(config, pki.kubeconfig(theirs.port, user, "default").encode())
         write_private(ca_key, pki.ca.key)

@@ -68,7 +68,8 @@ class Player:
 
     async def play(self, story: Story, *, slowness: int = 1) -> Outcome:
         """Play until the end, an unlisted difference, or a departure after which the sides part."""
-        stages, outcome = await self.open_stages(), Outcome()
+        stages = await self.open_stages()
+        outcome = Outcome()
         for step in story.steps:
             theirs, ours = await asyncio.gather(*(step.act(stage) for stage in stages))
             if theirs == ours:
@@ -93,14 +94,16 @@ class Player:
         return outcome
 
     async def _settle(self, stages: list[Stage], quiet_s: float, patience_s: float) -> list[str]:
-        changes, still_s = -1, 0.0
+        changes = -1
+        still_s = 0.0
         lines: list[str] | None = None
         woken_for: list[str] = []
         for _ in range(int(_RESTLESS_S / _TICK_S)):
             await self._tick.wait()
             still_s += _TICK_S
             if changes != (changes := sum(stage.changes for stage in stages)):
-                still_s, lines = 0.0, None
+                still_s = 0.0
+                lines = None
                 if known.has_endless_reservation(*stages):
                     break
             if still_s >= quiet_s:

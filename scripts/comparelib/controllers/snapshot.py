@@ -124,7 +124,8 @@ def take_snapshot(objects: Iterable[Json], aliases: Aliases) -> Snapshot:
 
 def rank(normal: Json) -> tuple[str, ...]:
     """Return a sort key that puts normalized objects into the same order on both sides."""
-    meta, status = normal["metadata"], normal.get("status", {})
+    meta = normal["metadata"]
+    status = normal.get("status", {})
     ready = status.get("conditions", {}).get("Ready", {}).get("status")
     labels = meta.get("labels", {}) | {"pod-template-generation": None}  # only Kubernetes has it
     parts = (
@@ -153,7 +154,8 @@ def throttled_events(events: Iterable[Json]) -> set[str]:
 def differences(theirs: Snapshot, ours: Snapshot) -> Iterator[str]:
     """Yield lines such as `Job app .status.failed: 1 <> 7`, with Kubernetes' value first."""
     for key in sorted(theirs.keys() | ours.keys()):
-        left, right = theirs.get(key, []), ours.get(key, [])
+        left = theirs.get(key, [])
+        right = ours.get(key, [])
         if len(left) != len(right):
             yield f"{key} count: {len(left)} <> {len(right)}"
         else:

@@ -123,7 +123,8 @@ def taint(target: Target, effect: str | None) -> Step:
 
 def set_kubelet(*, stops_slowly: bool = False, stuck_pods: tuple[str, ...] = ()) -> Step:
     async def act(stage: Stage) -> int:
-        stage.stops_slowly, stage.stuck_pods = stops_slowly, set(stuck_pods)
+        stage.stops_slowly = stops_slowly
+        stage.stuck_pods = set(stuck_pods)
         for pod in stage.all_of("Pod"):
             await kubelet.sync_pod(stage, pod)
         return 0

@@ -32,9 +32,11 @@ def _best_reply(coredns: NameServer, query: Query) -> bytes:
 
 def _run_round(servers: NameServers, tally: Tally, number: int, rng: Random, pods: int) -> None:
     sizes = [*rng.choices(range(6), k=13), rng.randint(11, 60), rng.randint(60, 400), pods]
-    before, after = [], []
+    before = []
+    after = []
     for index, size in enumerate(sizes, 1):
-        seed, name = rng.random(), f"s{number}-{index}"
+        seed = rng.random()
+        name = f"s{number}-{index}"
         old, new = (
             random_service(Random(seed), rng, name, index, min(size, pods))  # noqa: S311
             for _ in range(2)
@@ -58,7 +60,8 @@ def main() -> int:
     parser.add_argument("--queries", type=int, default=1000, help="default 1000, which is a round")
     add_common_flags(parser)
     options = parser.parse_args()
-    tally, number = Tally(PATTERNS), options.start
+    tally = Tally(PATTERNS)
+    number = options.start
     with control_plane(options.source) as plane:
         servers = NameServers(plane)
         while tally.compared < options.queries:

@@ -70,7 +70,9 @@ def random_service(shape: Random, state: Random, name: str, number: int, pods: i
     ports = state.sample(_PORTS, state.randint(1, 2)) if state.random() < 0.9 else [{"port": 80}]
     spec: Json = {"clusterIP": ips[0], "clusterIPs": ips, "ports": ports, "ipFamilies": families}
     spec["ipFamilyPolicy"] = "RequireDualStack" if families[1:] else "SingleStack"
-    objects, labels, addresses = [service_object(name, spec)], ["none"], [*by_family.values()]
+    objects = [service_object(name, spec)]
+    labels = ["none"]
+    addresses = [*by_family.values()]
     conditions = state.choices(_CONDITIONS, [4 + pods, 1, 1, 1], k=pods)
     has_hostnames = shape.random() < 0.6
     for family in families:

@@ -39,7 +39,8 @@ def _outcome(reply: Any) -> str:
 
 
 def _compare(their_bytes: bytes, our_bytes: bytes, limit: int) -> Iterator[str]:
-    theirs, ours = _parse(their_bytes), _parse(our_bytes)
+    theirs = _parse(their_bytes)
+    ours = _parse(our_bytes)
     if ours is None or _outcome(theirs) != _outcome(ours):
         yield f"{_outcome(theirs)} <> {_outcome(ours)}"
         return
@@ -71,7 +72,8 @@ def _weights(reply: Any) -> str:
 
 
 def _compare_section(section: str, theirs: list[Any], ours: list[Any]) -> Iterator[str]:
-    left, right = Counter(map(_text, theirs)), Counter(map(_text, ours))
+    left = Counter(map(_text, theirs))
+    right = Counter(map(_text, ours))
     if left.keys() != right.keys():
         missing = min(left.keys() - right.keys(), default="nothing")
         added = min(right.keys() - left.keys(), default="nothing")
@@ -81,7 +83,8 @@ def _compare_section(section: str, theirs: list[Any], ours: list[Any]) -> Iterat
 
 
 def _text(record: Any) -> str:
-    name, data = str(record.rname).lower(), record.rdata
+    name = str(record.rname).lower()
+    data = record.rdata
     if record.rtype == QTYPE.OPT:
         return "OPT"
     if record.rtype == QTYPE.SOA:

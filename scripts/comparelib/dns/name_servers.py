@@ -81,7 +81,8 @@ class NameServers:
         name = f"marker-{self._changes}"
         slices = slice_objects(name, "IPv4", [{"port": 1}], [[{"addresses": ["192.0.2.1"]}]])
         self._plane.set_objects([*objects, service_object(name, {"clusterIP": "None"}), *slices])
-        query, both = DNSRecord.question(f"{name}.{DOMAIN}").pack(), (self.theirs, self.ours)
+        query = DNSRecord.question(f"{name}.{DOMAIN}").pack()
+        both = (self.theirs, self.ours)
         self._plane.wait_until(lambda: all(count_answers(e.ask(query, tcp=True)) for e in both))
 
 
@@ -107,12 +108,14 @@ class _Upstream:
                 reply.header.rcode = RCODE.NXDOMAIN
         offered = max([512, *(option.edns_len for option in request.ar)])
         if handler.protocol == "udp" and len(reply.pack()) > offered:
-            reply.rr, reply.header.tc = [], 1
+            reply.rr = []
+            reply.header.tc = 1
         return reply
 
 
 def _start_upstream(stack: ExitStack, position: int) -> str:
-    (port,), silent = claim(1), DNSLogger(logf=lambda _: None)
+    (port,) = claim(1)
+    silent = DNSLogger(logf=lambda _: None)
     for tcp in (False, True):
         server = DNSServer(_Upstream(position), "127.0.0.1", port, tcp, silent)
         server.start_thread()

@@ -47,7 +47,8 @@ CUSTOM_KINDS = ("apply", "mutations", "warnings", "tables")
 
 
 def cases(session: Session, seed: int, names: Sequence[str]) -> Iterator[Case]:
-    world, rng = World(session), Random(seed)  # noqa: S311
+    world = World(session)
+    rng = Random(seed)  # noqa: S311
     yield from world.prepare()
     streams = [FAMILIES[name][0](world, Random(f"{seed} {name}")) for name in names]  # noqa: S311
     for stream in streams:

@@ -42,7 +42,8 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
         kind = rng.choice(("Role", "ClusterRole"))
         within = f"/apis/{_RBAC}/v1" + (f"/namespaces/{NAMESPACE}" if kind == "Role" else "")
         mark = {"apiGroups": [""], "resources": ["marks"], "verbs": ["get"]}
-        metadata, rules = {"name": user}, [mark, *(_rule(rng) for _ in range(4))]
+        metadata = {"name": user}
+        rules = [mark, *(_rule(rng) for _ in range(4))]
         yield stored(kind, f"{within}/{kind.lower()}s", {"metadata": metadata, "rules": rules})
         binding = {
             "roleRef": {"kind": kind, "name": user},
@@ -55,7 +56,8 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
         world.session.wait(bound, lambda answer: answer.body["status"]["allowed"])
     samples = [world.sample(topic) for topic in ("Pod", "Secret", "Deployment", "Role")]
     while True:
-        user, sample = rng.choice(_USERS + _OTHERS), rng.choice(samples)
+        user = rng.choice(_USERS + _OTHERS)
+        sample = rng.choice(samples)
         [way] = rng.choices(("review", "get", "delete", "grant"), (4, 1, 1, 2))
         if way == "review":
             group, path = rng.choice(_RESOURCES)

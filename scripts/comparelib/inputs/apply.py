@@ -32,7 +32,8 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
     yield definition("Thing", {"type": "object"})
     world.wait_for("Thing")
     while True:
-        spec, status = random_struct(rng, 2), random_struct(rng, 0)
+        spec = random_struct(rng, 2)
+        status = random_struct(rng, 0)
         spec["properties"]["moved"] = {"type": "string"}
         if rng.random() < 0.3:
             status["default"] = {}

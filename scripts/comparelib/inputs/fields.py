@@ -101,15 +101,19 @@ def with_field(
     if "items" in resolved:
         return [with_field(world, value[0], resolved["items"], path, new, field), *value[1:]]
     if "properties" not in resolved:
-        key, below = next(iter(value)), resolved["additionalProperties"]
+        key = next(iter(value))
+        below = resolved["additionalProperties"]
         return {**value, key: with_field(world, value[key], below, path, new, field)}
-    name, below = path[0], resolved["properties"][path[0]]
+    name = path[0]
+    below = resolved["properties"][path[0]]
     return {**value, name: with_field(world, value.get(name), below, path[1:], new, name)}
 
 
 def _weighted(world: World, samples: list[Sample]) -> tuple[list[tuple[Sample, Path]], list[float]]:
     """Return all fields, and cumulative weights: the pod in a template counts less, it is in nine kinds."""
-    fields, weights, total = [], [], 0.0
+    fields = []
+    weights = []
+    total = 0.0
     for sample in samples:
         for path in field_paths(world, sample.schema):
             if path[0] not in ("apiVersion", "kind"):
@@ -161,9 +165,11 @@ def with_free_name(sample: Object) -> Object:
         case "IPAddress":
             name = "10.95.0.1"
         case "APIService":
-            name, obj["spec"]["version"] = f"v2.{obj['spec']['group']}", "v2"
+            name = f"v2.{obj['spec']['group']}"
+            obj["spec"]["version"] = "v2"
         case "CustomResourceDefinition":
-            name, obj["spec"]["group"] = "samples.other.test", "other.test"
+            name = "samples.other.test"
+            obj["spec"]["group"] = "other.test"
         case _:
             name = FRESH
     obj["metadata"]["name"] = name
@@ -191,10 +197,12 @@ def write_backs(world: World, rng: Random) -> Iterator[Case]:
 
     while True:
         sample = rng.choice(samples)
-        obj, every = with_free_name(sample.object), paths[sample.topic]
+        obj = with_free_name(sample.object)
+        every = paths[sample.topic]
         for field in rng.choices(every, [3.0 ** -len(each) for each in every], k=2):
             obj = with_field(world, obj, sample.schema, field, zero)
-        path, label = f"{sample.collection}/{FRESH}", {"metadata": {"labels": {"seen": "yes"}}}
+        path = f"{sample.collection}/{FRESH}"
+        label = {"metadata": {"labels": {"seen": "yes"}}}
         requests = [
             Request(f"{sample.topic} create", "POST", sample.collection, obj),
             Request(f"{sample.topic} get", "GET", path),

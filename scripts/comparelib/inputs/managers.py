@@ -17,7 +17,8 @@ from comparelib.case import (
 )
 from comparelib.inputs.world import World, collection_of, definition
 
-_TEXT, _NUMBER = {"type": "string"}, {"type": "integer"}
+_TEXT = {"type": "string"}
+_NUMBER = {"type": "integer"}
 _SHARED = {
     "type": "object",
     "properties": {
@@ -142,10 +143,12 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
     world.wait_for("Shared")
     while True:
         [kind] = rng.choices(list(_KINDS), (4, 2, 1, 1, 4))
-        version, path = f"{CUSTOM_GROUP}/v1", f"{collection_of(kind)}/{FRESH}"
+        version = f"{CUSTOM_GROUP}/v1"
+        path = f"{collection_of(kind)}/{FRESH}"
         if kind != "Shared":
             sample = world.sample(kind)
-            version, path = sample.object["apiVersion"], f"{sample.collection}/{FRESH}"
+            version = sample.object["apiVersion"]
+            path = f"{sample.collection}/{FRESH}"
         requests = []
         for step in range(rng.randrange(2, 8)):
             metadata = {"name": FRESH} | _some(rng, labels=(_map(rng),))
@@ -155,7 +158,8 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
 
 
 def _write(rng: Random, path: str, obj: Object, *, first: bool) -> Request:
-    kind, at = obj["kind"], f"{path}?fieldManager={rng.choice('aabc')}"
+    kind = obj["kind"]
+    at = f"{path}?fieldManager={rng.choice('aabc')}"
     [way] = rng.choices(
         ("apply", "force", "merge", "strategic", "json", "update"), (6, 4, 1, 1, 1, 1)
     )

@@ -15,10 +15,8 @@ from comparelib.judge import Answer
 
 _BATCH = 16
 _ROOT = "/apis/admissionregistration.k8s.io/v1"
-_POLICIES, _BINDINGS = (
-    f"{_ROOT}/mutatingadmissionpolicies",
-    f"{_ROOT}/mutatingadmissionpolicybindings",
-)
+_POLICIES = f"{_ROOT}/mutatingadmissionpolicies"
+_BINDINGS = f"{_ROOT}/mutatingadmissionpolicybindings"
 _TEXTS = (
     "'a'",
     "object.spec.?hostname.orValue('h') + 'x'",

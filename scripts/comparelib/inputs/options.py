@@ -61,7 +61,8 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
     world.session.wait(cached, lambda answer: len(answer.body["items"]) == 3)
     while True:
         [way] = rng.choices(("list", "watch", "select", "delete"), (4, 1, 1, 4))
-        sample, query = rng.choice(world.samples), _some(rng, _LIST)
+        sample = rng.choice(world.samples)
+        query = _some(rng, _LIST)
         if rng.random() < 0.3:  # alone: of two faults, either server may name the other first
             name = rng.choice(list(_UNREADABLE))
             query = {name: rng.choice(_UNREADABLE[name])}

@@ -69,7 +69,8 @@ def _scale(rng: Random, workload: Sample) -> Case:
     """Patch `scale` with a body that may name the workload's kind, as Ansible's k8s_scale does."""
     named = {name: workload.object[name] for name in ("apiVersion", "kind") if rng.random() < 0.7}
     patch = named | {"spec": {"replicas": rng.randrange(3)}}
-    path, media = f"{workload.path}/scale?dryRun=All", rng.choice((STRATEGIC, MERGE))
+    path = f"{workload.path}/scale?dryRun=All"
+    media = rng.choice((STRATEGIC, MERGE))
     return Case([Request(f"{workload.topic} scale", "PATCH", path, patch, media)])
 
 

@@ -8,8 +8,10 @@ from typing import Any
 
 from comparelib.case import Object
 
-MAP_TYPE, LIST_TYPE = "x-kubernetes-map-type", "x-kubernetes-list-type"
-LIST_KEYS, PRESERVE = "x-kubernetes-list-map-keys", "x-kubernetes-preserve-unknown-fields"
+MAP_TYPE = "x-kubernetes-map-type"
+LIST_TYPE = "x-kubernetes-list-type"
+LIST_KEYS = "x-kubernetes-list-map-keys"
+PRESERVE = "x-kubernetes-preserve-unknown-fields"
 UNDECLARED = "undeclared"
 """The field that a value has in an object whose schema has no properties."""
 _NAMES = ("a", "b", "cOld", "dOld")

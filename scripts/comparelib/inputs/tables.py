@@ -42,9 +42,7 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
             yield Case([Request(f"{sample.topic} table", "GET", sample.path, as_table=True)])
             kind = rng.choice(list(_WITH_LISTS))
             collection = world.sample(kind).collection
-            obj, path = (
-                {"metadata": {"name": FRESH}} | _WITH_LISTS[kind](rng),
-                f"{collection}/{FRESH}",
-            )
+            obj = {"metadata": {"name": FRESH}} | _WITH_LISTS[kind](rng)
+            path = f"{collection}/{FRESH}"
             create = Request(f"{kind} create", "POST", collection, obj)
             yield Case([create, Request(f"{kind} table", "GET", path, as_table=True)], leaves=path)

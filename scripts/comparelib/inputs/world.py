@@ -41,7 +41,8 @@ class World:
         self.samples: list[Sample] = []
         served = session.oracle.get("/openapi/v3")["paths"]
         for obj in samples():
-            version, kind = obj["apiVersion"], obj["kind"]
+            version = obj["apiVersion"]
+            kind = obj["kind"]
             root = f"/apis/{version}" if "/" in version else f"/api/{version}"
             if root[1:] in served and root not in self.roots:
                 self.roots.append(root)
@@ -75,7 +76,8 @@ class World:
 
     def prepare(self) -> Iterator[Case]:
         """Store the samples."""
-        oracle, core = self.session.oracle, "/api/v1/namespaces"
+        oracle = self.session.oracle
+        core = "/api/v1/namespaces"
         self.session.wait(Request("", "GET", f"{core}/{NAMESPACE}"), lambda a: a.status == 200)
         yield stored("Namespace", core, {"metadata": {"name": _APART}})
         # Wherry makes this account with the namespace, Kubernetes by a controller.

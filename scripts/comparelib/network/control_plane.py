@@ -55,8 +55,10 @@ class ControlPlane:
     def __init__(self, stack: ExitStack, source: Path | None) -> None:
         self.stack = stack
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="compare-")))
-        pki, flags = Pki(self.directory), [f"--service-cluster-ip-range={SERVICE_CIDRS}"]
-        serving, self._admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
+        pki = Pki(self.directory)
+        flags = [f"--service-cluster-ip-range={SERVICE_CIDRS}"]
+        serving = pki.issue_tls_files("apiserver")
+        self._admin = pki.issue_tls_files("admin")
         self.server = stack.enter_context(servers.wherry(self.directory, serving, flags=flags))
         self.kubeconfig = self.directory / "kubeconfig"
         user = pki.issue_user_entry("oracle", ("system:masters",))

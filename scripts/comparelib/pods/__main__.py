@@ -98,14 +98,17 @@ class Nodes:
     ) -> list[str]:
         """Wait until both pods are due, at rest and alike, or until waiting is of no use."""
         stage = "pod at rest" if known is None else "pod deleted"
-        before, unchanged_s, found = None, 0, []
+        before = None
+        unchanged_s = 0
+        found = []
         for _ in range(LONGEST_S):
             await asyncio.sleep(1)
             seen = [(self.pods.items[name], self._events_of(name)) for name in names]
             throttled = any(is_throttled(events) for _, events in seen)
             now = [outcome(*each, throttled=throttled) for each in seen]
             unchanged_s = unchanged_s + 1 if now == before and all(is_due(*e) for e in seen) else 0
-            before, found = now, differences(*now)
+            before = now
+            found = differences(*now)
             new = [line for line in found if line not in (known or ())]
             alike = all(self._known.pattern_of(f"{stage}: {line}") for line in new)
             if unchanged_s >= (quiet_s if alike else min(3 * quiet_s, PATIENCE_S)):
@@ -141,7 +144,9 @@ def _has_ended(pod: Any, _events: list[Any]) -> bool:
 
 async def compare(layout: Layout, options: argparse.Namespace) -> int:
     """Run the pods, print each new kind of difference, and return how many pods had one."""
-    known, counts, printed = Known(PATTERNS.read_text()), Counter[str](), set[str]()
+    known = Known(PATTERNS.read_text())
+    counts = Counter[str]()
+    printed = set[str]()
     numbers = iter(range(options.start, options.start + options.pods))
 
     async def run(number: int, spec: Json, attempt: int) -> list[str]:

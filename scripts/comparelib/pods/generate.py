@@ -40,7 +40,8 @@ def pod_spec(rng: Random) -> Json:
 
 
 def _container(rng: Random, role: str, number: int) -> Json:
-    name, port = f"{role}{number}", 8080 + number
+    name = f"{role}{number}"
+    port = 8080 + number
     lasts = rng.random() < {"init": 0.05, "sidecar": 0.9, "app": 0.7}[role]
     script = _server(rng, port) if lasts else _job(rng, role)
     if rng.random() < 0.15:

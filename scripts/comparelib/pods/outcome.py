@@ -45,7 +45,8 @@ def is_throttled(events: Iterable[Any]) -> bool:
 
 def outcome(pod: Any, events: Iterable[Any], *, throttled: bool = False) -> Outcome:
     """Return the outcome of a pod with these Events; `throttled`: one of the two nodes drops Events."""
-    status, deleted = dict(pod["status"]), "deletionTimestamp" in pod["metadata"]
+    status = dict(pod["status"])
+    deleted = "deletionTimestamp" in pod["metadata"]
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
     by_chance = [
         f"Stopping container {each['name']}" for each in containers if throttled or _loops(each)

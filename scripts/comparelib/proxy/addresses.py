@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-NODE_NAME, ZONE = "here", "near"
+NODE_NAME = "here"
+ZONE = "near"
 POD_CIDRS = "10.244.0.0/16,fd00:244::/32"
 
 

@@ -36,7 +36,8 @@ class _Round:
         self._rng = Random(f"{seed} {number}")  # noqa: S311
 
     def run(self, pods: int) -> None:
-        rng, name = self._rng, f"s{self._number}"
+        rng = self._rng
+        name = f"s{self._number}"
         before = [generate.random_service(rng, f"{name}-{n}", n) for n in range(1, _SERVICES + 1)]
         after = [generate.random_change(rng, each) for each in before]
         size = max(1, pods >> 2 * (self._number % 4))
@@ -71,7 +72,8 @@ class _Round:
     def _record(
         self, trial: _Trial, service: Service | None, lines: list[str], *notes: str
     ) -> None:
-        probe, target = trial.ours.probe, trial.ours.probe.destination
+        probe = trial.ours.probe
+        target = trial.ours.probe.destination
         if service is None or not service.has_destination(probe):
             target = f"removed {target}"
         elif not service.has_serving_pod:
@@ -88,7 +90,8 @@ def main() -> int:
     parser.add_argument("--probes", type=int, default=2000, help="at least so many; default 2000")
     add_common_flags(parser)
     options = parser.parse_args()
-    tally, number = Tally(PATTERNS), options.start
+    tally = Tally(PATTERNS)
+    number = options.start
     with control_plane(options.source) as plane:
         proxies = Proxies(plane)
         while tally.compared < options.probes:

@@ -161,7 +161,8 @@ def _random_pod(rng: Random, number: int) -> Pod:
 
 
 def _in_random_state(rng: Random, pod: Pod) -> Pod:
-    state, twin = rng.choice(_STATES), rng.choice(list(_CONDITIONS))
+    state = rng.choice(_STATES)
+    twin = rng.choice(list(_CONDITIONS))
     return replace(pod, state=state, twin=twin if state == "ready" and rng.random() < 0.2 else "")
 
 

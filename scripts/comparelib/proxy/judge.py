@@ -11,7 +11,8 @@ from comparelib.proxy.generate import Probe, Service
 from comparelib.proxy.node import Fate, Node
 from comparelib.proxy.packet import ACK, Flow
 
-_LEAST_FLOWS, _MOST_FLOWS = 3, 25
+_LEAST_FLOWS = 3
+_MOST_FLOWS = 25
 
 
 @dataclass
@@ -71,7 +72,8 @@ def _describe(probe: Probe, service: Service | None, fate: Fate) -> str:
 
 def compare_new_flows(service: Service | None, theirs: Sample, ours: Sample) -> list[str]:
     """Fill both samples, and return their differences."""
-    probe, pods = theirs.probe, len(service.pods) if service else 0
+    probe = theirs.probe
+    pods = len(service.pods) if service else 0
     sticky = service is not None and "sessionAffinity" in service.spec
     for batch in range(1, _MOST_FLOWS + 1):
         for sample in (theirs, ours):
@@ -91,10 +93,12 @@ def compare_new_flows(service: Service | None, theirs: Sample, ours: Sample) -> 
 
 def compare_old_flows(service: Service | None, theirs: Sample, ours: Sample) -> list[list[str]]:
     """Return the differences of each flow that had the same outcome before `service` changed."""
-    probe, found = theirs.probe, []
+    probe = theirs.probe
+    found = []
     for outcome in theirs.flows:
         if outcome in ours.flows and (probe.protocol == "UDP" or _can_establish(probe, outcome)):
-            left, right = theirs.continue_flow(outcome), ours.continue_flow(outcome)
+            left = theirs.continue_flow(outcome)
+            right = ours.continue_flow(outcome)
             line = f"old flow ({_describe(probe, service, outcome)}): {left} <> {right}"
             found.append([] if left == right else [line])
     return found

@@ -25,7 +25,9 @@ from wherry.agent.probe.dial import in_network_namespace
 Fate = Flow | Literal["refused", "dropped"]
 """What became of a packet: a flow has the addresses with which it arrived."""
 _OWN_NAMESPACE = "/proc/thread-self/ns/net"
-_CLONE_NEWNET, _TUNSETIFF, _TUN_WITHOUT_HEADER = 0x40000000, 0x400454CA, 0x1001
+_CLONE_NEWNET = 0x40000000
+_TUNSETIFF = 0x400454CA
+_TUN_WITHOUT_HEADER = 0x1001
 _ICMP = {socket.AF_INET: socket.IPPROTO_ICMP, socket.AF_INET6: socket.IPPROTO_ICMPV6}
 _LOCAL_PODS = tuple(family.pod_template.format(1, "") for family in FAMILIES)
 _SYSCTLS = {
@@ -57,7 +59,8 @@ class Node:
             self.forget_flows()  # loads the kernel's module, and with it the sysctls
             for name, value in _SYSCTLS.items():
                 Path("/proc/sys/net", name).write_text(value)
-            self._lan, self._bridge = self._open_tun(b"eth0"), self._open_tun(b"cni0")
+            self._lan = self._open_tun(b"eth0")
+            self._bridge = self._open_tun(b"cni0")
             _configure_interfaces()
             self._senders = {each: self._open_raw(each, socket.IPPROTO_RAW) for each in _ICMP}
             self._receivers = [

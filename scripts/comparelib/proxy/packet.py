@@ -4,7 +4,8 @@ import socket
 import struct
 from typing import NamedTuple
 
-SYN, ACK = 0x02, 0x10
+SYN = 0x02
+ACK = 0x10
 PROTOCOLS = {"TCP": socket.IPPROTO_TCP, "UDP": socket.IPPROTO_UDP}
 TAG_BYTES = 6
 _EXPERIMENTAL_OPTION = bytes([253, 2 + TAG_BYTES])
@@ -30,9 +31,11 @@ def build(flow: Flow, tag: bytes, flags: int) -> bytes:
     ends = b"".join(socket.inet_pton(flow.family, e) for e in (flow.source, flow.destination))
     head = struct.pack("!HH", flow.source_port, flow.port)
     if flow.protocol == socket.IPPROTO_UDP:
-        head, tail = head + (8 + TAG_BYTES).to_bytes(2), tag
+        head = head + (8 + TAG_BYTES).to_bytes(2)
+        tail = tag
     else:
-        sequence, acknowledged = 100 if flags & SYN else 101, 101 if flags & ACK else 0
+        sequence = 100 if flags & SYN else 101
+        acknowledged = 101 if flags & ACK else 0
         head += struct.pack("!IIBBH", sequence, acknowledged, 7 << 4, flags, 65535)
         tail = bytes(2) + _EXPERIMENTAL_OPTION + tag
     size = len(head) + 2 + len(tail)

@@ -48,7 +48,8 @@ class Proxies:
         objects = [each for service in services for each in service.objects()]
         for _ in range(2):
             self._marker_port += 1
-            ports, pods = (("TCP", self._marker_port),), (Pod(0, "remote", "ready"),)
+            ports = (("TCP", self._marker_port),)
+            pods = (Pod(0, "remote", "ready"),)
             marker = Service("marker", _MARKER, FAMILIES, ports, pods)
             self._plane.set_objects([self._node, *objects, *marker.objects()])
             self._plane.wait_until(lambda: all(map(self._has_marker, self.nodes)))

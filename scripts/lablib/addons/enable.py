@@ -47,7 +47,8 @@ def enable(layout: Layout, names: Sequence[str], steps: Steps) -> Layout:
         return layout
     for module in _modules(names):
         module.prepare(layout, steps)
-    found, masters = addons.find_addons(names), layout.of(Role.MASTER)
+    found = addons.find_addons(names)
+    masters = layout.of(Role.MASTER)
     layout = replace(layout, addons=tuple(each.name for each in found if each.has_process))
     state.write(layout, state.Phase.UP)
     with steps.step(f"add-ons: {', '.join(names)}"):

@@ -35,7 +35,9 @@ class Request(NamedTuple):
 
 async def kill_announcer(experiment: Experiment) -> None:
     """Cut the announcer off and SIGKILL its proxy; then again while every master is dead."""
-    layout, kubectl, name = experiment.layout, experiment.kubectl, experiment.namespace
+    layout = experiment.layout
+    kubectl = experiment.kubectl
+    name = experiment.namespace
     serving = [h for h in layout.of(Role.NODE) if await aside(pods_on, kubectl, h.name)]
     if len(serving) < 2:
         raise LabError("kill_announcer needs demo pods on two nodes")
@@ -74,7 +76,8 @@ async def _lose_announcer(experiment: Experiment, address: str, when: str) -> No
     async with asyncio.TaskGroup() as tasks:
         load = tasks.create_task(_load(tasks, address, requests))
         victim = await experiment.wait(steady, f"answers from {address}", timeout_s=READY_S)
-        host, began_s = experiment.node_host(victim), CLOCK.monotonic()
+        host = experiment.node_host(victim)
+        began_s = CLOCK.monotonic()
         await experiment.cut(host)
         await experiment.kill(host, "proxy")
         await asyncio.sleep(OBSERVE_S)
@@ -91,7 +94,8 @@ def judge_take_over(
     if resumed_s is None:
         verdict.demand(holds=False, otherwise=f"{when}: no node took over from {victim}")
         return
-    failed, took_s = [each for each in after if not each.node], resumed_s - began_s
+    failed = [each for each in after if not each.node]
+    took_s = resumed_s - began_s
     late = sum(each.sent_s > resumed_s for each in failed)
     verdict.say(
         f"{when}: requests went on {took_s:.2f} s after the loss of {victim}; "

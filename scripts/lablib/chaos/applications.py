@@ -140,7 +140,8 @@ class Applications:
         Raises:
             LabError: it does not answer.
         """
-        layout, name = self._experiment.layout, pod["metadata"]["name"]
+        layout = self._experiment.layout
+        name = pod["metadata"]["name"]
         if "podIP" not in pod["status"]:
             raise LabError(f"{name} has no address")
 

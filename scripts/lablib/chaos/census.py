@@ -30,7 +30,8 @@ def contained(layout: Layout) -> list[Contained]:
     found = []
     for entry in PROC.glob("[0-9]*"):
         try:
-            groups, stat = (entry / "cgroup").read_text(), (entry / "stat").read_text()
+            groups = (entry / "cgroup").read_text()
+            stat = (entry / "stat").read_text()
         except (FileNotFoundError, ProcessLookupError):
             continue
         place = f"/wherry/{layout.lab}/" in groups and _CGROUP.search(groups)

@@ -128,7 +128,8 @@ def _check_plot(
 
 
 def _conduct(name: str, experiment: Experiment, scenario: Scenario, plot: Path | None) -> None:
-    steps, verdict = experiment.steps, experiment.verdict
+    steps = experiment.steps
+    verdict = experiment.verdict
     steps.note("\n".join([*PROMISES[name].render(), ""]))
     asyncio.run(run(experiment, scenario))
     steps.note("\n".join(["", *timeline.render(experiment.moments, experiment.began), ""]))
@@ -144,7 +145,8 @@ def _conduct(name: str, experiment: Experiment, scenario: Scenario, plot: Path |
 def _draw(file: Path, title: str, experiment: Experiment) -> None:
     from lablib.chaos.plot import draw  # matplotlib would slow every command of the lab
 
-    span, reports = (experiment.began, experiment.ended), list(experiment.reports.values())
+    span = (experiment.began, experiment.ended)
+    reports = list(experiment.reports.values())
     writes = [unix_time(ack.acked_s) for ack in experiment.ledger.acks]
     try:
         draw(file, title, span, experiment.moments, reports, writes, experiment.warm_up_s)

@@ -69,7 +69,8 @@ def parse(node: str, lines: Iterable[str]) -> Report:
         if not line.startswith("{"):
             continue
         value = json.loads(line)
-        (http_ok, http_failed), (dns_ok, dns_failed) = value["http"], value["dns"]
+        (http_ok, http_failed) = value["http"]
+        (dns_ok, dns_failed) = value["dns"]
         seconds.append(
             Second(
                 value["second"],

@@ -235,7 +235,8 @@ async def run(experiment: Experiment, scenario: Scenario) -> None:
     Raises:
         LabError: the load could not be started.
     """
-    layout, verdict = experiment.layout, experiment.verdict
+    layout = experiment.layout
+    verdict = experiment.verdict
     _check_whole(layout, experiment.processes)
     try:
         with experiment.steps.step("load: a client pod on every node"):
@@ -271,7 +272,8 @@ def _failing_verdict(verdict: Verdict) -> Iterator[None]:
 
 
 async def _under_load(experiment: Experiment, scenario: Scenario) -> None:
-    layout, clauses = experiment.layout, experiment.clauses
+    layout = experiment.layout
+    clauses = experiment.clauses
     experiment.began = CLOCK.now()
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(_record_awake(experiment.awake))]
@@ -299,7 +301,8 @@ async def _under_load(experiment: Experiment, scenario: Scenario) -> None:
 
 async def _record_awake(awake: set[int]) -> None:
     """Record each second in which most timers fired; see `verdict.longest_silence`."""
-    second, ticks = 0, 0
+    second = 0
+    ticks = 0
     while True:
         await asyncio.sleep(TICK_S)
         now = int(CLOCK.now())
@@ -325,10 +328,12 @@ async def _warm_up(experiment: Experiment) -> None:
 
 def _start_pods(experiment: Experiment) -> None:
     """Start the demo, clients and bystanders, and wait until every client gets answers."""
-    kubectl, namespace = experiment.namespaced(), experiment.namespace
+    kubectl = experiment.namespaced()
+    namespace = experiment.namespace
     nodes = [host.name for host in experiment.layout.of(Role.NODE)]
     demo.deploy(experiment.kubectl)
-    address, servers = demo.cluster_ip(experiment.kubectl), demo.pods(experiment.kubectl)
+    address = demo.cluster_ip(experiment.kubectl)
+    servers = demo.pods(experiment.kubectl)
     peers = []
     if Clause.POD_TRAFFIC in experiment.clauses:
         peers = [f"{pod.address}:{demo.PORT}" for pod in servers]

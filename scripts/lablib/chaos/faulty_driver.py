@@ -98,7 +98,8 @@ class _Interceptor(grpc.ServerInterceptor):  # type: ignore[type-arg]
             for field, value in request.ListFields():
                 if field.name.endswith("_path"):
                     setattr(request, field.name, f"{self._root}{value}")
-            code, reply = self._driver.fault(method), None
+            code = self._driver.fault(method)
+            reply = None
             if code in (None, "DEADLINE_EXCEEDED"):  # of that call, only the answer is lost
                 reply = handler.unary_unary(request, context)
             if code:

@@ -55,7 +55,8 @@ class ForcedDeletions(asyncio.DatagramProtocol):
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Delete and replace pods while the block runs; then add to the verdict."""
-        experiment, here = self._experiment, (str(self._experiment.layout.root_address), 0)
+        experiment = self._experiment
+        here = (str(self._experiment.layout.root_address), 0)
         transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: self, here, family=socket.AF_INET
         )
@@ -141,7 +142,8 @@ def _object(version: str, kind: str, name: str, **spec: Any) -> dict[str, Any]:
 
 def _objects(volume: str, node: str) -> list[Any]:
     """Return the policy, the CSI volume, and the claims; the local-path volume lies on `node`."""
-    size, modes = {"storage": "1Mi"}, ["ReadWriteOncePod"]
+    size = {"storage": "1Mi"}
+    modes = ["ReadWriteOncePod"]
     claim = partial(
         _object, "v1", "PersistentVolumeClaim", accessModes=modes, resources={"requests": size}
     )

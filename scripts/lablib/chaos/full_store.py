@@ -74,7 +74,8 @@ async def fill_store(experiment: Experiment, *, disk: bool) -> None:
 
 async def _check_lease(experiment: Experiment, node: str) -> None:
     ask = ("get", "lease", node, "-n", "kube-node-lease", "-o=jsonpath={.spec.renewTime}")
-    before, began_s = await aside(experiment.kubectl, *ask), CLOCK.monotonic()
+    before = await aside(experiment.kubectl, *ask)
+    began_s = CLOCK.monotonic()
     await experiment.wait(
         lambda: experiment.kubectl(*ask) != before,
         f"a renewal by {node}",

@@ -20,7 +20,8 @@ from wherry.machine.masters.cluster_file import ClusterFile
 
 async def reset_master(experiment: Experiment) -> None:
     """Replace the directory of the leading store in each of the three ways."""
-    layout, host = experiment.layout, await stores.settled_leader(experiment)
+    layout = experiment.layout
+    host = await stores.settled_leader(experiment)
     with tempfile.TemporaryDirectory(dir=layout.data) as scratch:
         copy = Path(scratch) / "copy"
         experiment.mark(Kind.FAULT, f"the store on {host.name} stops for a copy of its directory")
@@ -52,7 +53,8 @@ async def _check_catch_up(experiment: Experiment, host: Host, what: str, new: Pa
     local_read = ("get", prefix, "--prefix", "--keys-only", "--consistency=s")
     async with experiment.checking(Clause.CATCH_UP, host):
         await _replace_directory(experiment, host, what, new)
-        began_s, keys = CLOCK.monotonic(), {prefix + name for name in experiment.ledger.created}
+        began_s = CLOCK.monotonic()
+        keys = {prefix + name for name in experiment.ledger.created}
         await experiment.wait(
             lambda: keys <= set(stores.etcdctl(experiment.layout, host, *local_read).split()),
             f"{host.name} catching up from {what}",
@@ -66,10 +68,8 @@ async def _check_catch_up(experiment: Experiment, host: Host, what: str, new: Pa
 
 
 async def _check_report(experiment: Experiment, host: Host) -> None:
-    layout, finding = (
-        experiment.layout,
-        f"{host.name} ({experiment.layout.address(host)}) runs another cluster",
-    )
+    layout = experiment.layout
+    finding = f"{host.name} ({experiment.layout.address(host)}) runs another cluster"
     others = [each for each in layout.of(Role.MASTER) if each != host]
     async with experiment.checking(Clause.REPORT, host):
         await experiment.wait(
@@ -96,7 +96,8 @@ def _status_of_masters(layout: Layout, host: Host) -> str:
 
 def _restore_snapshot(layout: Layout, host: Host, scratch: Path) -> Path:
     """Save a snapshot, and restore it as the directory of `host` in a new cluster."""
-    file, restored = str(scratch / "now.snap"), scratch / "restored"
+    file = str(scratch / "now.snap")
+    restored = scratch / "restored"
     stores.etcdctl(layout, host, "snapshot", "save", file)
     members = ",".join(f"{m.name}={layout.address(m)}:{PEER_PORT}" for m in layout.of(Role.MASTER))
     run(

@@ -75,7 +75,8 @@ async def lose_master(
 
 async def stall_masters(experiment: Experiment, seconds: float) -> None:
     """Freeze all API servers, then all masters, then restart them in turn: no proxy may act."""
-    watchers, kubectl = await _watchers(experiment), experiment.namespaced()
+    watchers = await _watchers(experiment)
+    kubectl = experiment.namespaced()
     masters = experiment.layout.of(Role.MASTER)
 
     async def stall(processes: Sequence[str]) -> None:
@@ -143,7 +144,8 @@ async def _all_serve(experiment: Experiment) -> None:
 
 def _start_with_victim(experiment: Experiment, watchers: Watchers, number: int) -> Host:
     """Start new watchers, and return a master that has watchers of every language."""
-    kubectl, masters = experiment.namespaced(), experiment.layout.of(Role.MASTER)
+    kubectl = experiment.namespaced()
+    masters = experiment.layout.of(Role.MASTER)
     while True:
         watchers.start(kubectl)
         counts = watchers.by_master(kubectl)
@@ -180,7 +182,8 @@ async def _judge_watchers(
     ended = {each.watcher for each in await aside(watchers.sightings, kubectl) if each.ended}
     for language in LANGUAGES:
         delays = [at - lost_at for name, at in seen_at.items() if name.startswith(language)]
-        hit, last_s = sum(name.startswith(language) for name in ended), max(delays, default=0)
+        hit = sum(name.startswith(language) for name in ended)
+        last_s = max(delays, default=0)
         experiment.verdict.record(
             Clause.WATCHES,
             f"{title}: {len(delays)} of {COUNT} {language} watchers saw the change, the last "

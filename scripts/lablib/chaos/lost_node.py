@@ -26,7 +26,8 @@ async def cut_node(experiment: Experiment, node: str) -> None:
     Until the cluster has noticed, requests that the Service sends to the lost pods fail; the report
     counts them. After that no request and no DNS query from another node may fail.
     """
-    host, verdict = experiment.node_host(node), experiment.verdict
+    host = experiment.node_host(node)
+    verdict = experiment.verdict
     addresses = {pod[1] for pod in (await aside(pods_on, experiment.kubectl, node)).values()}
     leases = await aside(subnet_leases, experiment, host)
     await _start_movable_pod(experiment, node)
@@ -74,7 +75,8 @@ async def cut_node(experiment: Experiment, node: str) -> None:
 
 
 def subnet_leases(experiment: Experiment, host: Host) -> list[str]:
-    address, leases = str(experiment.layout.address(host)), experiment.kubectl.items("subnetleases")
+    address = str(experiment.layout.address(host))
+    leases = experiment.kubectl.items("subnetleases")
     return [lease["metadata"]["name"] for lease in leases if lease["PublicIP"] == address]
 
 

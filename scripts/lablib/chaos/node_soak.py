@@ -46,7 +46,8 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
             # The agent's periodic work gets to run before the next round.
             await asyncio.sleep(min(rng.uniform(0, REST_S), end_s - CLOCK.monotonic()))
         watching.cancel()
-    median_s, worst_s = statistics.median(delays_s), max(delays_s)
+    median_s = statistics.median(delays_s)
+    worst_s = max(delays_s)
     experiment.verdict.say(
         f"{len(delays_s)} kills; the status was true after {median_s:.1f} s, at worst {worst_s:.1f} s"
     )
@@ -74,7 +75,8 @@ def _forced_deletions(
 
 async def _step(experiment: Experiment, victim: str, rng: Random) -> float:
     """Change the load and kill in the middle of it; return the seconds until the status is true."""
-    replicas, host = rng.randint(2, 5), rng.choice(experiment.layout.of(Role.NODE))
+    replicas = rng.randint(2, 5)
+    host = rng.choice(experiment.layout.of(Role.NODE))
     await _scale(experiment, replicas + 2)
     await asyncio.sleep(rng.expovariate(4))  # mostly while sandboxes are being made
     if victim in ("agent", "containerd"):

@@ -20,7 +20,8 @@ _CONFIG_MAP: Final = '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"ge
 
 async def cut_master(experiment: Experiment) -> None:
     """Pull the leader's cable, and ask its API server from its own side of the cut."""
-    layout, verdict = experiment.layout, experiment.verdict
+    layout = experiment.layout
+    verdict = experiment.verdict
     host = await stores.settled_leader(experiment)
     path = f"/api/v1/namespaces/{experiment.namespace}"
     requests = {

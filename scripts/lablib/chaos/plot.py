@@ -59,11 +59,13 @@ def _draw_moments(
     panels: Sequence[Axes], moments: Sequence[Moment], span: tuple[float, float], warm_up_s: float
 ) -> None:
     began, ended = span
-    top, legend = panels[0], {}
+    top = panels[0]
+    legend = {}
     top.set_axis_off()
     top.set_ylim(len(moments), -1)
     for row, moment in enumerate(moments):
-        at_s, color = moment.at - began, _MOMENT_COLORS[moment.kind]
+        at_s = moment.at - began
+        color = _MOMENT_COLORS[moment.kind]
         for panel in panels[1:]:
             legend[moment.kind] = panel.axvline(at_s, color=color, linewidth=1)
         if len(moments) <= MAX_LABELS:

@@ -31,7 +31,8 @@ def write_for_ever(member: str) -> None:
                 while True:
                     time.sleep(0.2)
                     with suppress(psycopg2.errors.ReadOnlySqlTransaction):
-                        cursor, sent = connection.cursor(), time.time()  # noqa: TID251
+                        cursor = connection.cursor()
+                        sent = time.time()  # noqa: TID251
                         cursor.execute(WRITE)
                         times = {"sent": sent, "acked": time.time()}  # noqa: TID251
                         row = {"member": member, "timeline": cursor.fetchone()[0], **times}

@@ -66,8 +66,10 @@ async def _frozen(
 
 async def kill_all_masters(experiment: Experiment, seconds: float) -> None:
     """SIGKILL every master, crash a container, wait, start them; then new pods must run."""
-    layout, namespaced = experiment.layout, experiment.namespaced()
-    masters, nodes = layout.of(Role.MASTER), layout.of(Role.NODE)
+    layout = experiment.layout
+    namespaced = experiment.namespaced()
+    masters = layout.of(Role.MASTER)
+    nodes = layout.of(Role.NODE)
     await aside(pods.start, namespaced, [pods.idle_pod("crasher", nodes[0].name)], PATIENCE_S)
     uid = await aside(namespaced, "get", "pod", "crasher", "-o=jsonpath={.metadata.uid}")
     for host in masters:
@@ -110,7 +112,8 @@ async def _check_restart(experiment: Experiment, uid: str, host: Host) -> None:
 
 async def kill_on_node(experiment: Experiment, process: str, node: str, seconds: float) -> None:
     """SIGKILL a process of a node, wait, start it: it must adopt what is there."""
-    host, namespaced = experiment.node_host(node), experiment.namespaced()
+    host = experiment.node_host(node)
+    namespaced = experiment.namespaced()
     guarded = Clause.POLICY_WAIT in experiment.clauses
 
     def snapshot() -> dict[str, tuple[Any, ...]]:
@@ -164,7 +167,8 @@ async def _create_policy(experiment: Experiment, host: Host) -> None:
 
 async def _check_policy_wait(experiment: Experiment, host: Host) -> None:
     """Create a pod, and wait until the agent has either started it or said why it does not."""
-    namespaced, began_s = experiment.namespaced(), CLOCK.monotonic()
+    namespaced = experiment.namespaced()
+    began_s = CLOCK.monotonic()
     await aside(pods.create, namespaced, pods.idle_pod("guarded", host.name))
 
     def decision() -> str:
@@ -174,7 +178,8 @@ async def _check_policy_wait(experiment: Experiment, host: Host) -> None:
     state = await experiment.wait(
         decision, "the agent's decision", timeout_s=PATIENCE_S, interval_s=1
     )
-    waits, took_s = "startedAt" not in state, CLOCK.monotonic() - began_s
+    waits = "startedAt" not in state
+    took_s = CLOCK.monotonic() - began_s
     value = (
         f"after {took_s:.0f} s the pod {'still waited for' if waits else 'ran without'} the proxy"
     )
@@ -194,7 +199,8 @@ async def new_deployment(
     experiment: Experiment, *, besides: Host | None = None, timeout_s: float = PATIENCE_S
 ) -> None:
     """Create a Deployment, wait until it runs, and delete it."""
-    namespaced, name = experiment.namespaced(besides), f"after-{secrets.token_hex(2)}"
+    namespaced = experiment.namespaced(besides)
+    name = f"after-{secrets.token_hex(2)}"
     with experiment.steps.step("a new Deployment runs"):
         await aside(pods.create, namespaced, pods.idle_deployment(name, 2))
         ready = partial(

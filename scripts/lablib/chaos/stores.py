@@ -53,7 +53,8 @@ async def stopped(
     experiment: Experiment, host: Host, *flags: str, wrapper: Sequence[str] = ()
 ) -> AsyncIterator[Path]:
     """Stop a store and yield its directory; then start it with `flags`, and wait until it is ready."""
-    layout, processes = experiment.layout, experiment.processes
+    layout = experiment.layout
+    processes = experiment.processes
     if processes.state(host, "store")[0] is not None:
         await aside(processes.stop, host, "store")
     try:

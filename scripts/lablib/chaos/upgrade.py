@@ -28,7 +28,8 @@ READY_S: Final = 120.0
 
 async def upgrade(experiment: Experiment, checkout: Path) -> None:
     """Restart every process from another checkout, masters first; pods and traffic go on."""
-    layout, verdict = experiment.layout, experiment.verdict
+    layout = experiment.layout
+    verdict = experiment.verdict
     nodes = [host.name for host in layout.of(Role.NODE)]
     before = {node: await aside(pods_on, experiment.kubectl, node) for node in nodes}
     for host in (*layout.of(Role.MASTER), *layout.of(Role.NODE)):
@@ -48,7 +49,8 @@ async def upgrade(experiment: Experiment, checkout: Path) -> None:
 async def _replace(experiment: Experiment, host: Host, process: str, checkout: Path) -> Window:
     """Stop one process, start it from the checkout, wait until it is ready; return both times."""
     layout = experiment.layout
-    began_s, began = CLOCK.now(), CLOCK.monotonic()
+    began_s = CLOCK.now()
+    began = CLOCK.monotonic()
     await aside(experiment.processes.stop, host, process)
     stopped = CLOCK.monotonic()
     lab = str(checkout / "scripts" / "lab")

@@ -196,7 +196,8 @@ def judge_evidence(
     dead: Collection[str],
 ) -> bool:
     """Check that each client lived and sampled until `ended`; `dead` has the nodes of dead ones."""
-    problems, longest = [], 0
+    problems = []
+    longest = 0
     for report in reports:
         gap_s = max(longest_silence(report, probe, awake) for probe in probes)
         longest = max(longest, gap_s)
@@ -216,11 +217,14 @@ def judge_traffic(
 ) -> None:
     """Check that no attempt of the clause's probe failed; samples that are not `complete` fail it."""
     probe = PROBES[clause]
-    total, failures, details = 0, 0, []
+    total = 0
+    failures = 0
+    details = []
     for report in reports:
         ok = sum(each.counts(probe)[0] for each in report.seconds)
         failed = sum(each.counts(probe)[1] for each in report.seconds)
-        total, failures = total + ok + failed, failures + failed
+        total = total + ok + failed
+        failures = failures + failed
         if failed:
             details.append(f"{failed} from {report.node}")
         elif not ok:
@@ -294,6 +298,7 @@ def judge_resumption(
     if not outages_s:
         verdict.record(Clause.FAILOVER, "writes never resumed", holds=False)
         return
-    p50, worst = statistics.median(outages_s), max(outages_s)
+    p50 = statistics.median(outages_s)
+    worst = max(outages_s)
     value = f"writes resumed after {p50:.2f} s (median of {len(outages_s)}), at worst {worst:.2f} s"
     verdict.record(Clause.FAILOVER, value, holds=p50 < p50_s and worst < worst_s)

@@ -64,7 +64,8 @@ async def _lost_node(experiment: Experiment) -> None:
     await _apply(experiment, _workload("Deployment", "web", 4), _workload("StatefulSet", "db", 2))
     await _ready(experiment, {"web": 4, "db": 2})
     (member,) = [p for p in await _pods(experiment, "db") if p["spec"]["nodeName"] == host.name]
-    name, uid = member["metadata"]["name"], member["metadata"]["uid"]
+    name = member["metadata"]["name"]
+    uid = member["metadata"]["uid"]
     await aside(network.cut, experiment.layout, host)
     async with _without_leader(experiment):
         await _ready(experiment, {"web": 4}, besides=host)

@@ -102,7 +102,8 @@ class Writer:
 
     async def _count(self, name: str, value: int) -> bool:
         """Change an object; False if an attempt got no answer."""
-        body, unanswered = {"data": {"n": str(value)}}, self._unanswered
+        body = {"data": {"n": str(value)}}
+        unanswered = self._unanswered
         if await self._write("PATCH", f"{self._path}/{name}", body, accept=(200,)):
             self._ledger.counters[name] = value
         return self._unanswered == unanswered

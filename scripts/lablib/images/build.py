@@ -174,7 +174,8 @@ def push(directory: Path, tag: str, destination: str) -> None:
 @contextmanager
 def _serving(storage: Path, work: Path) -> Iterator[str]:
     """A registry on a loopback port of the kernel's choice while the block runs: its HOST:PORT."""
-    config, log = work / "registry.yml", work / "registry.log"
+    config = work / "registry.yml"
+    log = work / "registry.log"
     config.write_text(render_registry_config(storage, "127.0.0.1:0"))
     with log.open("wb") as output:
         process = subprocess.Popen(

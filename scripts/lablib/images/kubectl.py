@@ -20,7 +20,8 @@ def layout() -> Path:
     Raises:
         LabError: the package cannot be fetched.
     """
-    program, kept = current_build(), CACHE / "images" / REPOSITORY / TAG
+    program = current_build()
+    kept = CACHE / "images" / REPOSITORY / TAG
     with state.exclusive("images"):
         if not kept.exists():
             tree = Rootfs()

@@ -222,8 +222,11 @@ def pause_program() -> bytes:
     the signals and waits for them.
     """
     code = bytes.fromhex("".join(line[:_HEX_COLUMNS] for line in _PAUSE_CODE.splitlines()))
-    base, header, program = 0x400000, 64, 56
-    entry, size = base + header + program, header + program + len(code)
+    base = 0x400000
+    header = 64
+    program = 56
+    entry = base + header + program
+    size = header + program + len(code)
     ident = b"\x7fELF\x02\x01\x01" + bytes(9)
     elf = struct.pack("<HHIQQQIHHHHHH", 2, 62, 1, entry, header, 0, 0, header, program, 1, 0, 0, 0)
     segment = struct.pack("<IIQQQQQQ", 1, 5, 0, base, base, size, size, 0x1000)

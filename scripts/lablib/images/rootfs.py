@@ -93,7 +93,9 @@ class Rootfs:
             for path in sorted(self.entries):
                 entry = self.entries[path]
                 info = tarfile.TarInfo(path)
-                info.type, info.mode, info.linkname = entry.kind, entry.mode, entry.target
+                info.type = entry.kind
+                info.mode = entry.mode
+                info.linkname = entry.target
                 info.size = len(entry.data)
                 tar.addfile(info, io.BytesIO(entry.data))
         return output.getvalue()

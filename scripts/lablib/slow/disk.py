@@ -23,10 +23,16 @@ from typing import Final
 
 _SYSCALLS: Final = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}
 """The numbers of seccomp, fsync and fdatasync."""
-_LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
-_ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
-_SET_MODE_FILTER, _NEW_LISTENER = 1, 8
-_RECEIVE, _SEND, _CONTINUE = 0xC0502100, 0xC0182101, 1
+_LOAD = 0x20
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
+_ALLOW = 0x7FFF0000
+_NOTIFY = 0x7FC00000
+_SET_MODE_FILTER = 1
+_NEW_LISTENER = 8
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
+_CONTINUE = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +105,8 @@ def _delay_syncs(listener: int, program: int, file: Path) -> None:
 
 
 def main(file: str, *command: str) -> None:
-    listener, program = _intercept_syncs(), os.pidfd_open(os.getpid())
+    listener = _intercept_syncs()
+    program = os.pidfd_open(os.getpid())
     if os.fork() == 0:
         _delay_syncs(listener, program, Path(file))
     else:

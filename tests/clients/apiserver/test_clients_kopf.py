@@ -93,7 +93,8 @@ class Builder(Operator):
         self.settings.admission.server = kopf.WebhookServer(
             addr="127.0.0.1", certfile=tls.cert, pkeyfile=tls.key, cafile=tls.ca
         )
-        kind, wanted = (GROUP, "v1", "widgets"), {"registry": self.registry}
+        kind = (GROUP, "v1", "widgets")
+        wanted = {"registry": self.registry}
         kopf.on.mutate(*kind, id="paint", operations=["CREATE"], **wanted)(self.paint)
         kopf.on.validate(*kind, id="check", operations=["CREATE"], **wanted)(self.check)
         # No timer: kopf calls the delete handler again if the deletion finds a timer at work.
@@ -118,7 +119,8 @@ class Builder(Operator):
 @contextlib.contextmanager
 def running(operator: Operator, namespace: str) -> Iterator[None]:
     """An operator in a thread, with its own event loop."""
-    ready, stop = threading.Event(), threading.Event()
+    ready = threading.Event()
+    stop = threading.Event()
 
     # A handler is told once, however late its own change comes back by the watch.
     settings = operator.settings
@@ -205,10 +207,8 @@ def test_kopf_crd_works_with_webhooks_defaults_and_pruning(
     hollow: HollowCluster, namespace: str, tmp_path: Path
 ) -> None:
     """Webhooks, defaults and pruning meet in one object; the definition waits for its finalizer."""
-    path, defined = (
-        f"/apis/{GROUP}/v1/namespaces/{namespace}/widgets",
-        CRD.path(name=f"widgets.{GROUP}"),
-    )
+    path = f"/apis/{GROUP}/v1/namespaces/{namespace}/widgets"
+    defined = CRD.path(name=f"widgets.{GROUP}")
 
     def post(query: str = "", **spec: int) -> Any:
         return hollow.ask(

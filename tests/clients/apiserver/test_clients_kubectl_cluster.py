@@ -27,7 +27,8 @@ def node(hollow: HollowCluster) -> Iterator[str]:
     name: str = nodes["items"][-1]["metadata"]["name"]
     yield name
     clean = {"spec": {"unschedulable": None, "taints": None}}
-    path, merge = f"/api/v1/nodes/{name}", {"Content-Type": "application/merge-patch+json"}
+    path = f"/api/v1/nodes/{name}"
+    merge = {"Content-Type": "application/merge-patch+json"}
     status, answer = hollow.ask(path, method="PATCH", body=clean, headers=merge)
     assert status == 200, answer
 

@@ -119,7 +119,8 @@ def test_official_client_list_then_watch_sees_each_event_once(
     core.patch_namespaced_config_map("b", namespace, {"data": {"k": "v"}})
     core.delete_namespaced_config_map("c", namespace)
     for _ in range(2):
-        watch, seen = kubernetes.watch.Watch(), []
+        watch = kubernetes.watch.Watch()
+        seen = []
         for event in watch.stream(
             core.list_namespaced_config_map, namespace, resource_version=begin, timeout_seconds=90
         ):

@@ -20,7 +20,8 @@ def test_paginated_list_stays_at_one_resource_version(official: Any, namespace: 
         body = {"metadata": {"name": f"c{number}", "labels": {"paged": "yes"}}}
         core.create_namespaced_config_map(namespace, body)
     page = core.list_namespaced_config_map(namespace, label_selector="paged", limit=4)
-    revision, seen = page.metadata.resource_version, [c.metadata.name for c in page.items]
+    revision = page.metadata.resource_version
+    seen = [c.metadata.name for c in page.items]
     late = {"metadata": {"name": "c99", "labels": {"paged": "yes"}}}
     core.create_namespaced_config_map(namespace, late)
     core.delete_namespaced_config_map("c7", namespace)
@@ -51,7 +52,8 @@ def test_lease_update_with_stale_resource_version_loses_the_election(
         api.replace_namespaced_lease("lock", namespace, theirs)
     assert stale.value.status == 409
     assert '"reason":"Conflict"' in stale.value.body
-    renewed.spec.holder_identity, renewed.spec.lease_transitions = "b", 1
+    renewed.spec.holder_identity = "b"
+    renewed.spec.lease_transitions = 1
     assert api.replace_namespaced_lease("lock", namespace, renewed).spec.holder_identity == "b"
 
 
@@ -61,7 +63,8 @@ def test_watch_resumes_from_last_resource_version_without_duplicates(
     """Each watch sees what came after the last event of the one before; nothing twice."""
     core = kubernetes.client.CoreV1Api(official)
     listed = core.list_namespaced_config_map(namespace, label_selector="told")
-    revision, seen = listed.metadata.resource_version, []
+    revision = listed.metadata.resource_version
+    seen = []
     for number in range(3):
         body = {"metadata": {"name": f"c{number}", "labels": {"told": "yes"}}}
         core.create_namespaced_config_map(namespace, body)

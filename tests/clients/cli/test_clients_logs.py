@@ -99,7 +99,8 @@ def test_log_search_needs_permission_for_all_pod_logs_in_the_namespace(
 
     # All namespaces, and deleted ones, need the same right for the whole cluster.
     assert (status("all", "-"), status("all", query="?deleted=true")) == (403, 403)
-    rbac, rule = rbac.partition("/namespaces")[0], {"verbs": ["get"], "resources": ["pods/log"]}
+    rbac = rbac.partition("/namespaces")[0]
+    rule = {"verbs": ["get"], "resources": ["pods/log"]}
     create(hollow, f"{rbac}/clusterroles", namespace, rules=[{"apiGroups": [""], **rule}])
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": namespace}
     subjects = [{"kind": "User", "name": namespace}]

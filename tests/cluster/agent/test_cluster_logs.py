@@ -60,7 +60,8 @@ def assert_each_once(lines: list[dict]) -> None:
 
 
 def test_each_log_line_is_returned_once_despite_file_and_agent_faults(own_lab: Lab, tmp_path):
-    lab, kubectl = own_lab, Kubectl(debian_build(), own_lab.kubeconfig, "shop")
+    lab = own_lab
+    kubectl = Kubectl(debian_build(), own_lab.kubeconfig, "shop")
     logs = [sys.executable, "-m", "wherry.cli", "logs", "--kubeconfig", lab.kubeconfig]
     logs += ["-n", "shop", "-o", "json"]
 
@@ -79,7 +80,8 @@ def test_each_log_line_is_returned_once_despite_file_and_agent_faults(own_lab: L
 
     kubectl("create", "namespace", "shop")
     until(lambda: kubectl.printed("get", "serviceaccount", "default"), "the ServiceAccount")
-    followed, complaints = tmp_path / "followed", tmp_path / "complaints"
+    followed = tmp_path / "followed"
+    complaints = tmp_path / "complaints"
     with (
         followed.open("w") as out,
         complaints.open("w") as err,

@@ -121,7 +121,8 @@ def test_each_fault_alerts_and_resolves_once_despite_leader_failover(tmp_path):
     with ExitStack() as stack:
         flags = ("--node-disk=512", "--agent-arg=--eviction-pressure-transition-period=30s")
         cluster = Alerting(stack, tmp_path, "--nodes=3", *flags)
-        lab, kubectl = cluster.lab, cluster.kubectl
+        lab = cluster.lab
+        kubectl = cluster.kubectl
         kubectl("create", "secret", "generic", "db", "--from-literal=password=hunter2")
         cluster.apply(*server("pinned", "node-2"))
         kubectl("rollout", "status", "deployment/pinned")
@@ -184,7 +185,8 @@ def test_each_fault_alerts_and_resolves_once_despite_leader_failover(tmp_path):
 def test_hour_of_rollouts_jobs_and_drains_fires_no_alert(tmp_path):
     with ExitStack() as stack:
         cluster = Alerting(stack, tmp_path, "--nodes=2")
-        kubectl, idle = cluster.kubectl, "exec sleep 9999"
+        kubectl = cluster.kubectl
+        idle = "exec sleep 9999"
         budget = {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}
         cluster.apply(
             *server("web", replicas=3),

@@ -23,7 +23,8 @@ def steps_in_the_lab(lab: str, node: str, ingress: str):
     first = next(i for i, command in enumerate(commands) if command.startswith("kubectl run"))
     status = next(i for i, command in enumerate(commands) if command.startswith("wherry status"))
     for step in (*STEPS[first : status - 1], *STEPS[status + 2 :]):
-        command, output = step.command, "\n".join(step.lines)
+        command = step.command
+        output = "\n".join(step.lines)
         for on_the_page, in_the_lab in REPLACEMENTS:
             command = command.replace(on_the_page, in_the_lab)
         command = command.replace("ADDRESS", node.removesuffix("101") + "11")

@@ -59,7 +59,8 @@ def test_a_pod_gets_its_rows_back_although_the_agents_are_killed(volume, tmp_pat
                 volume.lab(verb, node, "agent")
         said = command.communicate(timeout=300)[0]
     assert command.returncode == 0, said
-    pod, count = volume.running("db"), volume.directory("data") / "count"
+    pod = volume.running("db")
+    count = volume.directory("data") / "count"
     until(lambda: pod["metadata"]["name"] in count.read_text(), "a row of the new pod")
     assert count.read_text().startswith(rows)
     [displaced] = volume.storage("node-2").glob(".kept/*/files/count")
@@ -74,7 +75,8 @@ def test_images_and_then_kept_volumes_go_before_a_pod_or_the_store_suffers(volum
     for name in ("small", "large", "live"):
         volume("import", name, tmp_path, "--create", "--node", "node-1")
     volume.deploy("app", "live")
-    pod, live = volume.running("app")["metadata"]["uid"], volume.directory("live")
+    pod = volume.running("app")["metadata"]["uid"]
+    live = volume.directory("live")
     placed = '--overrides={"apiVersion":"v1","spec":{"nodeName":"node-1"}}'
     volume.kubectl("run", "once", "--image=nginx", placed)
     volume.kubectl("wait", "--for=condition=Ready", "pod/once", "--timeout=120s")

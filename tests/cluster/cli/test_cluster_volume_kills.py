@@ -43,7 +43,8 @@ def claim_on_node_1(name: str) -> str:
 def move_and_break(volume: Volumes, name: str, fault: str, rng: random.Random) -> str:
     """Strike at a random time after a random line of the command's output; return that line."""
     verb, _, victim = fault.partition(" ")
-    host, process = NODES.get(victim, "master-1"), "agent" if victim in NODES else victim
+    host = NODES.get(victim, "master-1")
+    process = "agent" if victim in NODES else victim
     move = ("move", f"{name}-a", f"{name}-b", "--to", "node-2", "--yes", "--timeout", "90")
     with volume.start(*move) as command:
         lines = [command.stdout.readline() for _ in range(rng.randint(3, 7))]
@@ -78,7 +79,8 @@ def nodes_serve(volume: Volumes) -> bool:
 @pytest.mark.parametrize("faults", [KILLS, OTHERS], ids=["kills", "others"])
 def test_a_move_that_is_killed_loses_nothing_and_leaves_nothing_stopped(volume, tmp_path, faults):
     seed = random.randrange(10**6)
-    rng, names = random.Random(seed), [f"w{number}" for number in range(len(faults))]
+    rng = random.Random(seed)
+    names = [f"w{number}" for number in range(len(faults))]
     wanted = described(many(tmp_path / "in", 300, 6 << 20))
     claims = [claim_on_node_1(f"{name}-{letter}") for name in names for letter in "ab"]
     volume.kubectl("create", "-f", "-", stdin="\n".join(claims))

@@ -34,7 +34,8 @@ def test_volume_import_move_and_export_preserve_the_files(volume, tmp_path):
     volume("import", "data", folder, "--create", "--node", "node-1")
     volume.deploy("app", "data")
     assert volume.running("app")["spec"]["nodeName"] == "node-1"
-    old, uid = volume.directory("data"), volume.kubectl.json("pvc", "data")["metadata"]["uid"]
+    old = volume.directory("data")
+    uid = volume.kubectl.json("pvc", "data")["metadata"]["uid"]
 
     said = volume("move", "data", "--to", "node-2", "--yes")
     pod = volume.running("app")
@@ -113,7 +114,8 @@ def test_transfer_to_a_full_node_fails_and_leaves_no_partial_data(volume, tmp_pa
     for claim, node in (("large", "node-1"), ("small", "node-2")):
         volume("import", claim, varied(tmp_path / claim), "--create", "--node", node)
     volume("import", "large", folder)
-    layout, storage = state.running(volume.lab.name), volume.storage("node-2")
+    layout = state.running(volume.lab.name)
+    storage = volume.storage("node-2")
     agent, _ = Processes(layout).state(layout.host("node-2"), "agent")
     inside = ["nsenter", "-m", "-t", str(agent)]
     subprocess.run([*inside, "mount", "-t", "tmpfs", "-o", "size=2m", "full", storage], check=True)
@@ -135,8 +137,10 @@ def test_a_user_of_one_namespace_imports_and_exports(volume, tmp_path):
         volume.kubectl("create", "rolebinding", name, f"--clusterrole={role}", f"--user={name}")
         return "--kubeconfig", tmp_path / name
 
-    editor, viewer = account("editor", "edit"), account("viewer", "view")
-    folder, out = varied(tmp_path / "in"), tmp_path / "out"
+    editor = account("editor", "edit")
+    viewer = account("viewer", "view")
+    folder = varied(tmp_path / "in")
+    out = tmp_path / "out"
     volume("import", "data", folder, "--create", "--node", "node-2", *editor)
     volume.deploy("app", "data")
     first = volume.running("app")["metadata"]["uid"]

@@ -77,7 +77,8 @@ def cut_from_quorum(lab, layout, host):
 
 @pytest.mark.parametrize("lost", [killed, frozen, cut_from_quorum])
 def test_the_pages_controller_converges_while_its_master_is_lost(lab, lost, tmp_path):
-    layout, name = state.running(lab.name), lost.__name__.replace("_", "-")
+    layout = state.running(lab.name)
+    name = lost.__name__.replace("_", "-")
     *_, other, victim = layout.of(Role.MASTER)
     ours, theirs = (f"https://{layout.address(host)}:6443" for host in (other, victim))
     file = tmp_path / "kubeconfig"

@@ -121,7 +121,8 @@ def read_logs(page: Page) -> None:
 def type_into_a_shell(page: Page, kubectl: Kubectl) -> None:
     open_tab(page, "Shell")
     expect(page.get_by_text("Connected", exact=True)).to_be_visible()
-    screen, rows = page.locator(".xterm-rows"), page.locator(".xterm-rows > div")
+    screen = page.locator(".xterm-rows")
+    rows = page.locator(".xterm-rows > div")
     expect(screen).to_contain_text("#")
     screen.click(force=True)
     page.keyboard.type("echo $((6 * 7)) $GREETING\n")

@@ -51,7 +51,8 @@ def see_the_calls(lab: Lab) -> None:
             row = page.locator("tr", has_text=f"{caller}.library{called}.library")
             return row.locator("td:nth-child(n+3):nth-child(-n+5)")
 
-        rate, median = re.compile(r"^(?!0$)[\d.]+$"), re.compile(r"\d ms$")
+        rate = re.compile(r"^(?!0$)[\d.]+$")
+        median = re.compile(r"\d ms$")
         expect(figures("front", "details")).to_have_text([rate, "0.0%", median])
         # Two of three requests for /flaky fail.
         expect(figures("visitor", "ratings")).to_have_text([rate, re.compile(r"^6\d"), median])

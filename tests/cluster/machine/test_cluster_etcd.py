@@ -18,7 +18,8 @@ from support.store.real.etcd_of_page import PAGE, Etcd, etcd_of_page
 from support.waiting import until
 
 pytestmark = [pytest.mark.release, pytest.mark.needs("kubectl", "etcd", "etcdctl")]
-FIRST, SECOND = "master-1", "master-2"
+FIRST = "master-1"
+SECOND = "master-2"
 KILLS = ((0, 3.0), (1, 0.2), (1, 0.4), (2, 0.1), (3, 0.5))
 """After how many lines of its output the move is killed, and within how many seconds."""
 
@@ -57,7 +58,8 @@ def story(made: Machines, etcd: Etcd, rng: Random) -> None:
     kubectl = Kubectl(debian_build(), str(made.data(FIRST) / "admin.kubeconfig"), demo.NAMESPACE)
     kubectl("apply", "-f", str(demo.MANIFEST))
     kubectl("rollout", "status", f"deployment/{demo.SERVICE}", "--timeout=280s", timeout_s=300)
-    before, own = containers(kubectl), f"--data-dir={made.data(FIRST)}"
+    before = containers(kubectl)
+    own = f"--data-dir={made.data(FIRST)}"
     writer = Load(made, "node-1", made.data(FIRST) / "pki")
     try:
         for lines, within_s in KILLS:

@@ -31,7 +31,8 @@ from support.waiting import until
 
 pytestmark = [pytest.mark.release, pytest.mark.needs("kubectl", "etcdctl")]
 LAB = new_lab_name()
-MASTERS, NODES = ("master-1", "master-2", "master-3"), ("node-1", "node-2")
+MASTERS = ("master-1", "master-2", "master-3")
+NODES = ("node-1", "node-2")
 GRACE = "--grace=30s"
 OPERATOR = """
 import ssl, time, urllib.request
@@ -116,7 +117,8 @@ def replace_key(made: Machines, kubectl: Kubectl) -> None:
 
 
 def replace_authority(made: Machines) -> None:
-    leaked, ports = leak(made, MASTERS[0]), listeners(made, MASTERS, NODES)
+    leaked = leak(made, MASTERS[0])
+    ports = listeners(made, MASTERS, NODES)
     print(rotate_and_kill(made, MASTERS[2], ["switch", ": done"], "ca", GRACE))
     print(rotate(made, MASTERS[0], "ca", GRACE, "--until=renew"))
     assert accepting(made, MASTERS[0], leaked, ports) == ports
@@ -151,7 +153,8 @@ def test_rotations_disturb_no_pod_and_end_the_old_credentials(made: Machines) ->
         log = kubectl("logs", f"client-{node}", "-c", "client").splitlines()
         seconds = clients.parse(node, log).seconds
         answers = kubectl("logs", f"client-{node}", "-c", "operator").splitlines()
-        served, lost = sum(s.http_ok for s in seconds), sum(s.http_failed for s in seconds)
+        served = sum(s.http_ok for s in seconds)
+        lost = sum(s.http_failed for s in seconds)
         print(
             f"{node}: Service {served} of {served + lost}, API {answers.count('200')} of {len(answers)}"
         )

@@ -19,7 +19,8 @@ def test_etcd_keys_match_the_kubernetes_and_flannel_layout(lab: Lab) -> None:
 
 
 def test_put_get_and_watch(lab: Lab) -> None:
-    key, value = f"/test/{secrets.token_hex(4)}", secrets.token_hex(8)
+    key = f"/test/{secrets.token_hex(4)}"
+    value = secrets.token_hex(8)
     watch = [str(LAB), "etcdctl", "--name", lab.name, "--", "watch", key]
     with subprocess.Popen(watch, stdout=subprocess.PIPE) as watching:
         assert watching.stdout is not None

@@ -24,7 +24,8 @@ def test_patroni_starts_with_every_row_after_its_namespace_was_applied_again() -
     manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": wanted})
     with running_lab("--masters=1", "--nodes=2", "--no-demo") as (lab, _):
         lab("image", "patroni", timeout_s=1800)
-        kubectl, layout = Kubectl(debian_build(), lab.kubeconfig, "shop"), state.running(lab.name)
+        kubectl = Kubectl(debian_build(), lab.kubeconfig, "shop")
+        layout = state.running(lab.name)
 
         def sql(member: str, text: str) -> list[str]:
             return kubectl.printed("exec", member, "--", "psql", "-Upostgres", "-Atc", text).split()
@@ -38,7 +39,8 @@ def test_patroni_starts_with_every_row_after_its_namespace_was_applied_again() -
             kubectl("apply", "-f", "-", stdin=manifest)
             return until(primary_with_replica, "a primary with a replica", timeout_s=300)
 
-        primary, rows = apply(), [str(number) for number in range(20)]
+        primary = apply()
+        rows = [str(number) for number in range(20)]
         assert sql(primary, "create table orders (id int)")
         for row in rows:
             assert sql(primary, f"insert into orders values ({row})")  # noqa: S608

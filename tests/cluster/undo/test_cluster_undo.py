@@ -94,8 +94,10 @@ def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Pa
     with running_lab(*size, "--enable", "backup", "--enable", "ingress") as (lab, _):
         lab("image", "postgres", timeout_s=1800)
         system = Backups(lab, tmp_path, Kubectl(debian_build(), lab.kubeconfig, "kube-system"))
-        shop, other = system.namespace("shop"), system.namespace("other").kubectl
-        kubectl, layout = shop.kubectl, state.running(lab.name)
+        shop = system.namespace("shop")
+        other = system.namespace("other").kubectl
+        kubectl = shop.kubectl
+        layout = state.running(lab.name)
 
         def release(version: int) -> None:
             flags = ("--kubeconfig", lab.kubeconfig, "-n", "shop", "--wait", "--timeout=280s")

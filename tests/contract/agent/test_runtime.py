@@ -107,7 +107,10 @@ class Made:
     """A pod of one container."""
 
     def __init__(self, bench: Bench, config: SandboxConfig, sandbox: str, container: str) -> None:
-        self.bench, self.config, self.sandbox, self.container = bench, config, sandbox, container
+        self.bench = bench
+        self.config = config
+        self.sandbox = sandbox
+        self.container = container
 
     async def pod(self) -> RuntimePod:
         return await self.bench.runtime.pod_status(self.config.pod)
@@ -298,8 +301,10 @@ async def _collect(runtime: Runtime, seen: list[RuntimeEvent]) -> None:
 
 def test_incremental_pod_status_equals_a_full_read(play: Play) -> None:
     async def scenario(bench: Bench) -> None:
-        runtime, config = bench.runtime, bench.sandbox()
-        empty, sandbox = RuntimePod(config.pod), await runtime.run_sandbox(config)
+        runtime = bench.runtime
+        config = bench.sandbox()
+        empty = RuntimePod(config.pod)
+        sandbox = await runtime.run_sandbox(config)
         known = await runtime.pod_status_with_created(empty, [sandbox])
         assert known.sandbox.ip
         assert known == await runtime.pod_status(config.pod)

@@ -435,10 +435,8 @@ def test_entering_or_leaving_a_watch_selector_gives_added_or_deleted(
         since = (await api.list(kinds.CONFIG_MAP)).revision
         await config_map(api, "a", color="red")
         await config_map(api, "unseen")
-        blue, red = (
-            b'{"metadata":{"labels":{"color":"blue"}}}',
-            b'{"metadata":{"labels":{"color":"red"}}}',
-        )
+        blue = b'{"metadata":{"labels":{"color":"blue"}}}'
+        red = b'{"metadata":{"labels":{"color":"red"}}}'
         await api.patch(kinds.CONFIG_MAP, "a", blue, "default")
         await api.patch(kinds.CONFIG_MAP, "a", red, "default")
         await api.delete(kinds.CONFIG_MAP, "a", "default")

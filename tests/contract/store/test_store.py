@@ -128,7 +128,8 @@ def on(request: pytest.FixtureRequest) -> Iterator[On]:
                 yield on_real(lambda: EtcdStore([etcd.endpoint], Random(), timeout_s=60))
         case "etcd-door":
             with members(1) as one:
-                endpoints, tls = [one.etcd("m1")], one.tls("admin")
+                endpoints = [one.etcd("m1")]
+                tls = one.tls("admin")
                 yield on_real(lambda: EtcdStore(endpoints, Random(), tls=tls, timeout_s=30))
 
 

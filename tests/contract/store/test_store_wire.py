@@ -293,7 +293,8 @@ def test_compaction_responses_match_real_etcd(servers: tuple[Server, Server]) ->
 
 
 def test_lease_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
-    grant, ttl = rpc_pb2.LeaseGrantRequest, rpc_pb2.LeaseTimeToLiveRequest
+    grant = rpc_pb2.LeaseGrantRequest
+    ttl = rpc_pb2.LeaseTimeToLiveRequest
     check(
         servers,
         (
@@ -536,7 +537,8 @@ def _revision(server: Server) -> int:
 
 
 def test_lock_and_election_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
-    lock, key = lock_pb2, election_pb2.LeaderKey(name=b"/e", key=b"/e/5", rev=3, lease=5)
+    lock = lock_pb2
+    key = election_pb2.LeaderKey(name=b"/e", key=b"/e/5", rev=3, lease=5)
     calls: tuple[tuple[str, Call], ...] = (
         ask(rpc_pb2.LeaseGrantRequest(ID=5, TTL=1000)),
         ask(rpc_pb2.LeaseGrantRequest(ID=6, TTL=1000)),

@@ -32,7 +32,8 @@ def cluster(tmp_path_factory):
         file = path / "wherry/addons" / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
-    directory, environment = tmp_path_factory.mktemp("up"), {**os.environ, "PYTHONPATH": str(path)}
+    directory = tmp_path_factory.mktemp("up")
+    environment = {**os.environ, "PYTHONPATH": str(path)}
     with hollow_cluster(directory, "--enable", "expiry", environment=environment) as running:
         yield running
 
@@ -53,7 +54,8 @@ def test_an_add_on_is_supervised_and_has_only_its_own_rights(cluster):
         return cluster.ask(f"/api/v1/{plural}", user="addon-expiry")[0] == 200
 
     expires(cluster, "a")
-    first, certificate = leader(), cluster.pki("addon-expiry.crt")
+    first = leader()
+    certificate = cluster.pki("addon-expiry.crt")
     assert str(certificate) in Path(f"/proc/{first}/cmdline").read_text().split("\0")
     assert identity(certificate.read_bytes())[0] == "system:addon:expiry"
     assert (may_list("configmaps"), may_list("secrets")) == (True, False)

@@ -11,7 +11,8 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1"
 
 def test_rbac_authorizes_each_agent_route(hollow: HollowCluster, namespace: str) -> None:
     def get(path: str, token: str) -> int:
-        port, tls = hollow.ports["agent"], hollow.tls(None)
+        port = hollow.ports["agent"]
+        tls = hollow.tls(None)
         with closing(http.client.HTTPSConnection("127.0.0.1", port, context=tls)) as agent:
             agent.request(
                 "GET", path, headers={"Authorization": f"Bearer {token}"} if token else {}
@@ -51,7 +52,8 @@ def test_rbac_authorizes_each_agent_route(hollow: HollowCluster, namespace: str)
 
     def through_api_server(route: str, **headers: str) -> int:
         node = hollow.ask("/api/v1/nodes")[1]["items"][0]["metadata"]["name"]
-        port, tls = hollow.ports["secure"], hollow.tls(None)
+        port = hollow.ports["secure"]
+        tls = hollow.tls(None)
         with closing(http.client.HTTPSConnection("127.0.0.1", port, context=tls)) as server:
             headers["Authorization"] = f"Bearer {token}"
             server.request("GET", f"/api/v1/nodes/{node}/proxy/{route}", headers=headers)

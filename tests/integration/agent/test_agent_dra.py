@@ -52,7 +52,8 @@ def test_dra_devices_are_prepared_and_unprepared_after_the_last_pod() -> None:
 
             claims = ResourceClaims(root, FakeApi(SystemClock()), drivers, runtime)  # a restart
             edits = [await claims.container_edits(a, each) for each in a.spec.containers]
-            x, y = "example.com/gpu=x", "example.com/gpu=y"
+            x = "example.com/gpu=x"
+            y = "example.com/gpu=y"
             assert [each and each.cdi_devices for each in edits] == [(x, y), (y,), None]
             await claims.release(PodRef("ns", "p", "a"))
             assert driver.calls == ["prepare"]

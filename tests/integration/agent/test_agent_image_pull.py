@@ -14,7 +14,8 @@ def test_a_pull_has_no_deadline(tmp_path: Path) -> None:
         return pb.PullImageResponse(image_ref=str(context.time_remaining())).SerializeToString()
 
     async def main() -> str:
-        server, endpoint = grpc.aio.server(), f"unix://{tmp_path}/cri"
+        server = grpc.aio.server()
+        endpoint = f"unix://{tmp_path}/cri"
         calls = {"PullImage": grpc.unary_unary_rpc_method_handler(pull)}
         service = grpc.method_handlers_generic_handler("runtime.v1.ImageService", calls)
         server.add_generic_rpc_handlers([service])

@@ -40,7 +40,8 @@ class Nodes:
 
     async def serve(self, node: str, handle: Callable[[Request], Awaitable[Reply]] | None) -> int:
         tls = self.pki.files(f"system:node:{node}", server=True, name=node)
-        root, clock = self.home / node, SystemClock()
+        root = self.home / node
+        clock = SystemClock()
         files = VolumeFiles(node, root, root / "pods", self.api, (tls.ca, tls.key, tls.cert))
         await files.run()
         handle = handle or AgentServer([], self.api, clock, None, files).handle
@@ -76,7 +77,8 @@ class Nodes:
 @pytest.fixture
 def play(tmp_path: Path) -> Callable[[Callable[[Nodes], Awaitable[None]]], None]:
     async def main(story: Callable[[Nodes], Awaitable[None]]) -> None:
-        api, notes = FakeApi(SystemClock()), {PROVISIONED_BY: local_path.PROVISIONER}
+        api = FakeApi(SystemClock())
+        notes = {PROVISIONED_BY: local_path.PROVISIONER}
         meta = {"name": "v", "annotations": notes | {local_path.OWNER: "n1"}}
         spec = {"local": {"path": str(varied(tmp_path / "n1/v"))}}
         await api.create(PERSISTENT_VOLUME, orjson.dumps({"metadata": meta, "spec": spec}))
@@ -119,7 +121,8 @@ def test_a_missing_directory_is_not_moved_as_an_empty_one(play, tmp_path):
 def test_a_damaged_copy_is_not_kept(play, tmp_path, fault, told):
     async def send(client: Tunnel) -> None:
         await client.write(SWITCHED)
-        reader, channel = TreeReader(tmp_path / "n1/v"), Channel(client.read, client.write)
+        reader = TreeReader(tmp_path / "n1/v")
+        channel = Channel(client.read, client.write)
         entries = [entry for batch in reader.batches() for entry in batch]
         if fault == "byte":
             piece = max(entries, key=lambda entry: len(entry.data))

@@ -60,8 +60,11 @@ from wherry.store.memory import MemoryStore
 
 Object = dict[str, Any]
 TOKENS = TokenConfig(create_signing_key())
-N1, OVERLAY, MANAGER = "system:node:n1", "system:kube-overlay", "system:kube-controller-manager"
-OK, NOT_HELD = "", "is attempting to grant RBAC permissions not currently held"
+N1 = "system:node:n1"
+OVERLAY = "system:kube-overlay"
+MANAGER = "system:kube-controller-manager"
+OK = ""
+NOT_HELD = "is attempting to grant RBAC permissions not currently held"
 UNRELATED = "no relationship found between node 'n1' and this object"
 KUBELET = "kubernetes.io/kube-apiserver-client-kubelet"
 
@@ -364,7 +367,8 @@ class Client:
         context = ssl.create_default_context(cafile=files.ca)
         if not token:
             context.load_cert_chain(files.cert, files.key)
-        kind, body = row.kind, b"" if row.body is None else orjson.dumps(row.body)
+        kind = row.kind
+        body = b"" if row.body is None else orjson.dumps(row.body)
         path = f"/apis/{kind.api_version}" if kind.group else "/api/v1"
         path += f"/namespaces/{namespace_of(kind)}" * kind.namespaced
         path += f"/{kind.plural}{'?fieldSelector=' if row.verb == 'list' else '/'}{row.target}"
@@ -427,7 +431,9 @@ class Client:
 
 @asynccontextmanager
 async def cluster(directory: Path, door: str) -> AsyncIterator[tuple[Client, Provider]]:
-    pki, clock, provider = TestPki(directory), SystemClock(), Provider()
+    pki = TestPki(directory)
+    clock = SystemClock()
+    provider = Provider()
     store = MemoryStore(clock)
 
     async def documents(request: Request) -> Response:
@@ -523,7 +529,8 @@ def test_only_valid_tokens_authenticate_over_rest_and_grpc(tmp_path: Path, door:
             body = {"spec": {"boundObjectRef": ref, "audiences": audiences}}
             await client.check(Try(N1, "create", SERVICE_ACCOUNT, "default/token", refusal, body))
 
-        plain, bound = await token(), await token(boundObjectRef=ref)
+        plain = await token()
+        bound = await token(boundObjectRef=ref)
         account = "default", "default", await uid(SERVICE_ACCOUNT, "default")
         expired, valid = (
             TokenIssuer(TOKENS).issue(*account, now=1, lifetime_s=seconds, token_id="t")

@@ -73,14 +73,17 @@ class Cluster:
         verbs: Any = VersionConvertingVerbs(self.registry, clock=clock)
         verbs.catalogue = self.registry.catalogue  # LocalApi finds aggregated kinds by it
         self.api = LocalApi(verbs, ADMIN)
-        self.bundle, self.port = bundle, 0
+        self.bundle = bundle
+        self.port = 0
         self.answers: dict[str, Answer] = {}
         self.called: list[str] = []
         self.asked: list[Json] = []
 
     async def __call__(self, request: Request) -> Response:
-        name, review = request.target[1:].partition("?")[0], orjson.loads(request.body)
-        asked, answer = review.pop("request"), self.answers[name]
+        name = request.target[1:].partition("?")[0]
+        review = orjson.loads(request.body)
+        asked = review.pop("request")
+        answer = self.answers[name]
         self.called.append(name)
         self.asked.append(asked)
         if isinstance(answer, Response):
@@ -209,10 +212,8 @@ async def test_webhook_reviews_each_operation_once_with_its_objects(c: Cluster) 
 
 @story
 async def test_scale_and_status_can_be_mutated(c: Cluster) -> None:
-    kind, template = (
-        kinds.REPLICATION_CONTROLLER,
-        {"metadata": {"labels": {"a": "b"}}, "spec": SPEC},
-    )
+    kind = kinds.REPLICATION_CONTROLLER
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": SPEC}
     await c.hook(MUTATING, "a", patch("/spec/replicas", 3), rules=rule("*/scale"))
     await c.hook(MUTATING, "b", patch("/status/replicas", 2), rules=rule("*/status"))
     await c.create(kind, "r", spec={"template": template})
@@ -274,7 +275,8 @@ def test_attach_and_proxy_are_admitted_at_the_rest_listener(tmp_path: Path) -> N
 
     async def main() -> None:
         async with running_apiserver(TestPki(tmp_path)) as running:
-            api, port = LocalApi(running.registry, ADMIN), running.server.http.port
+            api = LocalApi(running.registry, ADMIN)
+            port = running.server.http.port
             await api.create(
                 VALIDATING, orjson.dumps({"metadata": {"name": "a"}, "webhooks": [hook]})
             )

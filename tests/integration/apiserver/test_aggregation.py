@@ -75,7 +75,9 @@ class Cluster:
     """The API server, its client Zoë, and the handler of the aggregated server."""
 
     def __init__(self, running: Running, bundle: str) -> None:
-        self.running, self.bundle, self.port = running, bundle, 0
+        self.running = running
+        self.bundle = bundle
+        self.port = 0
         self.api = LocalApi(running.registry, ADMIN)
         self.reply: Reply = Response(body=b'{"items":[{"value":"3"}]}')
         self.got: list[Request] = []
@@ -139,7 +141,8 @@ class Cluster:
         return answer.status
 
     def grpc(self) -> GrpcApi:
-        tls, address = self.running.admin, self.running.grpc_address
+        tls = self.running.admin
+        address = self.running.grpc_address
         return GrpcApi([address], ca=tls.ca, cert=tls.cert, key=tls.key, rng=Random(1))
 
     async def published_authority(self) -> str:
@@ -149,7 +152,9 @@ class Cluster:
 
 def story(test: Callable[[Cluster], Awaitable[None]]) -> Callable[[Path], None]:
     async def main(directory: Path) -> None:
-        pki, agent, (tls, bundle) = TestPki(directory), Agent(), server_tls(directory)
+        pki = TestPki(directory)
+        agent = Agent()
+        (tls, bundle) = server_tls(directory)
         flags = master_flags(directory, SystemClock().now())
         config = RegistryConfig(root_ca=pki.ca.read_text())
         async with running_apiserver(
@@ -250,7 +255,8 @@ async def test_api_service_availability_and_discovery_track_the_backend(c: Clust
 @story
 async def test_controller_reads_a_custom_metrics_adapter_over_grpc(c: Cluster) -> None:
     api = c.grpc()
-    packets, queue = Kind(CUSTOM_GROUP, "", "", "pods/*/packets"), Kind(EXTERNAL_GROUP, "", "", "q")
+    packets = Kind(CUSTOM_GROUP, "", "", "pods/*/packets")
+    queue = Kind(EXTERNAL_GROUP, "", "", "q")
     with pytest.raises(NotFoundError, match=r"no custom metrics API \(.*\) registered"):
         await api.list(packets, "default")
     with pytest.raises(NotFoundError, match=rf"requested resource \(get q.{EXTERNAL_GROUP}\)"):
@@ -313,7 +319,8 @@ async def test_aggregated_404_is_not_found_only_if_it_names_the_object(c: Cluste
 
 @asynccontextmanager
 async def collecting(c: Cluster) -> AsyncIterator[None]:
-    api, names = c.grpc(), ("garbagecollector", "namespace")
+    api = c.grpc()
+    names = ("garbagecollector", "namespace")
     config = ControllerManagerConfig(identity="test", controllers=names, leader_elect=False)
     async with asyncio.TaskGroup() as tasks:
         manager = ControllerManager(config, api, clock=SystemClock(), rng=Random(1))
@@ -415,7 +422,8 @@ async def test_unavailable_api_service_blocks_only_namespace_deletion(c: Cluster
 
 
 def test_requestheader_ca_bundle_merges_masters_cas_and_drops_expired_ones(tmp_path: Path) -> None:
-    key, now_s = "requestheader-client-ca-file", SystemClock().now()
+    key = "requestheader-client-ca-file"
+    now_s = SystemClock().now()
     old, one, two = (
         master_flags(tmp_path / name, at).config_map_entries("")
         for name, at in (("old", 1e6), ("one", now_s), ("two", now_s))

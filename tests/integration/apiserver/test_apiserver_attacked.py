@@ -174,7 +174,8 @@ def test_deep_and_endless_patches_are_refused(victim: Victim) -> None:
 
 @pytest.mark.release
 def test_floods_of_idle_connections_leak_no_memory(victim: Victim) -> None:
-    before, descriptors = victim.rss_mb(), victim.descriptors()
+    before = victim.rss_mb()
+    descriptors = victim.descriptors()
     for _ in range(sized(1, release=3)):
         with contextlib.ExitStack() as stack:
             for _ in range(500):
@@ -246,7 +247,8 @@ def test_many_idle_connections_block_no_client_and_leak_nothing(
     if hard < crowd_size + 200:
         pytest.skip(f"a process may have {hard} descriptors, {crowd_size} connections need more")
     with victim_in(tmp_path, "--max-connections", str(room)) as victim:
-        memory_mb, descriptors = victim.rss_mb(), victim.descriptors()
+        memory_mb = victim.rss_mb()
+        descriptors = victim.descriptors()
         served = 0
         with crowds(victim.port, victim.ca, crowd_size, request=request_first) as crowd:
             deadline = CLOCK.monotonic() + 1800  # handshakes, on a machine that may be busy

@@ -69,7 +69,8 @@ class World:
         files = TlsFiles(self.directory / "j.crt", self.directory / "j.key", self.pki.ca)
         files.cert.touch()
         files.key.touch()
-        now_s, days = SystemClock().now(), (self.clock.ahead_s + lasts_s) / 86_400
+        now_s = SystemClock().now()
+        days = (self.clock.ahead_s + lasts_s) / 86_400
         pair = issue(self.pki._ca, Subject(user, groups), now_s=now_s, days=days)
         renew(files.key, pair.key)
         renew(files.cert, pair.certificate)
@@ -92,7 +93,8 @@ def in_world(
 
 @asynccontextmanager
 async def world(tmp_path: Path, also: bytes) -> AsyncIterator[World]:
-    pki, clock = TestPki(tmp_path), MovedClock()
+    pki = TestPki(tmp_path)
+    clock = MovedClock()
     pki.ca.write_bytes(pki.ca.read_bytes() + also)
     made: list[Authenticator] = []
 
@@ -344,7 +346,8 @@ def test_agent_keeps_working_after_its_certificate_is_renewed(tmp_path: Path) ->
             fleet = HollowFleet(FleetConfig((node,)), api, w.clock, Random(1))
             running = tasks.create_task(fleet.run())
             for number in range(3):
-                name, before = f"p{number}", await beat()
+                name = f"p{number}"
+                before = await beat()
                 await w.admin.create(POD, pod_on_node(name), "default")
                 while not await runs(name):
                     await asyncio.sleep(0.05)

@@ -125,7 +125,8 @@ def test_ca_removed_from_the_client_ca_file_is_no_longer_trusted(tmp_path: Path)
                 answer.read()
                 return answer.status
 
-        ours, now_s = server.ca.read_bytes(), SystemClock().now()
+        ours = server.ca.read_bytes()
+        now_s = SystemClock().now()
         assert status() == 200
         renew(server.ca, create_ca("other", now_s=now_s).certificate)
         until(lambda: server.ask("/api").status == 401, "the file to be read")

@@ -29,7 +29,8 @@ class Webhook:
         review = orjson.loads(request.body)
         asked = review.pop("request")
         for obj in asked["objects"]:
-            obj["apiVersion"], spec = asked["desiredAPIVersion"], obj["spec"]
+            obj["apiVersion"] = asked["desiredAPIVersion"]
+            spec = obj["spec"]
             if obj["apiVersion"] == V1.api_version:
                 obj["spec"] = f"{spec['host']}:{spec['port']}"
             else:
@@ -64,7 +65,8 @@ async def story(api: LocalApi, webhook: Webhook) -> None:
 
 def test_crd_versions_are_converted_by_a_webhook(tmp_path: Path) -> None:
     async def main() -> None:
-        pki, webhook = TestPki(tmp_path), Webhook()
+        pki = TestPki(tmp_path)
+        webhook = Webhook()
         tls = server_context(pki.files("webhook", server=True), require_client=False)
         server = HttpServer(webhook, host="127.0.0.1", port=0, clock=SystemClock(), tls=tls)
         async with (

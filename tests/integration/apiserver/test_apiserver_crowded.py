@@ -122,7 +122,8 @@ def test_oldest_of_equally_idle_connections_is_evicted_first() -> None:
 def test_connection_with_a_partial_request_is_evicted_like_an_idle_one() -> None:
     async def story() -> None:
         async with world(2) as one:
-            slow, busy = await one.connect(), await one.connect()
+            slow = await one.connect()
+            busy = await one.connect()
             slow.send(GET[:-2])
             assert await busy.ask() == 200
             await ticked(one)

@@ -59,7 +59,8 @@ def test_both_listeners_and_a_websocket_are_audited(tmp_path: Path) -> None:
             running_apiserver(TestPki(tmp_path), audit=audit) as server,
             clients(server, "ann") as (rest, api),
         ):
-            body, as_bob = {"metadata": {"name": "a"}}, {"Impersonate-User": "bob"}
+            body = {"metadata": {"name": "a"}}
+            as_bob = {"Impersonate-User": "bob"}
             async with rest.post(SPACES, json=body, headers=as_bob) as made:
                 assert made.headers["Audit-Id"] == events[0]["auditID"]
             async with rest.ws_connect(
@@ -123,10 +124,8 @@ def test_full_priority_level_gets_429_while_leases_and_health_are_served(
     tmp_path: Path,
 ) -> None:
     async def story() -> None:
-        store, limits = (
-            Stalling(SystemClock()),
-            Limits(in_flight=1, mutating_in_flight=1, drain_s=2),
-        )
+        store = Stalling(SystemClock())
+        limits = Limits(in_flight=1, mutating_in_flight=1, drain_s=2)
         async with (
             running_apiserver(
                 TestPki(tmp_path), store=store, limits=limits, fairness=True

@@ -142,7 +142,8 @@ WEBSOCKET = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: AAA
 
 def test_upgraded_connection_is_piped_in_both_directions(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
-        w.backend.answer, w.backend.echo = SWITCH + b"hi ", True
+        w.backend.answer = SWITCH + b"hi "
+        w.backend.echo = True
         secret = "Authorization: Bearer secret\r\n"
         reader, writer = await w.send(
             f"GET {POD}/ws?x=1 HTTP/1.1\r\nHost: a\r\n{secret}{WEBSOCKET}\r\nearly "
@@ -165,7 +166,8 @@ def test_rejected_upgrade_leaves_no_tunnel_to_the_pod(tmp_path: Path) -> None:
     """After any answer but 101 the connection must not lead to the pod."""
 
     async def story(w: ProxyWorld) -> None:
-        w.backend.answer, w.backend.echo = HELLO.replace(b"200 OK", b"403 No"), True
+        w.backend.answer = HELLO.replace(b"200 OK", b"403 No")
+        w.backend.echo = True
         smuggled = "GET /smuggled HTTP/1.1\r\nHost: a\r\n\r\n"
         head = f"GET {POD}/ws HTTP/1.1\r\nHost: a\r\n{WEBSOCKET}\r\n"
         answer = await w.exchange(head + smuggled)
@@ -187,7 +189,8 @@ def test_redirect_in_answer_to_an_upgrade_is_not_passed_on(tmp_path: Path) -> No
 
 def test_unrequested_101_from_the_backend_gives_502(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
-        w.backend.answer, w.backend.echo = SWITCH, True
+        w.backend.answer = SWITCH
+        w.backend.echo = True
         status, message = await w.message(f"{POD}/")
         assert (status, "without an upgrade request" in message) == (502, True)
 
@@ -212,7 +215,9 @@ def test_slow_client_applies_backpressure_to_the_backend(tmp_path: Path) -> None
 
 def test_requests_to_a_hung_pod_do_not_block_other_requests(tmp_path: Path) -> None:
     async def story(w: ProxyWorld) -> None:
-        w.backend.answer, w.backend.echo = b"", True  # it reads, and answers nothing
+        # It reads, and answers nothing.
+        w.backend.answer = b""
+        w.backend.echo = True
         rest = f"{POD}/x HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"
         async with w.waiting([f"GET {rest}", f"POST {rest}"] * 4):
             await w.backend.asked(8)

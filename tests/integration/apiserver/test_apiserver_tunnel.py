@@ -159,7 +159,8 @@ def test_agent_error_response_is_converted_to_a_status(
 
 def test_exec_is_piped_to_the_agent_in_both_directions(tmp_path: Path) -> None:
     async def story(w: World) -> None:
-        w.agent.answer, w.agent.echo = SWITCH + b"greeting ", True
+        w.agent.answer = SWITCH + b"greeting "
+        w.agent.echo = True
         target = f"{PODS}/p/exec?command=sh&command=-c&command=a+b&stdin=true&stdout=true&tty=false"
         reader, writer = await w.send(f"POST {target} HTTP/1.1\r\nHost: a\r\n{SPDY}\r\nearly ")
         assert await reader.readexactly(len(SWITCH)) == SWITCH
@@ -179,7 +180,8 @@ def test_exec_is_piped_to_the_agent_in_both_directions(tmp_path: Path) -> None:
 
 def test_attach_connection_closes_when_the_agent_disconnects(tmp_path: Path) -> None:
     async def story(w: World) -> None:
-        w.agent.answer, w.agent.echo = SWITCH + b"bye", False
+        w.agent.answer = SWITCH + b"bye"
+        w.agent.echo = False
         attach = f"POST {PODS}/p/attach?stdout=1 HTTP/1.1\r\nHost: a\r\n{SPDY}\r\n"
         assert await w.exchange(attach) == SWITCH + b"bye"
 

@@ -27,7 +27,8 @@ def children(pid: int) -> set[int]:
 
 def test_workers_share_a_port_see_each_others_writes_and_are_replaced(tmp_path: Path) -> None:
     pki = TestPki(tmp_path)
-    serving, admin = pki.files("kube-apiserver", server=True), pki.admin()
+    serving = pki.files("kube-apiserver", server=True)
+    admin = pki.admin()
     secure, plain = claim(2)
     tls = client_context(admin)
 

@@ -56,7 +56,9 @@ class Refusal:
     accept: str = "application/json"
 
 
-PODS, MAPS, SERVICES = "{ns}/pods", "{ns}/configmaps", "{ns}/services"
+PODS = "{ns}/pods"
+MAPS = "{ns}/configmaps"
+SERVICES = "{ns}/services"
 
 CREATES = [
     Refusal("unknown-kind", "{ns}/podz", pod(), 404, "NotFound", "the server could not find the requested resource"),
@@ -313,7 +315,8 @@ def test_watch_from_a_too_old_resource_version_ends_with_410(
 def test_create_in_a_terminating_namespace_is_rejected(hollow: HollowCluster, there: str) -> None:
     held = {"metadata": {"finalizers": ["example.com/hold"]}}
     merge = {"Content-Type": MERGE}
-    kept, name = f"{there}/configmaps/there", there.rpartition("/")[2]
+    kept = f"{there}/configmaps/there"
+    name = there.rpartition("/")[2]
     assert hollow.ask(kept, method="PATCH", body=held, headers=merge)[0] == 200
     assert hollow.ask(there, method="DELETE")[1]["status"]["phase"] == "Terminating"
     code, status = hollow.ask(f"{there}/configmaps", method="POST", body=settings("late"))

@@ -66,7 +66,8 @@ class Handler(BaseHTTPRequestHandler):
 
 class Cluster:
     def __init__(self, port, admin, foreign):
-        self.port, self.foreign = port, foreign
+        self.port = port
+        self.foreign = foreign
         self.tls = ssl.create_default_context(cafile=admin.ca)
         self.tls.load_cert_chain(admin.cert, admin.key)
 
@@ -125,8 +126,10 @@ def wherry(directory, files, flags):
 def cluster(request, tmp_path_factory):
     if request.param is servers.kubernetes and servers.find("kube-apiserver") is None:
         missing("kube-apiserver", "run scripts/programs")
-    work, ca = tmp_path_factory.mktemp("answers"), drafts.ca("issuing", drafts.ca())
-    pki, bundle = TestPki(work), work / "foreign.crt"
+    work = tmp_path_factory.mktemp("answers")
+    ca = drafts.ca("issuing", drafts.ca())
+    pki = TestPki(work)
+    bundle = work / "foreign.crt"
     bundle.write_bytes(ca.sign())
     with foreign_server(ca) as foreign:
         url = foreign.provider.issuer

@@ -146,7 +146,8 @@ def test_errors_have_the_usual_codes_and_fit_the_default_metadata(serve):
                 trailers = (await refused(call, StatusCode.INVALID_ARGUMENT)).trailing_metadata()
                 assert json.loads(trailers["wherry-status-bin"])["reason"] == "Invalid"
                 status = status_pb2.Status.FromString(trailers["grpc-status-details-bin"])
-                info, fields = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
+                info = error_details_pb2.ErrorInfo()
+                fields = error_details_pb2.BadRequest()
                 assert status.details[0].Unpack(info)
                 assert status.details[1].Unpack(fields)
                 assert (status.code, info.reason) == (3, "Invalid")
@@ -175,7 +176,8 @@ def test_pages_fit_the_default_message_size(serve):
             {"cached": True},
             {"format": pb.STRUCT},
         ):
-            request, names = pb.ListRequest(**MAPS, **options), ""
+            request = pb.ListRequest(**MAPS, **options)
+            names = ""
             while not names or request.continue_token:
                 page = await stub.List(request)
                 for obj in (*map(json.loads, page.items), *page.values):
@@ -309,7 +311,8 @@ def test_an_unread_watch_ends_alone_and_says_why(serve):
             pass
 
     async def story(server, stub):
-        service, holdings = server.server.grpc.service, server.server.http.holdings
+        service = server.server.grpc.service
+        holdings = server.server.http.holdings
         await create(stub, "a", text="x" * 400_000)
         async with channel(server, options=[("grpc.http2.bdp_probe", 0)]) as opened:
             shared = ClusterStub(opened)

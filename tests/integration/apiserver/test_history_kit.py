@@ -125,7 +125,8 @@ def test_why_explains_a_deleted_deployment(story: Story) -> None:
 
 def test_change_timeline_spans_user_controller_and_agent_writes(story: Story) -> None:
     items = story.cluster.request("GET", "/history/changes?namespace=team")["items"]
-    owned, users = set(), []
+    owned = set()
+    users = []
     for change in items:
         if change["kind"] == "Deployment" or change.get("owner") in owned:
             owned.add(change["uid"])
@@ -177,7 +178,8 @@ def test_reading_past_state_needs_the_list_permission(
 
 @pytest.mark.parametrize("query", ["limit=7", "namespace=team", "namespace=other"])
 def test_a_timeline_has_only_what_the_user_may_list(story: Story, query: str) -> None:
-    items, token = [], ""
+    items = []
+    token = ""
     with Client(story.cluster.kubeconfig_for("viewer")) as viewer:
         while True:
             page = viewer.request("GET", f"/history/changes?{query}&continue={token}")

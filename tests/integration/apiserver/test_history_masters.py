@@ -60,7 +60,8 @@ def test_masters_record_the_same_history_and_raft_status_needs_no_quorum() -> No
     async def main() -> None:
         async with masters(Processes(3)) as cluster:
             await record(cluster, "m1", "m2")
-            one, two = cluster.api["m1"], cluster.api["m2"]
+            one = cluster.api["m1"]
+            two = cluster.api["m2"]
             await put(one, "first")
             await told(two)
             cluster.kill("m2")

@@ -68,7 +68,8 @@ def certificate(hollow: HollowCluster, into: Path) -> tuple[Path, Path]:
     ca = KeyPair(hollow.pki("ca.crt").read_bytes(), hollow.pki("ca.key").read_bytes())
     subject = Subject(f"system:node:{NODE}", ("system:nodes",))
     pair = issue(ca, subject, now_s=SystemClock().now())
-    cert, key = into / "node.crt", into / "node.key"
+    cert = into / "node.crt"
+    key = into / "node.key"
     cert.write_bytes(pair.certificate)
     key.write_bytes(pair.key)
     return cert, key
@@ -80,7 +81,8 @@ async def no_services() -> list[Service]:
 
 async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
     """Make the pod's volumes as its node does; return the directory that is mounted for the token."""
-    clock, rng = SystemClock(), Random(1)
+    clock = SystemClock()
+    rng = Random(1)
     cert, key = certificate(hollow, root)
     api = GrpcApi([hollow.grpc], ca=hollow.pki("ca.crt"), cert=cert, key=key, rng=rng)
     mounter = PlainDirectories()

@@ -94,7 +94,8 @@ def test_drain_is_blocked_by_a_pod_disruption_budget(kubectl: Session) -> None:
     until(lambda: status().get("currentHealthy") == 3, "the budget is counted")
     assert status()["disruptionsAllowed"] == 0
     pod = kubectl.json("pods", "-l", "app=web")["items"][0]
-    node, name = pod["spec"]["nodeName"], pod["metadata"]["name"]
+    node = pod["spec"]["nodeName"]
+    name = pod["metadata"]["name"]
     selector = (
         f"--pod-selector=app=web,pod-template-hash={pod['metadata']['labels']['pod-template-hash']}"
     )

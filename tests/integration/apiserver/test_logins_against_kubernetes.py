@@ -79,7 +79,8 @@ def bind(server, tls, role, *subjects):
 def public_issuer(folder, files):
     """Run another Wherry, whose issuer is its own URL; yield that, and a token for `cloud`."""
     port, grpc_port = claim(2)
-    url, server = f"https://127.0.0.1:{port}", servers.Server(port, ())
+    url = f"https://127.0.0.1:{port}"
+    server = servers.Server(port, ())
     argv = [sys.executable, "-m", "wherry.cli", "apiserver", "--store=memory://"]
     argv += ["--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]
     argv += [f"--secure-port={port}", f"--grpc-port={grpc_port}", f"--client-ca-file={files.ca}"]
@@ -87,10 +88,8 @@ def public_issuer(folder, files):
     argv += [f"--service-account-signing-key-file={folder}/RS256"]
     argv += [f"--service-account-issuer={each}" for each in (url, SECOND)]
     with servers.healthy(argv, f"{url}/readyz", files.ca, folder / "issuer.log"):
-        tls, anybody = (
-            tls_of(folder, "admin.pem"),
-            {"kind": "Group", "name": "system:unauthenticated"},
-        )
+        tls = tls_of(folder, "admin.pem")
+        anybody = {"kind": "Group", "name": "system:unauthenticated"}
         bind(server, tls, "system:service-account-issuer-discovery", anybody)
         until(lambda: "keys" in ask(server, tls_of(folder), "/openid/v1/jwks"))
         create_account(server, tls)
@@ -108,7 +107,8 @@ def both(tmp_path_factory):
         missing("kube-apiserver", "run scripts/programs")
     folder = tmp_path_factory.mktemp("logins")
     pki = Pki(folder)
-    files, admin = pki.issue_tls_files("apiserver"), pki.issue_tls_files("admin")
+    files = pki.issue_tls_files("apiserver")
+    admin = pki.issue_tls_files("admin")
     sign = cache(Draft.sign)  # each signature differs
     contents = {
         "ca.crt": pki.ca.certificate,
@@ -208,7 +208,8 @@ def test_tokens_are_issued_and_reviewed_alike(both, algorithm, change, is_valid)
 
 
 def test_stock_oidc_libraries_verify_a_token_through_the_discovery_document(both):
-    issuer, tls = both.issuer, tls_of(both.folder)
+    issuer = both.issuer
+    tls = tls_of(both.folder)
     document = ask(issuer, tls, "/.well-known/openid-configuration")
     keys = jwt.PyJWKClient(document["jwks_uri"], ssl_context=tls)
     claims = jwt.decode(

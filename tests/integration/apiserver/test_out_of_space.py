@@ -217,7 +217,8 @@ def test_default_quota_is_twice_the_initial_data_size_and_persists(tmp_path: Pat
 def test_store_reports_its_quota_and_rejects_a_truncated_log() -> None:
     async def main() -> None:
         async with store_process.cluster(1, flags=("--quota-backend-bytes", "100000")) as members:
-            health, client = members.ports["m1"][3], members.client(timeout_s=60)
+            health = members.ports["m1"][3]
+            client = members.client(timeout_s=60)
             for number in range(9):
                 await client.txn([], [Put(b"/%d" % number, bytes([1]) * 9_500)])
             await client.close()

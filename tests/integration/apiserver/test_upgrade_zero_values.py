@@ -27,8 +27,10 @@ def workload(plural):
 
 def as_go_writes(obj):
     obj = copy.deepcopy(obj)
-    spec, template = obj["spec"], obj["spec"]["template"]
-    pod, [container] = template["spec"], template["spec"]["containers"]
+    spec = obj["spec"]
+    template = obj["spec"]["template"]
+    pod = template["spec"]
+    [container] = template["spec"]["containers"]
     del spec["selector"]["matchExpressions"], template["metadata"]["annotations"]
     del pod["hostNetwork"], pod["nodeSelector"], container["args"], container["env"][0]["value"]
     container["resources"] = {"requests": {"cpu": "1m"}}
@@ -68,7 +70,8 @@ def test_an_upgrade_and_a_write_back_start_no_rollout(tmp_path):
         stored = {plural: listed(old, f"{APPS}/{plural}")[0] for plural in OWNERS}
     with lasting_cluster(tmp_path / "data", port) as new:
         for plural, was in stored.items():
-            path, sent = f"{APPS}/{plural}/{plural}", as_go_writes(was)
+            path = f"{APPS}/{plural}/{plural}"
+            sent = as_go_writes(was)
             sent["metadata"]["labels"] = {"seen": "yes"}
             code, answer = new.ask(path, method="PUT", body=sent)
             assert code == 200, answer

@@ -47,7 +47,8 @@ def test_informer_moves_to_a_master_with_a_quorum(tmp_path, monkeypatch):
     monkeypatch.setattr(server, "_STALE_WATCH_S", 0.2)
 
     async def main():
-        pki, store = TestPki(tmp_path), MemoryStore(SystemClock())
+        pki = TestPki(tmp_path)
+        store = MemoryStore(SystemClock())
         stores = [PartitionedStore(store) for _ in range(2)]
         async with AsyncExitStack() as stack:
             masters = [
@@ -56,7 +57,8 @@ def test_informer_moves_to_a_master_with_a_quorum(tmp_path, monkeypatch):
             ]
 
             def connect(*to):
-                tls, addresses = masters[0].admin, [each.grpc_address for each in to]
+                tls = masters[0].admin
+                addresses = [each.grpc_address for each in to]
                 api = GrpcApi(addresses, ca=tls.ca, cert=tls.cert, key=tls.key, rng=Random(1))
                 stack.push_async_callback(api.close)
                 return api
@@ -87,7 +89,8 @@ def test_watches_on_every_port_end_and_new_ones_get_503(tmp_path, monkeypatch):
         async with AsyncExitStack() as stack, asyncio.timeout(60):
             enter = stack.enter_async_context
             master = await enter(running_apiserver(TestPki(tmp_path), store=store))
-            rest, tls = await enter(RestApi(master.client_config)), master.admin
+            rest = await enter(RestApi(master.client_config))
+            tls = master.admin
             await rest.create(NODE, b'{"metadata": {"name": "n"}}')
             clients = [
                 await enter(GrpcApi(address, ca=tls.ca, cert=tls.cert, key=tls.key))

@@ -291,7 +291,8 @@ def test_process_with_the_wrong_ca_logs_why_and_keeps_retrying(
     hollow: HollowCluster, tmp_path: Path
 ) -> None:
     """It cannot know that it never will be let in: it says why, and goes on trying."""
-    pki, log = TestPki(tmp_path, "another-ca").admin(), tmp_path / "log"
+    pki = TestPki(tmp_path, "another-ca").admin()
+    log = tmp_path / "log"
     files = ["--ca-file", str(pki.ca), "--cert-file", str(pki.cert), "--key-file", str(pki.key)]
     command = [sys.executable, "-m", "wherry.cli", "scheduler", "--apiserver", hollow.grpc]
     with (

@@ -30,7 +30,8 @@ SECRET = (
 
 def test_secrets_encrypt_succeeds_only_when_no_file_holds_plaintext(tmp_path: Path) -> None:
     config = write_config(tmp_path, key("k"), IDENTITY)
-    socket, backup = tmp_path / "store.sock", tmp_path / "snapshots" / "old.snap"
+    socket = tmp_path / "store.sock"
+    backup = tmp_path / "snapshots" / "old.snap"
     for directory in ("pki", "snapshots"):
         (tmp_path / directory).mkdir()
 

@@ -44,7 +44,8 @@ from wherry.client.kept_volumes import erase_kept, list_kept, restore_kept
 from wherry.client.rest import RestApi
 from wherry.testing.client import Client
 
-A, B = "n-0", "n-1"
+A = "n-0"
+B = "n-1"
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +153,8 @@ def test_a_fenced_editor_swaps_files_between_nodes_and_erases_the_displaced(shop
 
 
 def test_the_user_chooses_among_several_and_can_swap_back(shop: Shop) -> None:
-    first, second = lose(shop, "data", "first"), lose(shop, "data", "second")
+    first = lose(shop, "data", "first")
+    second = lose(shop, "data", "second")
     assert "has 2 kept volumes: give an --id" in volume(shop, "restore data --kept", 2)
     shop.apply(claim("data"))  # Pending
     volume(shop, f"restore data --kept --replace --id {first.id}")
@@ -198,7 +200,8 @@ def test_another_namespace_needs_an_administrator(shop, tmp_path) -> None:
 
 
 def test_a_restore_writes_to_no_other_volume(shop: Shop, tmp_path: Path) -> None:
-    kept, manifest = lose(shop, "data"), claim("data")
+    kept = lose(shop, "data")
+    manifest = claim("data")
     spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
     spec |= {"hostPath": {"path": str(tmp_path)}, "storageClassName": shop.name}
     shop.client.apply(named("PersistentVolume", shop.name, spec=spec))
@@ -302,7 +305,8 @@ def restore_until(shop: Shop, kept: list[KeptVolume], dies: Callable[[str], bool
     """Restore, but die before the first write whose path `dies` accepts; tell whether it ended."""
 
     async def work(api: RestApi) -> bool:
-        send, dead = api.request, False
+        send = api.request
+        dead = False
 
         async def request(method: str, path: str, *more: Any, **options: Any) -> bytes:
             nonlocal dead
@@ -384,7 +388,8 @@ def test_the_pods_of_all_pvcs_stop_before_the_first_changes(shop: Shop) -> None:
             placed.append(sum("nodeName" in pod["spec"] for pod in pods(shop)))
         return False
 
-    kept, placed = [lose(shop, "primary"), lose(shop, "replica")], list[int]()
+    kept = [lose(shop, "primary"), lose(shop, "replica")]
+    placed = list[int]()
     for each, node in zip(kept, (A, B), strict=True):
         fill(shop, each.claim, node, "empty")
         deploy(shop, each.claim)

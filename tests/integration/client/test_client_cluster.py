@@ -295,7 +295,8 @@ def client(request, hollow, namespace):
 
 
 def test_client_page_runs_and_four_threads_count_to_40(client, capsys):
-    program, names = "".join(EXAMPLES), {"client": client}
+    program = "".join(EXAMPLES)
+    names = {"client": client}
     exec(program.replace("Client()", "client"), names)  # noqa: S102
     assert capsys.readouterr().out.splitlines() == re.findall("  # (.*)", program)
     client.apply(config_map("counter", n="0"))
@@ -408,7 +409,8 @@ def test_selectors_typed_results_and_bad_arguments(client):
 
 
 def test_wait_sees_a_state_that_no_poll_could(client, monkeypatch):
-    gets, get = [], client.get
+    gets = []
+    get = client.get
     monkeypatch.setattr(client, "get", lambda *args, **more: gets.append(1) or get(*args, **more))
 
     def has_flashed(obj):

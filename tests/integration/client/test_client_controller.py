@@ -44,7 +44,8 @@ def grant(cluster, **verbs):
     """Give ann these verbs on these resources."""
     rbac = "rbac.authorization.k8s.io/v1"
     rules = [{"apiGroups": ["*"], "resources": [r], "verbs": v.split()} for r, v in verbs.items()]
-    role, user = {"kind": "Role", "name": "ann"}, {"kind": "User", "name": "ann"}
+    role = {"kind": "Role", "name": "ann"}
+    user = {"kind": "User", "name": "ann"}
     cluster.apply(
         named("Role", "ann", rbac, rules=rules),
         named("RoleBinding", "ann", rbac, roleRef=role, subjects=[user]),
@@ -79,7 +80,8 @@ def test_the_pages_controller_is_short_converges_and_releases_its_lease(cluster)
 
 
 def test_failures_are_retried_and_a_delay_follows_the_kits_clock(cluster, caplog):
-    failures, calls = [KeyError("spec"), StopIteration(), SystemExit(1)], queue.Queue()
+    failures = [KeyError("spec"), StopIteration(), SystemExit(1)]
+    calls = queue.Queue()
 
     def reconcile(obj):
         obj.pop("kind")  # each call has a copy
@@ -97,7 +99,8 @@ def test_failures_are_retried_and_a_delay_follows_the_kits_clock(cluster, caplog
 
 
 def test_a_stop_waits_for_the_running_call_before_the_standby_works(cluster):
-    order, may_end = [], threading.Event()
+    order = []
+    may_end = threading.Event()
 
     def slow(_):
         order.append("begun")
@@ -119,7 +122,8 @@ def test_a_stop_waits_for_the_running_call_before_the_standby_works(cluster):
 
 
 def test_a_function_cannot_write_after_the_lease_is_lost(cluster, caplog):
-    outcomes, lost = [], threading.Event()
+    outcomes = []
+    lost = threading.Event()
 
     def reconcile(_):
         outcomes.append("begun")
@@ -142,7 +146,8 @@ def test_a_function_cannot_write_after_the_lease_is_lost(cluster, caplog):
 
 
 def test_a_finalizer_works_with_the_pages_rights_and_missing_ones_are_named(cluster, caplog):
-    seen, results = [], [None, 0.01]
+    seen = []
+    results = [None, 0.01]
     options = {"finalize": lambda _: results.pop() if results else None}
     config = cluster.kubeconfig_for("ann")
     grant(cluster, widgets="list watch get patch")

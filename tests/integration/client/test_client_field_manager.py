@@ -42,7 +42,8 @@ def config_map(**data):
 def in_controller(client, function, name="mine"):
     """Call `function` with an object, as a controller's function; return or raise what it does."""
     [parent] = client.apply(named("Secret", "parent"))
-    stop, result = threading.Event(), Future()
+    stop = threading.Event()
+    result = Future()
 
     def reconcile(_):
         try:
@@ -131,7 +132,8 @@ def test_former_fields_of_an_owned_object_do_not_make_the_new_ones_invalid(clien
         web["spec"]["template"]["spec"]["volumes"] = [{"name": "v", **source}]
         return web
 
-    old, new = {"configMap": {"name": "c"}}, {"secret": {"secretName": "s", "defaultMode": 0o600}}
+    old = {"configMap": {"name": "c"}}
+    new = {"secret": {"secretName": "s", "defaultMode": 0o600}}
     client.apply(with_volume(**old), owner=client.apply(named("Secret", "parent"))[0])
     with pytest.raises(InvalidError):
         in_controller(client, lambda it: client.apply(with_volume(**old, **new), owner=it))

@@ -130,7 +130,8 @@ def master(tmp_path):
         pair = issue(ca, Subject("server", (), names, server=True), now_s=now_s)
         files.cert.write_bytes(pair.certificate)
         files.key.write_bytes(pair.key)
-        one, tls = Master(), server_context(files, require_client=False)
+        one = Master()
+        tls = server_context(files, require_client=False)
         server = http.HttpServer(one.handle, host="127.0.0.1", port=0, clock=SystemClock(), tls=tls)
         async with running(server):
             one.port = server.port
@@ -154,7 +155,8 @@ def test_client_fails_over_only_to_a_verified_api_server(master) -> None:
             first.ready = False
             await second.probed(2)
             assert (api.config.server, agent.paths) == (other.server, [])
-            first.ready, second.ready = True, False
+            first.ready = True
+            second.ready = False
             await first.probed(2)
             assert api.config == config
             following.cancel()

@@ -149,7 +149,8 @@ async def test_the_server_is_verified(tmp_path):
 
 @story
 async def test_connections_are_reused_until_the_certificate_changes(tmp_path):
-    pki, token = TestPki(tmp_path), tmp_path / "token"
+    pki = TestPki(tmp_path)
+    token = tmp_path / "token"
     files = pki.files("ann", name="user")
     credentials = StaticCredentials(token_file=token, certificate=files.cert, key=files.key)
     async with (
@@ -174,7 +175,8 @@ async def test_connections_are_reused_until_the_certificate_changes(tmp_path):
 
 @story
 async def test_exec_plugin_reruns_only_after_401_or_credential_expiry(tmp_path):
-    pki, good = TestPki(tmp_path), {"Bearer 1"}
+    pki = TestPki(tmp_path)
+    good = {"Bearer 1"}
 
     def answer(request):
         return 200 if request.peer.certificate or request.headers[

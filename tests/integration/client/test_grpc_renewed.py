@@ -27,7 +27,8 @@ class Client:
 
     def __init__(self, pki: TestPki, directory: Path, door: Door) -> None:
         self._pki = pki
-        self.cert, self.key = directory / "c.crt", directory / "c.key"
+        self.cert = directory / "c.crt"
+        self.key = directory / "c.key"
         self.cert.touch()
         self.key.touch()
         self.renew("first")

@@ -31,7 +31,8 @@ class Forwarder:
 
 @asynccontextmanager
 async def forwarding(port):
-    link, pumps = Forwarder(), []
+    link = Forwarder()
+    pumps = []
 
     async def pump(reader, writer, *, slow):
         with closing(writer), suppress(OSError):

@@ -135,7 +135,8 @@ SOCKET = "/_nicegui_ws/socket.io/?EIO=4&transport="
     ids=["page", "key", "socket"],
 )
 def test_another_host_or_origin_is_refused_even_with_the_key(served, path, headers):
-    path, port = path.replace("KEY", served.key), urlsplit(served.origin).port
+    path = path.replace("KEY", served.key)
+    port = urlsplit(served.origin).port
     assert ask(served, path, **headers, Origin=served.origin)[0] in (101, 200)
     for host in ("localhost:9000", "127.0.0.1:9000"):  # the other end of a forward
         assert ask(served, path, **headers, Host=host, Origin=f"http://{host}")[0] in (101, 200)
@@ -183,7 +184,8 @@ def test_it_listens_on_loopback_only(served):
 
 def test_a_page_without_the_key_says_so_and_opens_no_socket(browser, served):
     with browser.new_context() as context:
-        page, sockets = context.new_page(), []
+        page = context.new_page()
+        sockets = []
         page.on("websocket", lambda opened: sockets.append(opened.url))
         page.goto(f"{served.origin}/pods#key=wrong")
         expect(page.locator("body")).to_contain_text("This page needs its key")
@@ -270,7 +272,8 @@ def test_many_causes_are_folded_and_their_pods_fit_the_screen(cluster, page):
     expect(problems).to_contain_text([re.compile(r"them-3.*What helps.*\d+s")])
 
     go(page, "/pods?ns=*")
-    size, row = page.viewport_size, page.locator(".w-grid-row", has_text="them-3")
+    size = page.viewport_size
+    row = page.locator(".w-grid-row", has_text="them-3")
     try:
         page.set_viewport_size({"width": 1280, "height": 800})
         for column in ("Node", "Memory"):
@@ -296,7 +299,8 @@ def test_a_table_is_live_and_is_used_by_keyboard(cluster, page):
     page.keyboard.press("Enter")
     expect(page.locator(".w-state")).to_contain_text("No Services")
     for name, tier in (("a", "db"), ("b", "web"), ("c", "web")):
-        meta, spec = {"labels": {"tier": tier}}, {"ports": [{"port": 80}]}
+        meta = {"labels": {"tier": tier}}
+        spec = {"ports": [{"port": 80}]}
         cluster.apply(thing("v1", "Service", name, "live", meta, spec=spec))
     expect(rows(page)).to_have_text(["a", "b", "c"])
     expect(page.locator(".w-grid-head")).to_contain_text("Cluster-IP")
@@ -504,7 +508,8 @@ def test_html_in_object_fields_is_escaped(cluster, page):
         "new MutationObserver(() => window.marked ||= !!document.querySelector('img'))"
         ".observe(document, {subtree: true, childList: true})"
     )
-    w, quoted = "/widgets.example.com/marked/w", quote(MARKUP, safe="")
+    w = "/widgets.example.com/marked/w"
+    quoted = quote(MARKUP, safe="")
     for url, places in {
         "/widgets.example.com?ns=marked": (".w-grid-head", ".w-grid-row", ".w-who"),
         w: (".w-view .w-facts", ".w-tree", ".w-table"),
@@ -559,7 +564,8 @@ class Cable(socketserver.ThreadingTCPServer):
 
     def __init__(self, port):
         super().__init__(("127.0.0.1", 0), None)
-        self.port, self.plugged = port, True
+        self.port = port
+        self.plugged = True
 
     def finish_request(self, near, _):
         with suppress(OSError), socket.create_connection(("127.0.0.1", self.port)) as far:

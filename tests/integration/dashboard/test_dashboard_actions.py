@@ -359,7 +359,8 @@ def test_a_user_who_may_view_and_scale_is_offered_nothing_else(cluster, space, b
         deployment("web"), named("Role", "scale", f"{RBAC}/v1", rules=[rule]), namespace=space
     )
     for kind, name in (("ClusterRole", "view"), ("Role", "scale")):
-        role, subjects = {"kind": kind, "name": name}, [{"kind": "User", "name": "vera"}]
+        role = {"kind": kind, "name": name}
+        subjects = [{"kind": "User", "name": "vera"}]
         binding = named("RoleBinding", name, f"{RBAC}/v1", roleRef=role, subjects=subjects)
         cluster.apply(binding, namespace=space)
     kubeconfig = cluster.kubeconfig_for("vera", namespace=space)

@@ -9,5 +9,6 @@ from support.search import sized
 def test_every_difference_from_coredns_is_known():
     if not COREDNS.exists():
         missing("coredns", "run scripts/programs")
-    queries, pods = sized(1000, release=10_000), sized(40, release=1000)
+    queries = sized(1000, release=10_000)
+    pods = sized(40, release=1000)
     assert_only_known_differences("dns", f"--queries={queries}", f"--pods={pods}", "--seed=1")

@@ -170,7 +170,8 @@ class CountingReader(m.KubernetesReader):
 def surveyed(applications: int) -> CountingReader:
     objects = [m.node("a")]
     for number in range(applications):
-        name, place = f"app-{number}", {"namespace": f"team-{number // 2}"}
+        name = f"app-{number}"
+        place = {"namespace": f"team-{number // 2}"}
         uses = [{"name": "main", "envFrom": [{"secretRef": {"name": name}}]}]
         running = o.running(name, "10.244.1.2", "a", containers=uses)
         parts = (
@@ -185,7 +186,8 @@ def surveyed(applications: int) -> CountingReader:
 
 
 def test_requests_do_not_grow_with_the_cluster() -> None:
-    small, large = surveyed(MAX_REQUESTS + 10), surveyed(3 * MAX_REQUESTS)
+    small = surveyed(MAX_REQUESTS + 10)
+    large = surveyed(3 * MAX_REQUESTS)
     assert large.requests == small.requests < MAX_REQUESTS + 60
     assert large.round_trips < 30
 
@@ -231,7 +233,8 @@ def stand_in_server(answer: Any, use: Any) -> None:
 
 
 def test_kinds_are_listed_concurrently() -> None:
-    kinds, all_there = KINDS[:4], asyncio.Barrier(4)
+    kinds = KINDS[:4]
+    all_there = asyncio.Barrier(4)
 
     async def answer(_path: bytes) -> tuple[int, bytes]:
         await all_there.wait()

@@ -17,7 +17,10 @@ from wherry.client.rest import RestApi
 from wherry.http import Response, dial
 from wherry.http.client import connect
 
-NAME, SILENT, REFUSING, GOOD = "extension.default.svc", "127.0.0.2", "127.0.0.3", "127.0.0.1"
+NAME = "extension.default.svc"
+SILENT = "127.0.0.2"
+REFUSING = "127.0.0.3"
+GOOD = "127.0.0.1"
 both_loops = pytest.mark.parametrize("loop", [asyncio.SelectorEventLoop, uvloop.Loop])
 
 

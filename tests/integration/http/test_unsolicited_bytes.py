@@ -54,8 +54,12 @@ class Peer:
     """Plays a route's proxy or agent, and then the HTTPS server, which numbers its answers."""
 
     def __init__(self, route, tls, bundle, early=b"", surplus=b"", idle=b""):
-        self.route, self.tls, self.bundle = route, tls, bundle
-        self.early, self.surplus, self.idle = early, surplus, idle
+        self.route = route
+        self.tls = tls
+        self.bundle = bundle
+        self.early = early
+        self.surplus = surplus
+        self.idle = idle
         self.port = self.requests = 0
         self.connections = []
         self._upgrades = route != "direct" or bool(early)
@@ -201,7 +205,8 @@ def credentials(tmp_path_factory):
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize(("client", "route"), CONNECTIONS)
 def test_unsolicited_bytes_are_never_an_answer(credentials, client, route, fault, loop):
-    peer, answers = Peer(route, *credentials, **FAULTS[fault]), []
+    peer = Peer(route, *credentials, **FAULTS[fault])
+    answers = []
 
     async def call_twice():
         async with asyncio.timeout(180), peer.listening(), client(peer) as call:

@@ -61,7 +61,10 @@ def secret(name: str) -> dict[str, Any]:
 
 
 def test_backup_of_a_running_master_restores_on_an_empty_machine(tmp_path: Path) -> None:
-    old, new, file, port = tmp_path / "old", tmp_path / "new", tmp_path / "b.tar", first_port()
+    old = tmp_path / "old"
+    new = tmp_path / "new"
+    file = tmp_path / "b.tar"
+    port = first_port()
     keys = write_config(tmp_path, key("k"), IDENTITY)
     assert run("status", "--data-dir", old)[0] == 3
     run("init", "--dir", old, "--master", "m1=127.0.0.1")

@@ -37,7 +37,8 @@ def test_ctrl_c_takes_effect_when_the_package_manager_has_ended(tmp_path: Path) 
 
 def write_wheel(folder: Path, version: str) -> None:
     """Write a stand-in for kubernetes-validate, with one schema that Wherry reads."""
-    about, schemas = f"kubernetes_validate-{version}.dist-info", "k/kubernetes-json-schema/v1"
+    about = f"kubernetes_validate-{version}.dist-info"
+    schemas = "k/kubernetes-json-schema/v1"
     files = {
         f"{about}/METADATA": f"Metadata-Version: 2.1\nName: kubernetes-validate\nVersion: {version}\n",
         f"{about}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
@@ -52,7 +53,8 @@ def write_wheel(folder: Path, version: str) -> None:
 
 @pytest.mark.release
 def test_pip_fetches_the_tested_version_or_warns(tmp_path: Path, monkeypatch) -> None:
-    copy, warnings = tmp_path / "copy", []
+    copy = tmp_path / "copy"
+    warnings = []
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", copy], check=True)
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))

@@ -156,7 +156,8 @@ def ready(cluster: HollowCluster, name: str) -> bool:
 def test_killed_join_is_completed_by_the_next_run(
     cluster: HollowCluster, tmp_path: Path, count: int
 ) -> None:
-    argv, pki = arguments(cluster, tmp_path), tmp_path / "pki"
+    argv = arguments(cluster, tmp_path)
+    pki = tmp_path / "pki"
     with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as process:
         until(lambda: len(list(pki.glob("*"))) >= count or process.poll() is not None, "files")
         process.kill()
@@ -331,7 +332,8 @@ def test_a_user_gets_a_certificate_by_kubectl(
         assert row.split()[2:4] == [API_CLIENT, "kubernetes-admin"]
         return row.split()[-1]
 
-    jane, eve = f"jane-{build[1]}", f"eve-{build[1]}"
+    jane = f"jane-{build[1]}"
+    eve = f"eve-{build[1]}"
     ask(jane)
     ask(eve)
     assert condition(jane) == "Pending"

@@ -71,7 +71,9 @@ def scheduler_command(cluster, directory):
 
 
 def test_only_the_next_holder_of_the_data_directory_takes_over_at_once(tmp_path):
-    data, copy, port = tmp_path / "data", tmp_path / "copy", first_port()
+    data = tmp_path / "data"
+    copy = tmp_path / "copy"
+    port = first_port()
     with lasting_cluster(data, port, *FLAGS) as cluster:
         until(lambda: all(holder(cluster, name) for name in LEADERS), "both leaders")
         shutil.copytree(data / "pki", copy / "pki")

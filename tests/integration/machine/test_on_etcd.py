@@ -38,7 +38,8 @@ def etcd(tmp_path: Path) -> Iterator[Etcd]:
 
 class Master:
     def __init__(self, directory: Path) -> None:
-        self.directory, self.log = directory, directory.with_suffix(".log")
+        self.directory = directory
+        self.log = directory.with_suffix(".log")
         self._own = (f"--ports-from={first_port()}", "--name=m1", "--health-port=0")
 
     def run(self, *words: object) -> tuple[int, str]:
@@ -105,7 +106,8 @@ class Master:
 
 
 def test_cluster_on_etcd_runs_the_readme_example_and_restores_a_backup(etcd, tmp_path):
-    master, file = Master(tmp_path / "m1"), tmp_path / "b.tar"
+    master = Master(tmp_path / "m1")
+    file = tmp_path / "b.tar"
     with master.up(*etcd.flags):
         assert until(lambda: master.kubectl("apply", "-f", str(ROOT / "examples/mistakes.yaml")))
         why = [sys.executable, "-m", "wherry.cli", "why", "service/search"]

@@ -139,7 +139,8 @@ def test_recovery_setup_works_on_sftp(wherry, tmp_path):
 
 @pytest.mark.release
 def test_recovery_setup_works_on_a_share_and_resumes_after_a_kill(cluster, wherry, tmp_path):
-    share, file = tmp_path / "backups", tmp_path / "file"
+    share = tmp_path / "backups"
+    file = tmp_path / "file"
     assert "mount the share there" in wherry("setup", share, file, code=2)
     share.mkdir()
     wherry("setup", share, file)

@@ -24,7 +24,8 @@ from wherry.machine.process_plan import ports_from
 pytestmark = pytest.mark.release
 WITH_BACKUP_AND_HISTORY = released.ALL[released.ALL.index(released.THIRD) :]
 NAME = "--name=m1"
-CORE, APPS = "/api/v1/namespaces/shop", "/apis/apps/v1/namespaces/shop"
+CORE = "/api/v1/namespaces/shop"
+APPS = "/apis/apps/v1/namespaces/shop"
 CHANGES = f"/history/changes{CORE}/configmaps/settings"
 WIDGETS = "/apis/example.org/v1/namespaces/shop/widgets"
 MERGE = {"Content-Type": "application/merge-patch+json"}
@@ -140,7 +141,9 @@ def contents(cluster, paths):
 
 def save(revision, folder):
     python = released.checkout(revision, folder / "release")
-    data, port, changes = folder / "data", hollow.first_port(), []
+    data = folder / "data"
+    port = hollow.first_port()
+    changes = []
     objects = OBJECTS if revision == released.FIRST else OBJECTS | CUSTOM
     with lasting_cluster(data, port, NAME, python=python) as cluster:
         fill(cluster, objects)

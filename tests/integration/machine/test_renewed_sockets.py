@@ -25,7 +25,8 @@ class Deaf:
 
 def test_each_new_connection_uses_the_current_certificate_files(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "own.crt", tmp_path / "own.key", tmp_path / "ca.crt")
-    network, now_s = CertificateReloadingNetwork(files), SystemClock().now()
+    network = CertificateReloadingNetwork(files)
+    now_s = SystemClock().now()
 
     async def main() -> None:
         for name in ("old", "new"):

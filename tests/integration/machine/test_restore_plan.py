@@ -20,7 +20,8 @@ from wherry.store.kv import KeyValue, Put, Range
 from wherry.store.tools import data_directory_builder
 from wherry.store.tools.inspection import inspect
 
-BOB, TODAY = user("bob"), "configmaps/default/today"
+BOB = user("bob")
+TODAY = "configmaps/default/today"
 needs_etcd = pytest.mark.needs("etcd", "etcdctl")
 
 
@@ -64,7 +65,8 @@ def restore_snapshot(file, store, peers, *flags, name="m1"):
 
 
 def test_dry_run_prints_the_manuals_plan_and_changes_nothing(master, backup):
-    before, (step,) = files_in(master.directory), steps(text_of("backup.md#read-the-plan-first"))
+    before = files_in(master.directory)
+    (step,) = steps(text_of("backup.md#read-the-plan-first"))
     said = master.run("restore", backup, "--dry-run")
     assert step.fits(said.replace(str(master.directory), "/var/lib/wherry")), said
     assert files_in(master.directory) == before
@@ -146,7 +148,8 @@ def test_user_removal_known_to_one_member_reaches_all_after_restore(master, tmp_
 
 @pytest.mark.parametrize(("inside", "name"), [(False, "new"), (True, "old")])
 def test_keep_credentials_keeps_the_present_encryption_key(master, tmp_path, inside, name):
-    folder, secret = master.directory if inside else tmp_path, "secrets/wherry-users/ann"
+    folder = master.directory if inside else tmp_path
+    secret = "secrets/wherry-users/ann"
     master.use_keys(write_config(folder, key("old", "leaked")))
     master.write(BOB | user("ann"))
     backup = master.back_up()
@@ -287,7 +290,8 @@ def test_etcd_takeover_needs_the_newest_encryption_key(master, etcd, tmp_path):
 
 @needs_etcd
 def test_etcd_takeover_from_a_pre_encryption_backup_needs_the_key_file(master, etcd, tmp_path):
-    backup, file = master.back_up(), write_config(tmp_path, key("new"))
+    backup = master.back_up()
+    file = write_config(tmp_path, key("new"))
     master.use_keys(file)
     master.write(BOB | user("ann"))
     master.run("restore", backup, "--keep-credentials", *etcd.flags)

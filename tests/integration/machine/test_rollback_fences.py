@@ -20,7 +20,8 @@ def test_rollback_keeps_the_enforced_pod_security_level_as_a_label(tmp_path):
     plugin = {"name": "PodSecurity", "configuration": {"defaults": {"enforce": "restricted"}}}
     head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration"}
     (config := tmp_path / "admission.json").write_text(json.dumps(head | {"plugins": [plugin]}))
-    labels, said = {"plain": {}, "lax": {ENFORCE: "privileged"}}, []
+    labels = {"plain": {}, "lax": {ENFORCE: "privileged"}}
+    said = []
     plan = StepBackPlan(
         tuple(Consequence(PlanEffect.PROTECTION_ENDS, PlanTopic.FENCE, name) for name in labels)
     )

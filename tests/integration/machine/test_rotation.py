@@ -38,7 +38,8 @@ class LateError(Exception):
 
 def test_client_keeps_working_with_a_renewed_certificate(tmp_path: Path) -> None:
     pki = TestPki(tmp_path)
-    cert, key = tmp_path / "c.crt", tmp_path / "c.key"
+    cert = tmp_path / "c.crt"
+    key = tmp_path / "c.key"
 
     def give(days: float) -> None:
         pair = issue(pki._ca, Subject("joe"), now_s=CLOCK.now(), days=days)
@@ -86,7 +87,8 @@ def test_node_renews_its_certificates_before_they_expire(tmp_path: Path) -> None
 
 
 def outlives(directory: Path, life_s: int) -> None:
-    masters, node = directory / "m", directory / "n"
+    masters = directory / "m"
+    node = directory / "n"
     masters.mkdir(parents=True)
     with hollow_cluster(masters, "--cluster-signing-duration", f"{life_s}s") as cluster:
         token = (masters / "join.token").read_text().strip()

@@ -33,7 +33,8 @@ async def accept_everybody(reader: asyncio.StreamReader, writer: asyncio.StreamW
 def test_rotation_waits_while_the_api_server_accepts_the_old_credential(
     tmp_path: Path, credential: RotatedCredential
 ) -> None:
-    clock, pairs = SystemClock(), KeyPairFiles(tmp_path / "pki")
+    clock = SystemClock()
+    pairs = KeyPairFiles(tmp_path / "pki")
     initialise_cluster(ClusterInitOptions(tmp_path, (HOST,), (HOST,)), now_s=clock.now())
     files = TlsFiles(*(pairs.path("apiserver", e) for e in ("crt", "key")), pairs.path("ca", "crt"))
     tls = server_context(files, require_client=False)
@@ -46,9 +47,12 @@ def test_rotation_waits_while_the_api_server_accepts_the_old_credential(
         async with await asyncio.start_server(accept_everybody, HOST.address, 0, ssl=tls) as server:
             ports = {**PORTS, "secure": server.sockets[0].getsockname()[1]}
             machine = MachineConfig(HOST, tmp_path, ports, frozenset({"master"}), masters=(HOST,))
-            store, new = MemoryStore(clock), create_credential(credential, tmp_path, clock.now())
+            store = MemoryStore(clock)
+            new = create_credential(credential, tmp_path, clock.now())
             master = MasterRotation(machine, store, reload_instead_of_restart, clock)
-            records, sealed, problems = RotationRecords(store, pairs), {}, []
+            records = RotationRecords(store, pairs)
+            sealed = {}
+            problems = []
             for step in STEPS[credential]:
                 state = RotationState(
                     id="1",

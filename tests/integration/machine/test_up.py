@@ -22,7 +22,8 @@ def shell(script: str, environment: dict[str, str]) -> str:
 
 
 def test_printed_kubectl_command_works_even_after_an_address_change(tmp_path: Path) -> None:
-    directory, users = tmp_path / "it's my cluster", tmp_path / "config"
+    directory = tmp_path / "it's my cluster"
+    users = tmp_path / "config"
     directory.mkdir()
     environment = {**os.environ, "KUBECONFIG": str(users)}
     for address in ("127.0.0.1", "127.0.0.2"):  # and other ports each time

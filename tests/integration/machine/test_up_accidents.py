@@ -73,7 +73,8 @@ def settings(directory: Path) -> dict[Path, bytes]:
 
 
 def test_data_directory_rejects_a_second_wherry_up_and_a_new_name(tmp_path: Path) -> None:
-    directory, port = tmp_path / "d", first_port()
+    directory = tmp_path / "d"
+    port = first_port()
     with started(directory, port, "--name", "first") as process:
         before = settings(directory)
         said = refusal(directory, first_port(), "--name", "first")
@@ -109,8 +110,12 @@ def listening_pid(path: Path) -> int:
 
 
 def test_lone_master_without_its_store_starts_only_after_a_remedy(tmp_path: Path) -> None:
-    directory, port, flags = tmp_path / "d", first_port(), ("--role=master", "--name=m1")
-    store, backup, snapshot = directory / "store", tmp_path / "b.tar", tmp_path / "s.snap"
+    directory = tmp_path / "d"
+    port = first_port()
+    flags = ("--role=master", "--name=m1")
+    store = directory / "store"
+    backup = tmp_path / "b.tar"
+    snapshot = tmp_path / "s.snap"
 
     def lose_store() -> list[str]:
         """Return the commands that the refusal names."""
@@ -152,7 +157,8 @@ def test_lone_master_without_its_store_starts_only_after_a_remedy(tmp_path: Path
 @pytest.fixture
 def node(hollow: HollowCluster, tmp_path: Path) -> MachineConfig:
     shutil.copytree(hollow.directory / "pki", tmp_path / "pki")
-    ports, roles = ports_from(first_port()), frozenset({"node"})
+    ports = ports_from(first_port())
+    roles = frozenset({"node"})
     host = ClusterHost("n1", "127.0.0.1")
     machine = MachineConfig(host, tmp_path, ports, roles, "cri", apiservers=(hollow.grpc,))
     write_address_files(machine)
@@ -160,7 +166,8 @@ def node(hollow: HollowCluster, tmp_path: Path) -> MachineConfig:
 
 
 def test_invalid_dns_flag_is_fatal_and_not_retried(tmp_path: Path) -> None:
-    host, ports = ClusterHost("n1", "127.0.0.1"), ports_from(first_port())
+    host = ClusterHost("n1", "127.0.0.1")
+    ports = ports_from(first_port())
     node = MachineConfig(host, tmp_path, ports, frozenset({"node"}), "cri")
     dns = plan_processes(replace(node, arguments={"dns": ("--upstrem=127.0.0.1",)}))[-1]
     with lock_data_directory(node.directory, "test") as lock:
@@ -172,7 +179,8 @@ def test_invalid_dns_flag_is_fatal_and_not_retried(tmp_path: Path) -> None:
 def test_dns_retries_a_busy_port_and_warns_once(
     node: MachineConfig, caplog: pytest.LogCaptureFixture
 ) -> None:
-    port, dns = claim_row(1), plan_processes(node)[-1]
+    port = claim_row(1)
+    dns = plan_processes(node)[-1]
     # On loopback it needs no root, and adds no address and no firewall rule to the machine.
     loopback = (f"--listen=127.0.0.1:{port}", "--upstream=127.0.0.1:1")
     dns = replace(dns, arguments=(*dns.arguments, *loopback))
@@ -212,7 +220,9 @@ def test_reported_problem_stays_open_while_its_process_is_unreachable(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def main() -> None:
-        health, port, why = Health(), claim_row(1), ["the disk is full; free space"]
+        health = Health()
+        port = claim_row(1)
+        why = ["the disk is full; free space"]
         health.add_problem("space", lambda: next(iter(why), None))
         problems = ProblemLogger({"store": port}, dict)
         for _ in range(2):

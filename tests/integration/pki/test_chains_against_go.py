@@ -68,7 +68,8 @@ def our_refusal(case, legacy=None):
 
 def released_refusal(case, legacy):
     """Ask OpenSSL alone, set up as in Wherry 0.3.0."""
-    context, text = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), case.bundle.decode("ascii", "ignore")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    text = case.bundle.decode("ascii", "ignore")
     if legacy is LegacyCaller.KUBECONFIG:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         blocks = re.findall(r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", text)
@@ -81,10 +82,13 @@ def released_refusal(case, legacy):
 
 
 def test_no_chain_is_accepted_that_go_refuses(go_refusal):
-    counts, too_lax, too_strict = Counter(), [], []
+    counts = Counter()
+    too_lax = []
+    too_strict = []
     for seed in range(CHAINS):
         case = generate(seed)
-        go, ours = go_refusal(case), our_refusal(case)
+        go = go_refusal(case)
+        ours = our_refusal(case)
         if go.startswith("remote error") and not ours:  # the server has not shown Go its chain
             go = go_refusal(case, connect=False)
         counts["Go refuses" if go else "Go accepts", "we refuse" if ours else "we accept"] += 1
@@ -108,7 +112,8 @@ def test_legacy_mode_accepts_exactly_the_chains_the_old_release_did(legacy):
     added = 0
     for seed in range(sized(CHAINS // 4, release=CHAINS)):
         case = generate(seed)
-        strict, released = our_refusal(case), released_refusal(case, legacy)
+        strict = our_refusal(case)
+        released = released_refusal(case, legacy)
         assert bool(our_refusal(case, legacy)) == bool(strict and released), (seed, case.changes)
         added += bool(strict and not released)
     print(f"{legacy} adds {added}")

@@ -121,7 +121,8 @@ def test_a_socket_is_closed_when_the_server_has_only_a_cipher_that_go_lacks():
 
 @pytest.mark.parametrize("use", ["read", "write"])
 def test_a_memory_connection_verifies_without_an_explicit_handshake(use):
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
     client = verifying_context(BUNDLE).wrap_bio(down, up, server_hostname=d.HOST)
     with pytest.raises(ssl.SSLWantReadError):
         USES[use](client)
@@ -145,7 +146,8 @@ def test_connection_needs_a_host_name_and_a_server_certificate(legacy):
 
 @versions
 def test_a_resumed_session_is_verified_for_its_new_host(version):
-    client, server = verifying_context(BUNDLE), d.server_showing(GOOD)
+    client = verifying_context(BUNDLE)
+    server = d.server_showing(GOOD)
     client.maximum_version = version
 
     def visit(host, session=None):
@@ -193,7 +195,8 @@ async def proxy_to(address, scheme, ca):
         far_writer.close()
         writer.transport.abort()
 
-    relays, tls = [], d.server_showing(d.leaf(ca)) if scheme == "https" else None
+    relays = []
+    tls = d.server_showing(d.leaf(ca)) if scheme == "https" else None
     with closing(await asyncio.start_server(relay, "127.0.0.1", 0, ssl=tls)) as server:
         try:
             yield f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}" if scheme else ""
@@ -212,7 +215,8 @@ async def get(address, scheme="", proxy_ca=None, **more):
 @pytest.mark.parametrize("loop", [asyncio, uvloop])
 @pytest.mark.parametrize("proxy", ["", "http", "https", "socks5"])
 def test_the_rest_client_verifies_on_every_route(proxy, loop, version, system_ca):
-    good, forged = d.server_showing(GOOD), d.server_showing(FORGED, FORGER)
+    good = d.server_showing(GOOD)
+    forged = d.server_showing(FORGED, FORGER)
     good.maximum_version = forged.maximum_version = version
     with serving(good) as (address, _):
         assert loop.run(get(address, proxy, system_ca)) == b"ok"
@@ -223,7 +227,8 @@ def test_the_rest_client_verifies_on_every_route(proxy, loop, version, system_ca
 
 @pytest.mark.parametrize("legacy", [None, *LegacyCaller])
 def test_system_cas_are_trusted_only_without_a_ca_bundle(system_ca, legacy):
-    system, server = verifying_context(None, legacy=legacy), d.server_showing(d.leaf(system_ca))
+    system = verifying_context(None, legacy=legacy)
+    server = d.server_showing(d.leaf(system_ca))
     assert not d.refusal(system, server)
     assert "not other.test" in d.refusal(system, server, "other.test")
     assert d.refusal(verifying_context(BUNDLE, legacy=legacy), server)
@@ -263,7 +268,8 @@ def test_certificate_chain_search_is_bounded():
 @pytest.mark.parametrize("form", ["PKCS8", "TraditionalOpenSSL"])
 @pytest.mark.parametrize("kind", ["SECP256R1", "RSA2048"])
 def test_client_key_is_read_regardless_of_its_pem_label(kind, form, label):
-    user, server = d.leaf(CA, key=d.private_key(0, kind)), d.server_showing(d.leaf(CA))
+    user = d.leaf(CA, key=d.private_key(0, kind))
+    server = d.server_showing(d.leaf(CA))
     server.verify_mode = ssl.CERT_REQUIRED
     server.load_verify_locations(cadata=BUNDLE.decode())
     lines = d.key_pem(user.key, getattr(PrivateFormat, form)).splitlines()[1:-1]

@@ -26,7 +26,8 @@ def test_merged_metrics_deduplicate_series_and_report_process_readiness(monkeypa
     monkeypatch.setattr("wherry.process.health.PROBE_S", 120)
 
     async def main():
-        store, dns = Health(), Health()
+        store = Health()
+        dns = Health()
         store.pages["/metrics"] = lambda: (200, "", page(process_open_fds=2, own=2, etcd=2, both=2))
         dns.pages["/metrics"] = lambda: (200, "", page(both=3, coredns=3))
         dns.add_check("sockets", lambda: "none yet")

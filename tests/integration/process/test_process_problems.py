@@ -14,7 +14,8 @@ def test_a_problem_is_listed_while_it_lasts_and_leaves_readiness_alone():
 
 
 async def story():
-    health, full = Health(), ["the disk is full; make room"]
+    health = Health()
+    full = ["the disk is full; make room"]
     health.add_problem("disk", lambda: next(iter(full), None))
     async with await health.serve(0) as server:
         port = server.sockets[0].getsockname()[1]
@@ -36,7 +37,8 @@ class SkippingLoop(asyncio.SelectorEventLoop):
 
 class SlowCollector:
     def __init__(self):
-        self.began, self.may_end = threading.Event(), threading.Event()
+        self.began = threading.Event()
+        self.may_end = threading.Event()
 
     def describe(self):
         return []

@@ -61,7 +61,8 @@ def test_health_check_node_port_tracks_the_services_local_endpoints(
         return "Address already in use" in caplog.text
 
     async def main() -> None:
-        api, iptables = FakeApi(SystemClock()), FakeIptables()
+        api = FakeApi(SystemClock())
+        iptables = FakeIptables()
         body = json.dumps({"metadata": {"name": "web"}, "spec": spec}).encode()
         await api.create(kinds.SERVICE, body, "default")
         await add_endpoint(api, "far", "10.244.2.2", "there")

@@ -27,7 +27,8 @@ def test_child_that_is_reaped_during_the_measurement_counts_once(monkeypatch, re
     argv = [sys.executable, "-uS", "-c", PARENT]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
         assert parent.stdout.readline() == b"exited\n"
-        read, contents = costs._read, []
+        read = costs._read
+        contents = []
 
         def read_then_reap(path):
             contents.append(read(path))

@@ -64,7 +64,8 @@ def test_hangs():
 
 class Project:
     def __init__(self, folder: Path) -> None:
-        self.root, self._ran = folder / "checkout", folder / "ran"
+        self.root = folder / "checkout"
+        self._ran = folder / "ran"
         self.environment = {
             name: value
             for name, value in os.environ.items()

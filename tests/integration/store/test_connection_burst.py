@@ -38,7 +38,8 @@ class Echo:
 
 def test_300_tls_connections_that_arrive_at_once_are_all_served(tmp_path):
     files = TestPki(tmp_path, "ca").files("system:store", server=True)
-    tls, (port,) = client_context(files), claim(1)
+    tls = client_context(files)
+    (port,) = claim(1)
     frame = b"\0\0\0\1!"
 
     async def exchange(tcp):

@@ -33,7 +33,8 @@ class End:
 def test_clients_of_a_removed_ca_are_disconnected_and_rejected(tmp_path: Path) -> None:
     (tmp_path / "old").mkdir()
     (tmp_path / "new").mkdir()
-    old, new = TestPki(tmp_path / "old", "old"), TestPki(tmp_path / "new", "new")
+    old = TestPki(tmp_path / "old", "old")
+    new = TestPki(tmp_path / "new", "new")
     both = tmp_path / "ca.crt"
     both.write_bytes(old.ca.read_bytes() + new.ca.read_bytes())
 
@@ -45,7 +46,8 @@ def test_clients_of_a_removed_ca_are_disconnected_and_rejected(tmp_path: Path) -
         trust = PeerTrust(both, SystemClock())
         server = SocketNetwork(server_context(files(new)), None, trust)
         clients = [SocketNetwork(None, client_context(files(pki))) for pki in (old, new)]
-        endpoint, served = f"127.0.0.1:{claim(1)[0]}", list[End]()
+        endpoint = f"127.0.0.1:{claim(1)[0]}"
+        served = list[End]()
 
         def accept(_connection: Connection) -> End:
             served.append(End())

@@ -65,7 +65,8 @@ def test_a_watch_that_has_fallen_behind_catches_up_in_batches() -> None:
                 while not (await anext(watch)).events:
                     pass
                 written = [(await store.txn([], [Put(b"/key", b"")])).revision for _ in range(200)]
-                seen, batches = [], 0
+                seen = []
+                batches = 0
                 while len(seen) < len(written):
                     seen += [event.kv.mod_revision for event in (await anext(watch)).events]
                     batches += 1
@@ -78,7 +79,8 @@ def test_a_watch_that_has_fallen_behind_catches_up_in_batches() -> None:
 @pytest.mark.release
 def test_watch_on_a_quiet_etcd_3_5_stays_open(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(later_program("etcd").parent), prepend=os.pathsep)
-    begun, begin = [], WatchStream.begin
+    begun = []
+    begin = WatchStream.begin
     monkeypatch.setattr(WatchStream, "begin", lambda *given: begun.append(1) or begin(*given))
 
     async def main() -> None:

@@ -138,7 +138,8 @@ def test_learner_is_added_and_removed(doors: list[Door], processes: Processes) -
 def test_snapshot_saved_by_etcdctl_is_readable_by_wherry(
     processes: Processes, tmp_path: Path
 ) -> None:
-    tls, saved = processes.tls("admin"), tmp_path / "saved"
+    tls = processes.tls("admin")
+    saved = tmp_path / "saved"
     flags = ("--cacert", str(tls.ca), "--cert", str(tls.cert), "--key", str(tls.key))
     words = ("--endpoints", processes.etcd("m1"), "snapshot", "save", str(saved))
     subprocess.run(

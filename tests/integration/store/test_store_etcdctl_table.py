@@ -226,7 +226,8 @@ def test_saved_snapshot_is_in_wherry_format_not_etcds(both: tuple[Etcdctl, Etcdc
 def test_make_mirror_works_between_wherry_and_real_etcd(
     both: tuple[Etcdctl, Etcdctl], source: int
 ) -> None:
-    here, there = both[source], both[1 - source]
+    here = both[source]
+    there = both[1 - source]
     here(Row("put /mirror/a 1"))
     destination = there.server
     flags = " ".join(

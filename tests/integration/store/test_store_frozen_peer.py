@@ -10,7 +10,8 @@ from wherry.store.rpc.framed_connections import _Stream
 
 def test_later_requests_do_not_put_off_a_deadline():
     async def main(address):
-        loop, channel = asyncio.get_running_loop(), Channel()
+        loop = asyncio.get_running_loop()
+        channel = Channel()
         _, stream = await loop.create_connection(lambda: _Stream(lambda _: channel), *address)
         channel.attach(stream)
         first = channel.send_request(messages.Status, loop.time() + 0.3)

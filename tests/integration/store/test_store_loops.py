@@ -27,7 +27,8 @@ pytestmark = pytest.mark.usefixtures("real_loop")
 
 @contextlib.asynccontextmanager
 async def serving(directory: Path) -> AsyncIterator[StoreClient]:
-    disk, network = DirectoryDisk(directory / "data"), SocketNetwork()
+    disk = DirectoryDisk(directory / "data")
+    network = SocketNetwork()
     config = RaftConfig("m1", ("m1",), cluster_id(("m1",), "t"))
     link = NetworkLink("m1", config.cluster, {}, network, "127.0.0.1:0", Random(1), "")
     replica = Replica(config, disk, link, SystemClock(), Random(1))
@@ -70,7 +71,8 @@ def test_writes_watches_and_leases_work_on_each_event_loop(tmp_path: Path) -> No
 
 
 def test_a_client_that_does_not_read_costs_little_memory_and_gets_all_answers(tmp_path) -> None:
-    value, count = bytes(900_000), 100
+    value = bytes(900_000)
+    count = 100
 
     async def main() -> None:
         async with serving(tmp_path) as store:

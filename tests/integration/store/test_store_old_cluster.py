@@ -66,7 +66,8 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
 ) -> None:
     async def main() -> None:
         async with cluster(1) as processes:
-            admin, own = processes.tls("admin"), TlsFiles.for_identity(tmp_path, "apiserver")
+            admin = processes.tls("admin")
+            own = TlsFiles.for_identity(tmp_path, "apiserver")
             own.cert.parent.mkdir()
             for part in ("cert", "key", "ca"):
                 shutil.copy(getattr(admin, part), getattr(own, part))

@@ -26,7 +26,8 @@ def test_single_member_shares_its_revision_locally_until_it_dies() -> None:
     async def main() -> None:
         processes.start_all()
         await processes.ready()
-        reader, writer = processes.pinned("m1"), processes.pinned("m1", timeout_s=60)
+        reader = processes.pinned("m1")
+        writer = processes.pinned("m1", timeout_s=60)
         assert reader.known_revision() == 0  # it has not connected
         assert await _shown(reader) == (await reader.range(Range(b"/a"))).revision
         newest = 0

@@ -34,7 +34,8 @@ def run(*command, **variables):
 
 @pytest.mark.parametrize("resolution", ["lowest-direct", "highest"])
 def test_readme_and_client_work_at_both_ends_of_the_declared_versions(resolution, tmp_path):
-    uv, python = Path(sys.executable).with_name("uv"), tmp_path / "bin/python"
+    uv = Path(sys.executable).with_name("uv")
+    python = tmp_path / "bin/python"
     install = (uv, "pip", "install", "--system-certs", f"--python={python}")
     run(uv, "venv", f"--python={sys._base_executable}", tmp_path)
     run(*install, f"--resolution={resolution}", "--all-extras", "-r", "pyproject.toml", "pytest>=8")

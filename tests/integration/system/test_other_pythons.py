@@ -51,16 +51,16 @@ def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def test_the_hollow_cluster_runs_a_pod(programs: Path, tmp_path: Path) -> None:
-    directory, log, port = tmp_path / "data", tmp_path / "up.log", first_port()
+    directory = tmp_path / "data"
+    log = tmp_path / "up.log"
+    port = first_port()
     up = [programs / "wherry", "up", f"--data-dir={directory}", f"--ports-from={port}"]
     with (
         log.open("wb") as output,
         subprocess.Popen(up, stdout=output, stderr=output, env=ENVIRONMENT) as process,
     ):
-        cluster, pods = (
-            HollowCluster(directory, port, process.pid),
-            "/api/v1/namespaces/default/pods",
-        )
+        cluster = HollowCluster(directory, port, process.pid)
+        pods = "/api/v1/namespaces/default/pods"
         try:
             until(lambda: process.poll() is not None or READY in log.read_text(), "a start")
             assert process.poll() is None, log.read_text()

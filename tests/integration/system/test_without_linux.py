@@ -47,7 +47,9 @@ def test_kit_forks_a_cluster_and_runs_a_job_without_linux_calls() -> None:
 
 
 def test_wherry_up_runs_a_hollow_job_and_leaves_no_process_when_killed(tmp_path: Path) -> None:
-    directory, log, port = tmp_path / "data", tmp_path / "up.log", first_port()
+    directory = tmp_path / "data"
+    log = tmp_path / "up.log"
+    port = first_port()
     (tmp_path / "rules.yaml").write_text(RULES)
     up = [sys.executable, "-m", "wherry.cli", "up", f"--data-dir={directory}"]
     up += [f"--ports-from={port}", "--hollow-complete-jobs", "--hollow-rules=rules.yaml"]
@@ -61,7 +63,8 @@ def test_wherry_up_runs_a_hollow_job_and_leaves_no_process_when_killed(tmp_path:
         try:
             until(lambda: process.poll() is not None or READY in log.read_text(), "a start")
             assert process.poll() is None, log.read_text()
-            jobs, default = "/apis/batch/v1/namespaces/default/jobs", "/api/v1/namespaces/default"
+            jobs = "/apis/batch/v1/namespaces/default/jobs"
+            default = "/api/v1/namespaces/default"
             assert cluster.ask(jobs, method="POST", body=JOB)[0] == 201
             until(lambda: cluster.ask(f"{jobs}/j")[1]["status"].get("succeeded"), "the Job")
             assert cluster.ask(f"{default}/secrets/left")[0] == 200

@@ -142,7 +142,8 @@ def test_the_report_names_a_file_with_the_whole_output(cluster, tmp_path, monkey
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     operator = cluster.run(["sh", "-c", "echo first; echo panic: the reason; seq 100; exit 2"])
     until(lambda: operator.returncode, "the operator's end")
-    report, output = cluster.report(), operator.output
+    report = cluster.report()
+    output = operator.output
     cluster.close()
     assert "\npanic: the reason\n71\n" in report
     assert Path(re.search(r"the whole output is in (.*)\)", report)[1]).read_text() == output

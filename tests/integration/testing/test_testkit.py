@@ -80,7 +80,9 @@ def test_nested_fork_inherits_the_clock_but_not_the_operators(cluster):
         assert is_gone(pid)
         assert names(fork.get("widgets")) == ["inherited"]
         assert fork.offset == pytest.approx(86_400, abs=1)
-        before, now, after = REAL.now(), fork.now, REAL.now()
+        before = REAL.now()
+        now = fork.now
+        after = REAL.now()
         assert before - 1 < now - 86_400 < after + 1
 
 
@@ -327,7 +329,8 @@ def test_a_conversion_by_service_reaches_a_local_port(cluster):
         return {"result": {"status": "Success"}, "convertedObjects": objects}
 
     definition = yaml.safe_load(WIDGETS)
-    spec, service = definition["spec"], {"namespace": "system", "name": "hooks", "path": "/convert"}
+    spec = definition["spec"]
+    service = {"namespace": "system", "name": "hooks", "path": "/convert"}
     spec["versions"].append(spec["versions"][0] | {"name": "v2", "storage": False})
     hook = {"conversionReviewVersions": ["v1"], "clientConfig": {"service": service}}
     spec["conversion"] = {"strategy": "Webhook", "webhook": hook}

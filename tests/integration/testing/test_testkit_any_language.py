@@ -158,7 +158,8 @@ def test_go_helper_injects_faults_in_process_and_reports_a_failure(tmp_path):
 def test_from_the_wheel_and_without_root_100_parallel_go_tests_have_a_fork_each():
     """The new environment borrows this one's libraries, but neither pytest nor the checkout."""
     with tempfile.TemporaryDirectory() as name:
-        home, env = Path(name), environment(Path(name), go=True)
+        home = Path(name)
+        env = environment(Path(name), go=True)
         build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", home]
         subprocess.run(build, cwd=ROOT, check=True)
         venv.create(home / "venv", symlinks=True)
@@ -270,7 +271,8 @@ def test_an_interrupted_sweep_leaves_nothing(tmp_path, jobs):
     )
     operator = "kubectl create secret generic a; exec sleep 1000"
     command = ["wherry", "sweep", "--nodes=0", f"-j{jobs}", "--operator", operator, "sh", "test"]
-    pids, env = tmp_path / "pids", environment(tmp_path, kubectl=True)
+    pids = tmp_path / "pids"
+    env = environment(tmp_path, kubectl=True)
     pids.touch()
     with started(command, env=env, cwd=tmp_path) as process:
         until(lambda: len(pids.read_text().split()) == jobs or process.poll(), "the tests' start")

@@ -27,7 +27,8 @@ def restarts(obj):
 def test_stopped_nodes_pods_are_evicted_and_removed_when_it_restarts(cluster):
     cluster.apply(deployment("web"))
     (first,) = cluster.wait("pods", "condition=Ready")
-    node, name = first["spec"]["nodeName"], first["metadata"]["name"]
+    node = first["spec"]["nodeName"]
+    name = first["metadata"]["name"]
     cluster.stop_node(node)
     cluster.stop_node(f"node/{node}")
     with pytest.raises(StatusError, match=f"node {node} is stopped"):
@@ -125,7 +126,8 @@ def test_fork_has_already_fired_timers_due_before_its_start_time(cluster):
 
 def test_new_cluster_has_fresh_node_leases_and_no_not_ready_event():
     with QuickCluster(nodes=1) as new:
-        now, (lease,) = new.now, new.get("leases", namespace="kube-node-lease")
+        now = new.now
+        (lease,) = new.get("leases", namespace="kube-node-lease")
         assert now - parse_time(lease["spec"]["renewTime"]) < 40
         assert "NodeNotReady" not in [each["reason"] for each in new.get("events")]
 

@@ -212,7 +212,8 @@ def test_every_command_of_the_envtest_page_works(tmp_path):
     ran = run(f"{commands(first)}\n{with_gc}go test\n{unset}\nmake -s")
     assert ran.stdout.splitlines() == ["ok none", "ok gc", "ok gc"], ran.stderr
 
-    suite, flag = commands(refused), {"SUITE_FLAGS": "--feature-gates Example=true"}
+    suite = commands(refused)
+    flag = {"SUITE_FLAGS": "--feature-gates Example=true"}
     message = refused.splitlines()[-1]
     assert message in run(f"{commands(first).splitlines()[0]}\n{suite}", **flag).stderr
     ran = run(f"{message.partition('without it: ')[2]}\n{suite}", **flag)

@@ -11,7 +11,8 @@ from wherry.testing import Cluster, WaitError
 
 def test_apply_accepts_an_object_from_get_unless_it_is_outdated(cluster):
     cluster.apply(named("Secret", "a", data={"n": ""}))
-    (listed,), got = cluster.get("secrets"), cluster.get("secret/a")
+    (listed,) = cluster.get("secrets")
+    got = cluster.get("secret/a")
     listed["data"] = {"n": "MQ=="}
     assert cluster.apply(listed)[0]["data"] == listed["data"]
     assert "managedFields" in listed["metadata"]

@@ -133,7 +133,8 @@ def test_plugin_runs_the_doc_example_reports_failures_and_is_lazy(tmp_path):
 
 def test_nothing_is_left_when_pytest_is_killed(tmp_path):
     (tmp_path / "test_hangs.py").write_text(HANGING)
-    env, file = environment(tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1"), tmp_path / "pids"
+    env = environment(tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    file = tmp_path / "pids"
     with subprocess.Popen([sys.executable, *OURS_ONLY], cwd=tmp_path, env=env) as run:
         try:
             until(lambda: file.exists() or run.poll() is not None, "the test's start")
@@ -147,7 +148,8 @@ def test_nothing_is_left_when_pytest_is_killed(tmp_path):
 @pytest.mark.release
 def test_from_the_wheel_the_example_and_200_tests_pass_on_two_workers(tmp_path):
     """The new environment borrows this one's libraries, but not its link to the checkout."""
-    installed, work = tmp_path / "venv", tmp_path / "work"
+    installed = tmp_path / "venv"
+    work = tmp_path / "work"
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path]
     subprocess.run(build, cwd=ROOT, check=True)
     venv.create(installed, symlinks=True)

@@ -40,7 +40,9 @@ mv new pids
 
 class Terminal:
     def __init__(self, descriptor, process):
-        self.descriptor, self.process, self.seen = descriptor, process, ""
+        self.descriptor = descriptor
+        self.process = process
+        self.seen = ""
 
     def type(self, text):
         os.write(self.descriptor, text.encode())

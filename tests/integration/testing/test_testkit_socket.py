@@ -83,7 +83,9 @@ def test_documented_socket_session_gets_the_documented_replies(connect):
 
 
 def test_calls_target_the_connections_own_fork_or_else_the_shared_cluster(connect, cluster):  # noqa: F811
-    one, two, shared = connect(), connect(), connect()
+    one = connect()
+    two = connect()
+    shared = connect()
     forked = one("fork")
     two("fork")
     one("apply", manifests=named("Secret", "one"), namespace="kept")
@@ -113,7 +115,8 @@ def test_socket_calls_control_objects_pods_and_nodes(connect):
     assert "deployment/web" in call("report")
     call("advance", seconds=110)
     (pod,) = call("wait", what="pods", labels="app=web", until="condition=Ready", timeout=None)
-    name, node = pod["metadata"]["name"], pod["spec"]["nodeName"]
+    name = pod["metadata"]["name"]
+    node = pod["spec"]["nodeName"]
     call("crash", pod=name, exit_code=9)
     assert '"exitCode": 9' in json.dumps(call("get", what=f"pod/{name}")["status"])
     call("stop_node", name=node)

@@ -192,7 +192,8 @@ def test_bad_stand_ins_are_refused(cluster):
 
 def test_a_websocket_client_ends_the_input_and_gets_output_and_exit_code(db):
     db.stand_in({}, exec=["sh", "-c"])
-    pod, script = "/api/v1/namespaces/default/pods/db", "wc -c; echo no >&2; exit 3"
+    pod = "/api/v1/namespaces/default/pods/db"
+    script = "wc -c; echo no >&2; exit 3"
     sent = [BytesMessage(b"\0hel", message_finished=False), BytesMessage(b"lo")]
     sent += [BytesMessage(junk) for junk in (b"", b"\x09x", b"\x01x", b"\xff", b"\xff\x01")]
     sent += [BytesMessage(b"\xff", message_finished=False), BytesMessage(b"\0")]

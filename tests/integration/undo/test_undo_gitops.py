@@ -87,7 +87,8 @@ def test_database_that_git_has_recreated_empty_gets_its_rows_and_password(shop, 
     password = password_of(shop, "pg-app")
     git.prune()
     revert(git, database)
-    generated, web = password_of(shop, "pg-app"), pod_uids(shop, "web")
+    generated = password_of(shop, "pg-app")
+    web = pod_uids(shop, "web")
     volume = volume_of(shop, "pg-1")["metadata"]["name"]
 
     plan = shop.undo("", "--allow=access", code=3)
@@ -227,7 +228,8 @@ def test_pruned_static_volume_returns_and_no_other_is_taken(shop, tmp_path):
 
 def test_what_owners_and_a_finalizer_have_deleted_returns_first(shop):
     shop.define()
-    what, widget = f"widgets.{shop.group}/db", shop.widget("db")
+    what = f"widgets.{shop.group}/db"
+    widget = shop.widget("db")
     widget["metadata"]["finalizers"] = ["example.com/cleanup"]
     shop.apply(widget, secret("generated", "hunter2"), secret("revoked", "leaked"))
     shop.apply(owned(stateful_set("db", whenDeleted="Delete"), shop.get(what)))
@@ -261,7 +263,8 @@ def test_namespace_with_a_controller_is_restored(shop):
 
 def test_mistake_is_taken_back_and_an_operators_later_annotation_is_named(shop):
     shop.define()
-    what, widget = f"widgets.{shop.group}/w", shop.widget("w")
+    what = f"widgets.{shop.group}/w"
+    widget = shop.widget("w")
     shop.apply(shop.widget("w", size=1))
     send(shop, "operator", "PATCH", widget | {"metadata": {"name": "w", "finalizers": ["a.io/b"]}})
     shop.apply(shop.widget("w", size=5))

@@ -35,7 +35,8 @@ def run(*words):
 
 @pytest.mark.release
 def test_undo_fails_without_changes_if_history_is_off_or_incomplete(tmp_path):
-    directory, port = tmp_path / "data", first_port()
+    directory = tmp_path / "data"
+    port = first_port()
     with lasting_cluster(directory, port) as hollow, new_shop(hollow.kubeconfig, directory) as shop:
         shop.apply(config_map("a"), config_map("b"))
         shop.now()
@@ -58,7 +59,8 @@ def test_undo_fails_without_changes_if_history_is_off_or_incomplete(tmp_path):
         assert shop.get("cm/a") is None
         shop.undo("cm/a", "--to", said.partition("--to ")[2].split()[0])
 
-        then, rng = shop.now(), Random(0)
+        then = shop.now()
+        rng = Random(0)
         shop.delete("cm/a")
         for _ in range(30):
             shop.apply(config_map("b", noise=rng.randbytes(40_000).hex()))
@@ -70,7 +72,8 @@ def test_undo_fails_without_changes_if_history_is_off_or_incomplete(tmp_path):
 
 
 def test_secret_is_restored_from_a_backup_and_an_earlier_version_needs_consent(tmp_path):
-    directory, key = tmp_path / "data", base64.b64encode(bytes(32)).decode()
+    directory = tmp_path / "data"
+    key = base64.b64encode(bytes(32)).decode()
     (keys := tmp_path / "keys.yaml").write_text(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"
         f"- {{resources: [secrets], providers: [{{aesgcm: {{keys: [{{name: a, secret: {key}}}]}}}}]}}\n"

@@ -33,7 +33,8 @@ OF_THE_SERVER = ("uid", "resourceVersion", "generation", "creationTimestamp", "m
 
 def random_object(shop: Shop, rng: Random) -> tuple[str, dict]:
     """Return one of 27 objects with random content, and its TYPE/NAME."""
-    name, number = rng.choice("abc"), rng.randrange(1, 5)
+    name = rng.choice("abc")
+    number = rng.randrange(1, 5)
     rules = [
         {"apiGroups": [""], "resources": ["pods"], "verbs": rng.sample(["get", "list", "watch"], 2)}
     ]
@@ -114,8 +115,11 @@ class Applications:
     """Git's four kinds of applications with volumes, and all rows that they have ever written."""
 
     def __init__(self, shop: Shop, rng: Random, database: gitops.Database, folder: Path) -> None:
-        self.shop, self.rng, self.database = shop, rng, database
-        instances, replicas = rng.randint(1, 2), rng.randint(1, 2)
+        self.shop = shop
+        self.rng = rng
+        self.database = database
+        instances = rng.randint(1, 2)
+        replicas = rng.randint(1, 2)
         objects = [
             *gitops.static_volume(shop, "photos", folder),
             claim("notes"),
@@ -162,7 +166,8 @@ class Applications:
 
     def undo(self, wanted: dict, what: str, *flags: str) -> str:
         """Run an undo, and check what it has kept and said."""
-        before, shop = self.rows(), self.shop
+        before = self.rows()
+        shop = self.shop
         words = ("undo", what, "--yes", *flags)
         if self.rng.random() < 0.5:
             argv = killed_after(self.rng.randrange(1, 40), *shop.words(*words))

@@ -38,7 +38,8 @@ def dns_of(place: Place, api: FakeApi, state: AtomicFile) -> tuple[DnsServer, So
     addresses = with_service_endpoint([(ADDRESS, 53)])
     listener = SocketListener(place.thread, addresses, iptables=iptables, nft=nft)
     upstream = SocketUpstream(place.thread, lambda: [("192.168.77.2", 53)], Random(1), timeout_s=10)
-    config, clock = DnsConfig(servers=(ADDRESS,)), SystemClock()
+    config = DnsConfig(servers=(ADDRESS,))
+    clock = SystemClock()
     dns = DnsServer(
         config, api, listener, upstream, state, Random(1), settings=MemoryFile(), clock=clock
     )
@@ -305,7 +306,8 @@ def test_the_redirect_never_leads_to_a_closed_port(tmp_path: Path) -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         async with lab(tmp_path, 1) as made:
-            host, answers = made.hosts[0], []
+            host = made.hosts[0]
+            answers = []
 
             async def receive() -> None:
                 reply = await asyncio.wait_for(loop.sock_recv(client, 512), 30)

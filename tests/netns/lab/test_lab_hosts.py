@@ -166,7 +166,8 @@ def test_down_cleans_up_a_half_destroyed_lab(layout: Layout) -> None:
 def test_a_node_has_directories_of_its_own(layout: Layout, disk_bytes: int) -> None:
     _, node = pair(layout)
     mounts.create(layout, node, disk_bytes)
-    data, name = layout.data_of(node), layout.lab
+    data = layout.data_of(node)
+    name = layout.lab
 
     def on_node(script: str) -> list[str]:
         return mounts.inside(layout, node, ["sh", "-ec", script])

@@ -59,7 +59,8 @@ def writes(made: Machines) -> bool:
 @contextmanager
 def watching(made: Machines) -> Iterator[Callable[[], bool]]:
     """Run `kubectl get -w` again whenever it ends; yield whether it has seen the last write."""
-    config, log = made.data(CLIENT) / "admin.kubeconfig", made.data(CLIENT) / "watch.log"
+    config = made.data(CLIENT) / "admin.kubeconfig"
+    log = made.data(CLIENT) / "watch.log"
     get = ("get", "namespace/default", "-o=jsonpath={.metadata.labels.at}")
     watch = shlex.join(
         ["kubectl", f"--kubeconfig={config}", f"--cache-dir={log}.cache", *get, "-w"]
@@ -101,8 +102,11 @@ class Faults:
     """Each strikes the master that `choose` names."""
 
     def __init__(self, made: Machines, choose: Callable[[], str], *flags: str) -> None:
-        self._made, self._choose, self._flags = made, choose, flags
-        self._name, self._pids = "", []
+        self._made = made
+        self._choose = choose
+        self._flags = flags
+        self._name = ""
+        self._pids = []
 
     def kill(self) -> None:
         self._name = self._choose()

@@ -91,7 +91,8 @@ def test_documented_restore_of_three_masters_works(tmp_path: Path) -> None:
 @pytest.mark.release
 def test_joined_masters_backup_restores_as_a_single_joinable_master(tmp_path: Path) -> None:
     with machines(tmp_path, 2) as made:
-        file, data = str(tmp_path / "m2.tar"), ("--data-dir", str(made.data("m2")))
+        file = str(tmp_path / "m2.tar")
+        data = ("--data-dir", str(made.data("m2")))
         first(made)
         made.become_master("m2", "m1")
         assert made.kubectl("m1", "create", "configmap", "before")

@@ -90,7 +90,8 @@ def test_host_package_upgrade_does_not_interrupt_requests(machines: Machines):
     run_pod(master, "client", f"until wget -q -O /dev/null web; do sleep 1; done; {CLIENT}")
     until(lambda: "ok" in eventually(master, "logs", "client"), "requests", timeout_s=240)
 
-    first, pipe = runtime_pid(master), subprocess.PIPE
+    first = runtime_pid(master)
+    pipe = subprocess.PIPE
     command = master.command("python3", "-c", HOLD_DPKG_LOCK)
     with subprocess.Popen(command, stdin=pipe, stdout=pipe) as apt:
         assert apt.stdout.readline() == b"locked\n"
@@ -141,7 +142,8 @@ def test_host_package_upgrade_does_not_interrupt_requests(machines: Machines):
 
 
 def test_containerd_that_rejects_the_settings_is_not_started(machines: Machines):
-    master, drop_in = machines.site.boot(MASTER), "/etc/wherry/containerd.toml.d/old.toml"
+    master = machines.site.boot(MASTER)
+    drop_in = "/etc/wherry/containerd.toml.d/old.toml"
     master.run("mkdir", "-p", "/etc/wherry/containerd.toml.d")
     setting = '[plugins."io.containerd.grpc.v1.cri"]\ndrain_exec_sync_io_timeout = "soon"\n'
     master.run("tee", drop_in, stdin=setting)  # 1.6 does not know the key

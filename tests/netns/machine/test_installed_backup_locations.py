@@ -22,7 +22,8 @@ def test_backup_location_of_an_old_release_still_works_and_restores(
     machines: Machines, revision: str, tmp_path: Path
 ) -> None:
     machines.site.serve_backups()
-    owner, master = Owner(machines.site), machines.found("--enable=backup", revision=revision)
+    owner = Owner(machines.site)
+    master = machines.found("--enable=backup", revision=revision)
     owner.use(master)
     write(tmp_path, {"compose.yaml": PHOTOS})
     owner.run("wherry", "stack", "deploy", "-c", tmp_path / "compose.yaml", "photos")
@@ -30,7 +31,8 @@ def test_backup_location_of_an_old_release_still_works_and_restores(
     master.run("mkdir", "/srv/share/used")
     master.run("wherry", "recovery", "setup", "/srv/share/used", "/root/recovery.yaml")
     master.run("wherry", "volume", "backup", "--all", f"--kubeconfig={ADMIN}", timeout_s=900)
-    recovery, files = master.run("cat", "/root/recovery.yaml"), owner.files()
+    recovery = master.run("cat", "/root/recovery.yaml")
+    files = owner.files()
     # A prune or check follows the first backup, and a copy of its lock would last for 30 minutes.
     copy = "cd /srv/share; rm -rf untouched; cp -a used untouched && ! ls untouched/*/locks/*"
     until(lambda: not master.attempt("sh", "-c", copy).returncode, "a copy without a lock")

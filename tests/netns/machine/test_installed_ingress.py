@@ -26,7 +26,8 @@ printf '[Service]\\nExecStartPre=/bin/sleep 15\\n' > /etc/systemd/system/wherry-
 def no_request_fails(machines: Machines, system: System) -> Iterator[None]:
     """Begin ten requests a second to a machine's Ingress, until its agent has reported again."""
     layout = machines.site.layout
-    stop, results = layout.data / "stop", layout.data / "results"
+    stop = layout.data / "stop"
+    results = layout.data / "results"
     loop = f"until [ -e {stop} ]; do {CURL} {system.guest.address} & sleep 0.09; done; wait"
     with results.open("w") as output:
         command = in_netns(layout.netns, ["bash", "-c", loop])

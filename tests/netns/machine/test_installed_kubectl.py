@@ -43,7 +43,8 @@ def test_master_gets_a_kubectl_that_fits_and_finds_its_cluster(machines: Machine
 
 
 def test_owners_kubectl_stays_and_a_forgotten_join_names_its_remedy(machines: Machines) -> None:
-    master, second = machines.found("--role=master"), machines.site.boot(NODE)
+    master = machines.found("--role=master")
+    second = machines.site.boot(NODE)
     second.run("sh", "-ec", "apt-get update; apt-get install --yes kubernetes-client")
     said = machines.install(second, "--role=master")
     assert "use it: sudo kubectl --kubeconfig /var/lib/wherry/admin.kubeconfig" in said

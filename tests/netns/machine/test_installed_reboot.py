@@ -60,7 +60,8 @@ def ready_uids(system: System, *, restarts: int) -> list[str]:
 
 def reboot(system: System) -> None:
     system.attempt("systemctl", "reboot")  # in namespaces, that ends the system's systemd
-    programs, name = Programs(system.layout), system.guest.name
+    programs = Programs(system.layout)
+    name = system.guest.name
     until(lambda: not programs.running(name), "the shutdown", timeout_s=600, interval_s=1)
     system.switch_off()
     system.switch_on()
@@ -111,7 +112,8 @@ def test_the_manuals_drop_in_adds_a_runtime(machines: Machines) -> None:
 
 def test_containerd_drop_in_that_it_rejects_is_rolled_back(machines: Machines) -> None:
     master = machines.found()
-    config, path = "/etc/wherry/containerd.toml", "/etc/wherry/containerd.toml.d/bad.toml"
+    config = "/etc/wherry/containerd.toml"
+    path = "/etc/wherry/containerd.toml.d/bad.toml"
     before = master.run("cat", config)
     no_start = 'debug.level = "loud"'
     no_cri = 'plugins."io.containerd.grpc.v1.cri".stream_idle_timeout = "soon"'

@@ -32,7 +32,9 @@ def files(system: System) -> str:
 
 
 def there_and_back(machines: Machines, system: System, *, merges: bool = False) -> None:
-    before, version, found = effective(system), system.run("wherry", "version"), files(system)
+    before = effective(system)
+    version = system.run("wherry", "version")
+    found = files(system)
     machines.install(system)
     assert system.run("wherry", "version") != version
     assert effective(system) == before

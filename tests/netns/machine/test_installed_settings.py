@@ -139,7 +139,8 @@ if os.environ["CNI_COMMAND"] == "ADD":
 
 def test_the_trial_passes_a_plug_in_that_looks_pods_up_in_the_api(machines: Machines) -> None:
     master = machines.found()
-    conflist, plugin = "/etc/cni/net.d/10-wherry.conflist", "/opt/cni/bin/asks-api"
+    conflist = "/etc/cni/net.d/10-wherry.conflist"
+    plugin = "/opt/cni/bin/asks-api"
     config = json.loads(master.run("cat", conflist))
     config["plugins"].append({"type": "asks-api"})
     master.run("install", "-m755", "/dev/stdin", plugin, stdin=ASKS_API)

@@ -115,7 +115,8 @@ def test_master_blocked_by_another_learner_reports_it_and_is_not_ready(tmp_path:
 
 @pytest.mark.release
 def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -> None:
-    backup, snapshot = str(tmp_path / "m1.tar"), str(tmp_path / "m1.snap")
+    backup = str(tmp_path / "m1.tar")
+    snapshot = str(tmp_path / "m1.snap")
     three.done("m1", "backup", backup, *data(three, "m1"))
     three.done("m1", "store", "snapshot", "save", snapshot, *three.socket("m1"))
     assert three.kubectl("m2", "create", "configmap", "newer")

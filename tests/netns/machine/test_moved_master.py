@@ -14,7 +14,9 @@ import pytest
 from lablib.shell import attempt, run
 from support.waiting import until
 
-OLD, NEW, NODE = "10.9.0.1", "10.9.0.2", "10.9.0.3"
+OLD = "10.9.0.1"
+NEW = "10.9.0.2"
+NODE = "10.9.0.3"
 
 
 @dataclass(frozen=True)

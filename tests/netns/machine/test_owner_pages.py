@@ -28,7 +28,8 @@ def example(page: Page) -> str:
 
 
 def test_commands_of_the_registries_page_work_as_documented(machines: Machines) -> None:
-    page, master = Page("registries.md"), machines.site.boot(MASTER)
+    page = Page("registries.md")
+    master = machines.site.boot(MASTER)
     master.install(mirror=False, installer=machines.installer())
 
     page.section = "Without a registry"
@@ -63,7 +64,8 @@ def test_commands_of_the_registries_page_work_as_documented(machines: Machines) 
 
 
 def test_commands_of_the_encryption_page_work_as_documented(machines: Machines) -> None:
-    page, master = Page("encryption.md"), machines.found("--snapshot-interval=0")
+    page = Page("encryption.md")
+    master = machines.found("--snapshot-interval=0")
     master.kubectl("create", "secret", "generic", "old", "--from-literal=password=in-clear-4711")
     search = ("grep", "-rlaE", "in-clear-4711|aW4tY2xlYXItNDcxMQ", "/var/lib/wherry/store")
     assert master.run(*search)
@@ -99,10 +101,8 @@ def test_commands_of_the_encryption_page_work_as_documented(machines: Machines) 
 
 
 def test_commands_of_the_upgrades_page_work_as_documented(machines: Machines) -> None:
-    page, master = (
-        Page("upgrades.md", "../CHANGELOG.md#from-an-early-build-of-010"),
-        machines.found(),
-    )
+    page = Page("upgrades.md", "../CHANGELOG.md#from-an-early-build-of-010")
+    master = machines.found()
     for begin in ("version", "get clusterrole ", "get clusterrolebindings", "get storageclass"):
         page.type(master, f"kubectl {begin}")
     master.kubectl("create", "clusterrolebinding", "wherry:upgrade", "--clusterrole=cluster-admin")

@@ -12,7 +12,8 @@ pytestmark = MARKS
 
 
 def test_commands_of_the_experiments_page_print_what_it_shows(machines: Machines) -> None:
-    layout, master = machines.site.layout, machines.found()
+    layout = machines.site.layout
+    master = machines.found()
     machines.join(master, NODE)
     cluster.add_image(layout, ingress.RECIPE)
     master.run("apt-get", "install", "--yes", "etcd-client")  # as Vagrant's provisioning does

@@ -41,7 +41,8 @@ def repository(machines: Machines) -> str:
 
 
 def test_commands_of_the_machines_page_work_as_documented(machines: Machines) -> None:
-    page, pipx = Page("machines.md", "installation.md"), machines.installer()
+    page = Page("machines.md", "installation.md")
+    pipx = machines.installer()
     page.words = {"192.168.1.10": str(MASTER.address), "REPOSITORY": repository(machines)}
     master, node, second = map(machines.site.boot, (MASTER, NODE, NODE_2))
 
@@ -123,10 +124,8 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
 
 
 def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> None:
-    page, pipx = (
-        Page("masters.md", "emergencies.md#a-master-runs-another-cluster"),
-        machines.installer(),
-    )
+    page = Page("masters.md", "emergencies.md#a-master-runs-another-cluster")
+    pipx = machines.installer()
     m1, m2, m3 = map(machines.site.boot, (M1, M2, M3))
     machines.install(m1)
     page.type(m1, "export KUBECONFIG")

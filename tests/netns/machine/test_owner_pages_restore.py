@@ -63,7 +63,8 @@ def daily_backup(page: Page, m1: System) -> None:
 
 
 def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> None:
-    page, pipx = Page(*OF_MASTERS), machines.installer()
+    page = Page(*OF_MASTERS)
+    pipx = machines.installer()
     m1 = machines.site.boot(M1)
     drop_in = '[plugins."io.containerd.grpc.v1.cri"]\nmax_concurrent_downloads = 7\n'
     write(m1, "/etc/wherry/containerd.toml.d/mine.toml", drop_in)
@@ -133,7 +134,8 @@ def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> N
 
 
 def test_documented_recovery_from_lost_quorum_works(machines: Machines) -> None:
-    page, m1 = Page("emergencies.md#the-majority-is-lost"), machines.site.boot(M1)
+    page = Page("emergencies.md#the-majority-is-lost")
+    m1 = machines.site.boot(M1)
     machines.install(m1)
     m2, m3 = (machines.join(m1, guest, "master") for guest in (M2, M3))
     has_voters(m1, "m1", "m2", "m3")

@@ -109,7 +109,9 @@ def test_one_command_brings_back_every_object_file_and_row(here: Site, tmp_path:
     owner.run("helm", "install", "site", tmp_path / "app.tgz", "--set=image=nginx", "--wait")
 
     typed(master, SETUP)
-    files, objects, rows = owner.files(), owner.objects(), owner.committed()
+    files = owner.files()
+    objects = owner.objects()
+    rows = owner.committed()
     assert hashlib.sha256(photo).hexdigest() in files
     typed(master, BACKUP)
     notes = owner.kubectl("get", "pvc", "data-postgres-0", "-ojsonpath={.metadata.annotations}")
@@ -209,7 +211,8 @@ def test_restore_without_images_does_not_wait_and_reports_a_dump(
     here: Site, tmp_path: Path
 ) -> None:
     """The saved master ran no pods, so its archive has no registry mirror."""
-    owner, master = Owner(here), here.boot(MASTER)
+    owner = Owner(here)
+    master = here.boot(MASTER)
     master.install("--role=master", "--enable=backup", mirror=False)
     node = joined(here, master)
     owner.use(master)
@@ -266,7 +269,8 @@ def test_restore_rehearsal_changes_nothing_and_is_network_isolated(
     here: Site, tmp_path: Path
 ) -> None:
     """The location is a REST server that only /etc/hosts names."""
-    owner, folder = Owner(here), here.layout.data / "rest"
+    owner = Owner(here)
+    folder = here.layout.data / "rest"
     folder.mkdir()
     serve = ["serve", "restic", "--config=", f"--addr={OUTSIDE}:9001", str(folder)]
     Programs(here.layout).start("rest", [str(restic.program("rclone")), *serve])
@@ -314,7 +318,8 @@ def test_restore_rehearsal_changes_nothing_and_is_network_isolated(
     addresses = f"{MASTER.address}, {NODE.address}, 192.168.56.200, {address}"
     rules = COUNTERS.replace("LIVING", addresses).replace("PORT", f"port{SPARE.number}")
     owner.run("nft", "-f-", stdin=rules)
-    saved, before = location(), living()
+    saved = location()
+    before = living()
     recovery_file_for(spare, master.run("cat", "/root/recovery.yaml"))
     assert "takes none of" in refused(spare, "--rehearse", "--enable=alerts")
     said = typed(spare, REHEARSE)

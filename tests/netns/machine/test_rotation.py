@@ -55,7 +55,8 @@ def gives_up(made: Machines, credential: str, *flags: str) -> str:
 @pytest.mark.release
 def test_a_leaked_kubeconfig_and_join_token_are_refused(made: Machines) -> None:
     become_node(made, "m2")
-    leaked, token = leak(made, "m1"), bearer(join_token(made, "m1"))
+    leaked = leak(made, "m1")
+    token = bearer(join_token(made, "m1"))
     ports = listeners(made, ["m1"], ["m2"])
 
     rotate_and_kill(made, "m1", ["[3/5] switch"], "ca", NOW)
@@ -115,7 +116,8 @@ def test_rotation_waits_for_an_offline_node_or_the_node_must_rejoin(made: Machin
 def test_rotation_waits_for_down_or_older_masters(made: Machines, tmp_path: Path) -> None:
     made.become_master("m2", "m1")
     made.become_master("m3", "m1", "node")
-    leaked, unused = leak(made, "m1"), made.token("m1", "--role", "master")
+    leaked = leak(made, "m1")
+    unused = made.token("m1", "--role", "master")
     made.stop("m3")
     assert "master m3 is down" in gives_up(made, "ca")
     made.up("m3", "--runtime", "hollow", python=checkout(WITHOUT_ROTATE, tmp_path / "old"))

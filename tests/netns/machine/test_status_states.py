@@ -406,7 +406,8 @@ class Shared:
         self._owner: Owner | None = None
 
     def take(self) -> Owner:
-        owner, self._owner = self._owner, None
+        owner = self._owner
+        self._owner = None
         if owner is None:
             self.close()
             owner = Owner(self._stack.enter_context(machines(self._directories.mktemp("s"), 4)))

@@ -17,7 +17,8 @@ from vmlib.layout import OUTSIDE, Guest
 
 pytestmark = [*MARKS, pytest.mark.needs("etcd", "etcdctl", "skopeo")]
 
-M1, M3 = Guest("m1", 11), Guest("m3", 13)
+M1 = Guest("m1", 11)
+M3 = Guest("m3", 13)
 NOTES = """
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -133,7 +134,8 @@ def test_rollback_refuses_on_etcd_and_works_after_leaving_it(machines: Machines,
 
 def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
     machines.site.serve_backups()
-    m1, pipx = boot(machines, M1, with_etcd_files=True), machines.installer()
+    m1 = boot(machines, M1, with_etcd_files=True)
+    pipx = machines.installer()
     machines.install(m1, "--enable=backup")
     move_to_etcd(m1, etcd)
     add_bob(m1)
@@ -159,7 +161,8 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
         assert "logged in" in as_bob(m1, "get", "secrets")
     m1.destroy()
 
-    m1, restore = boot(machines, M1), f"--restore={SHARE}/recovery.yaml"
+    m1 = boot(machines, M1)
+    restore = f"--restore={SHARE}/recovery.yaml"
     assert "--etcd-objects keep" in m1.attempt(pipx, "install", restore, timeout_s=900).stderr
     shown = machines.install(m1, restore, "--etcd-objects=replace", "--dry-run")
     assert "lost: configmaps/default/today" in shown
@@ -169,7 +172,8 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
 
 
 def test_removing_a_master_keeps_its_volumes(machines: Machines):
-    m1, section = boot(machines, M1), "masters.md#Remove a master"
+    m1 = boot(machines, M1)
+    section = "masters.md#Remove a master"
     machines.install(m1)
     m3 = machines.join(m1, M3, "master", "node")
     m1.kubectl("cordon", "m1")

@@ -21,7 +21,8 @@ from wherry.machine.settings.flag_merging import as_arguments, merge_given_flags
 pytestmark = pytest.mark.release
 PAGE = (ROOT / "docs/service-account-tokens.md").read_text().replace("\\\n", "")
 ACCEPT, SWITCH, PUBLISH, ROTATE = map(shlex.split, re.findall(r"```sh\n(.*)\n```", PAGE))
-ISSUER, ARG = "https://id.example.org", "kube-apiserver-arg"
+ISSUER = "https://id.example.org"
+ARG = "kube-apiserver-arg"
 ONLY_P256 = released.SIXTH
 
 
@@ -85,12 +86,14 @@ def test_masters_change_their_issuer_in_turn(tmp_path, names):
 
 
 def test_token_settings_last_through_rotation_join_and_restore(tmp_path):
-    key, file = private_key("further", "SECP384R1"), tmp_path / "further.key"
+    key = private_key("further", "SECP384R1")
+    file = tmp_path / "further.key"
     file.write_bytes(key_pem(key))
     flags = installed({ARG: [f"service-account-key-file={file}", "api-audiences=api"]}, SWITCH)
     with machines(tmp_path, 2) as made:
         found_cluster(made, flags)
-        old, old_key = pod_token(made, "m1"), (made.data("m1") / "pki/sa.key").read_bytes()
+        old = pod_token(made, "m1")
+        old_key = (made.data("m1") / "pki/sa.key").read_bytes()
         further = jwt.encode(claims(old), key, "ES384")
         made.done(
             "m1",

@@ -187,7 +187,8 @@ def test_pods_are_unaffected_by_an_upgrade_or_a_broken_version(machines: Machine
     master = machines.found(revision=PREVIOUS)
     start_client(master)
     in_database(master, "echo rows | tee /db/file")
-    old, before = serving_copy(master), containers(master)
+    old = serving_copy(master)
+    before = containers(master)
 
     typed(master, UPGRADE, machines.installer())
     assert f"({release.revision()[:8]}" in typed(master, NEW_VERSION)
@@ -222,8 +223,10 @@ def test_pods_are_unaffected_by_an_upgrade_or_a_broken_version(machines: Machine
 
 def test_a_first_installation_survives_ctrl_c_and_holds_5000_watches(machines: Machines) -> None:
     """Its installer has an untested version of a dependency, as one of pipx has."""
-    master, installer = machines.site.boot(MASTER), machines.installer()
-    name, tested = "wsproto", release.tested_versions()["wsproto"]
+    master = machines.site.boot(MASTER)
+    installer = machines.installer()
+    name = "wsproto"
+    tested = release.tested_versions()["wsproto"]
     about = machines.site_packages("checkout") / f"{name}-99.dist-info"
     about.mkdir()
     (about / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {name}\nVersion: 99\n")

@@ -159,7 +159,8 @@ def test_traffic_leaving_the_pod_network_is_masqueraded(tmp_path: Path) -> None:
 def test_drift_in_routes_neighbours_or_fdb_is_repaired(tmp_path: Path) -> None:
     async def main() -> None:
         async with overlay_lab(tmp_path, "vxlan") as (_made, nodes, _):
-            host, mac = nodes[0].place, vtep_mac(IPv4Address("192.168.77.2"))
+            host = nodes[0].place
+            mac = vtep_mac(IPv4Address("192.168.77.2"))
             fdb = ("bridge", "fdb", "show", "dev", "flannel.1")
             neigh = ("ip", "neigh", "show", "dev", "flannel.1")
             route = ("ip", "route", "show", "dev", "flannel.1")
@@ -199,7 +200,8 @@ async def lacks(place: Place, needle: str, *command: str) -> bool:
 def test_host_gw_routes_return_with_the_underlay(tmp_path: Path) -> None:
     async def main() -> None:
         async with overlay_lab(tmp_path, "host-gw") as (_made, nodes, _):
-            host, want = nodes[0].place, "10.244.2.0/24 via 192.168.77.2"
+            host = nodes[0].place
+            want = "10.244.2.0/24 via 192.168.77.2"
             await eventually(lambda: shows(host, want, "ip", "route"))
             await host.sh("ip", "link", "set", "eth0", "down")
             assert await lacks(host, want, "ip", "route")

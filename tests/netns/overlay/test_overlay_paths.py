@@ -126,10 +126,8 @@ def test_the_probe_names_each_fault_and_repairs_checksums(tmp_path: Path) -> Non
             host, other = made.hosts
             await other.sh("sysctl", "net.ipv4.icmp_ratemask=0")  # the test does not pause
             ipv4, ipv6 = paths_to_probe((await both(made, dual=True))[0])
-            patient, packets = (
-                SocketPacketSender(host.thread, 30),
-                SocketPacketSender(host.thread, 0.03),
-            )
+            patient = SocketPacketSender(host.thread, 30)
+            packets = SocketPacketSender(host.thread, 0.03)
             for path in (ipv4, ipv6):
                 assert await probe(path, patient) is None
                 assert await patient.probe_udp(path.peer.subnet[1], offload=False)

@@ -6,7 +6,8 @@ from contextlib import AsyncExitStack
 from support.network.netns_lab import lab
 from support.network.overlay_hosts import programmed
 
-PORT, OPEN_PORT = 8472, 8473
+PORT = 8472
+OPEN_PORT = 8473
 
 
 async def send(place, source, address, port, *, from_port=0):

@@ -24,14 +24,16 @@ MODES = {1: "iptables", 2: "nftables"}
 
 async def _cluster(made: Lab, stack: AsyncExitStack) -> FakeApi:
     """Each node has an endpoint that answers with the node's number."""
-    api, endpoints = FakeApi(SystemClock()), []
+    api = FakeApi(SystemClock())
+    endpoints = []
     for n in MODES:
         pod = await made.add_pod(made.hosts[n - 1], await pod_network(made, n), f"p{n}")
         await pod.tcp_server(stack, 80, str(n))
         await made.hosts[n - 1].tcp_server(stack, 22, "sshd")
         endpoints.append({"addresses": [pod.address], "nodeName": f"node-{n}"})
         await api.create(kinds.NODE, orjson.dumps({"metadata": {"name": f"node-{n}"}}))
-    meta, ports = {"name": "s", "labels": {"kubernetes.io/service-name": "s"}}, [{"port": 80}]
+    meta = {"name": "s", "labels": {"kubernetes.io/service-name": "s"}}
+    ports = [{"port": 80}]
     spec = {"type": "LoadBalancer", "clusterIP": "10.96.0.9", "externalTrafficPolicy": "Local"}
     status = {
         "loadBalancer": {"ingress": [{"ip": ADDRESS}]},
@@ -45,7 +47,8 @@ async def _cluster(made: Lab, stack: AsyncExitStack) -> FakeApi:
 
 
 async def _node(made: Lab, n: int, api: Any) -> None:
-    proxy, netns = proxy_on(made, n, api, MODES[n]), made.hosts[n - 1].name
+    proxy = proxy_on(made, n, api, MODES[n])
+    netns = made.hosts[n - 1].name
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(proxy.run())
         await announce(f"node-{n}", made.directory / str(n), proxy, SystemClock(), netns)

@@ -26,7 +26,8 @@ from wherry.proxy.link.gateway import LinkGateway
 
 pytestmark = pytest.mark.needs("wg", "wireguard-go", "nft")
 ID = "0000000000000001"
-LISTENER, DIALER = "198.18.0.1", "198.18.0.2"
+LISTENER = "198.18.0.1"
+DIALER = "198.18.0.2"
 POD = "10.244.1.1"
 WEB = {"namespace": "shop", "service": "web", "port": 80, "linkPort": 62000, "ready": True}
 EXPORT = {"offer": WEB, "backends": [[POD, 8080], [POD, 8080]]}
@@ -37,7 +38,8 @@ class Cluster:
     """An API with one link, and a gateway on one host."""
 
     def __init__(self, host: Place, directory: Path) -> None:
-        self.host, self.api = host, FakeApi(SystemClock())
+        self.host = host
+        self.api = FakeApi(SystemClock())
         self.checkpoint = directory / host.name
 
     async def create(self, spec: dict, keys: dict[str, str], term: int = 5) -> None:
@@ -106,11 +108,9 @@ def test_wireguard_link_lifecycle_from_join_token_to_teardown(tmp_path: Path) ->
     async def main() -> None:
         async with lab(tmp_path, 3) as made, AsyncExitStack() as stack:
             east, west, former = (Cluster(host, tmp_path) for host in made.hosts)
-            east_key, west_key, token_key = (
-                _generate_private_key(),
-                _generate_private_key(),
-                _generate_private_key(),
-            )
+            east_key = _generate_private_key()
+            west_key = _generate_private_key()
+            token_key = _generate_private_key()
             invitation = {
                 "publicKey": _derive_public_key(token_key),
                 "expires": "2999-01-01T00:00:00Z",

@@ -126,7 +126,8 @@ def _answered(made: socket.socket) -> bool:
 
 class World:
     def __init__(self, made: Lab, stack: AsyncExitStack) -> None:
-        self.lab, self.stack = made, stack
+        self.lab = made
+        self.stack = stack
         self.api = FakeApi(SystemClock())
         self.places: dict[str, Place] = {"host": made.hosts[0]}
         self.matrix: list[Probe] = []
@@ -146,12 +147,14 @@ class World:
         """Create the Pod and a Service for it."""
         own = (self.places[key].address, self.places[key].address6)
         await create_pod(self.api, pod(key, *own, node=f"node-{HOSTS[key]}", web=WEB[key]))
-        ips, name = (f"10.96.1.{number}", f"fd00:10:96::{number}"), f"s{number}"
+        ips = (f"10.96.1.{number}", f"fd00:10:96::{number}")
+        name = f"s{number}"
         ports = [{"name": f"{p.lower()}{n}", "protocol": p, "port": n} for p, n in PORTS]
         spec = {"clusterIP": ips[0], "clusterIPs": ips, "ports": ports}
         await self.create(kinds.SERVICE, name, {}, spec=spec)
         for address in own:
-            family, labels = family_of(address), {"kubernetes.io/service-name": name}
+            family = family_of(address)
+            labels = {"kubernetes.io/service-name": name}
             body = {"addressType": family, "ports": ports, "endpoints": [{"addresses": [address]}]}
             await self.create(kinds.ENDPOINT_SLICE, name + family.lower(), labels, **body)
         self.matrix += [Probe(c, key, a, *p) for c, a, p in product(HOSTS, (*own, *ips), PORTS)]
@@ -168,7 +171,8 @@ class World:
             await self.api.delete(kinds.NETWORK_POLICY, name, "x")
 
     async def enforce(self, number: int, api: Any) -> None:
-        config, directory = PolicyConfig(f"node-{number}", [DNS]), self.lab.directory / str(number)
+        config = PolicyConfig(f"node-{number}", [DNS])
+        directory = self.lab.directory / str(number)
         netns = self.lab.hosts[number - 1].name
         await enforce_policies(config, directory, api, Health(), SystemClock(), Random(1), netns)
 
@@ -213,7 +217,8 @@ async def _around_the_node(w: World, *, isolated: bool) -> None:
 
 async def _a_new_pod_is_isolated_at_once(w: World, conflist: bytes) -> None:
     """Its address had open connections before, as if another pod had had it."""
-    new, peer = await w.add_pod("x/new", 1, conflist), w.places["z/b"]
+    new = await w.add_pod("x/new", 1, conflist)
+    peer = w.places["z/b"]
     probes = [Probe("x/new", "z/b", a, "UDP", 80) for a in (peer.address, peer.address6)]
     probes += [Probe("z/b", "x/new", a, "UDP", 80) for a in (new.address, new.address6)]
     await w.expect(dict.fromkeys(probes, True))
@@ -286,7 +291,8 @@ def test_network_policies_allow_and_deny_pod_to_pod_traffic(
 def test_switching_policies_off_removes_their_rules(tmp_path: Path) -> None:
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
-            host, checkpoint = made.hosts[0], tmp_path / CHECKPOINT
+            host = made.hosts[0]
+            checkpoint = tmp_path / CHECKPOINT
             await NftCommand(host.thread).apply("add table inet wherry-policy\n")
             checkpoint.write_bytes(b"{}")
             await remove_policy_rules(host.thread, tmp_path)

@@ -13,5 +13,6 @@ pytestmark = pytest.mark.needs("nft", "conntrack")
 def test_every_difference_from_kube_proxy_is_known():
     if servers.find("kube-proxy") is None:
         missing("kube-proxy", "run scripts/programs")
-    probes, pods = sized(500, release=10_000), sized(20, release=1000)
+    probes = sized(500, release=10_000)
+    pods = sized(20, release=1000)
     assert_only_known_differences("proxy", f"--probes={probes}", f"--pods={pods}", "--seed=1")

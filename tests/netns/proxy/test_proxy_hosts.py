@@ -198,7 +198,8 @@ def test_established_tcp_connection_keeps_its_removed_endpoint(tmp_path: Path) -
 
 def test_conntrack_dump_for_tcp_excludes_unreplied_udp_entries(tmp_path: Path, monkeypatch) -> None:
     """VXLAN leaves such an entry for each connection; to decode them all held up the next rules."""
-    decoded, decode = [], nfct_msg.decode
+    decoded = []
+    decode = nfct_msg.decode
 
     def noting(message: nfct_msg) -> None:
         decode(message)

@@ -38,7 +38,8 @@ def test_only_the_connections_to_the_lost_master_are_reset(tmp_path, monkeypatch
             for master in (living, lost):
                 w.stack.enter_context(await master.call(listen))
             await w.service("kubernetes", SERVICE[0], port={"port": 443})
-            kept, doomed = await connect_to(living), await connect_to(lost)
+            kept = await connect_to(living)
+            doomed = await connect_to(lost)
 
             await lost.sh("ip", "link", "set", "eth0", "down")
             w.hung |= {lost.address, lost.address6}

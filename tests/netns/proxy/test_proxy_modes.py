@@ -46,7 +46,8 @@ def test_incremental_updates_leave_nothing_for_a_resync_to_repair(
     async def main() -> None:
         async with lab(tmp_path, 1) as made:
             with closing(Recorded(made.hosts[0].name)) as host:
-                proxier, facts = create_proxiers(host, mode, [family])[family], FACTS[family]
+                proxier = create_proxiers(host, mode, [family])[family]
+                facts = FACTS[family]
                 old = every_feature(family)
                 await proxier.sync(old, facts)
                 for new in (*(every_feature(family, n) for n in (7, 2, 0, 3)), old[4:], []):

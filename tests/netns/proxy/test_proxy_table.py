@@ -106,7 +106,8 @@ async def set_up(w: World, outside: Place) -> None:
 
 async def start_controller(stack: AsyncExitStack, pod: Place, backend: Place) -> None:
     rig = await stack.enter_async_context(ingress_rig(pod.address, pod.address6))
-    ports, endpoints = [{"name": "web", "port": HTTP}], [{"addresses": [backend.address]}]
+    ports = [{"name": "web", "port": HTTP}]
+    endpoints = [{"addresses": [backend.address]}]
     await rig.put("EndpointSlice", "a", ports=ports, endpoints=endpoints)
     to = {"service": {"name": "a", "port": {"name": "web"}}}
     await rig.put("Ingress", "a", spec={"defaultBackend": to})
@@ -120,7 +121,8 @@ async def set_up_ingress(w: World, made: Lab) -> dict[str, str]:
     pods = [await made.add_pod(host, w.conflists[n], f"i{n}") for n, host in enumerate(w.hosts)]
     for pod in pods:
         # HAProxy inherits the namespace of the thread, and serves while that thread's loop rests.
-        runner, stack = asyncio.Runner(), AsyncExitStack()
+        runner = asyncio.Runner()
+        stack = AsyncExitStack()
         w.stack.push_async_callback(pod.call, runner.close)
         w.stack.push_async_callback(pod.call, runner.run, stack.aclose())
         await pod.call(runner.run, start_controller(stack, pod, w.a))
@@ -190,7 +192,9 @@ def test_documented_service_reachability_table_holds_in_both_proxy_modes(
                 for node, family in product(("node-1", "node-2"), w.families)
                 for address in await NetlinkNodeHost(places[node].thread).local_addresses(family)
             }
-            wrong, seats = [], asyncio.Semaphore(64)  # fewer than the listener's backlog
+            # Fewer than the listener's backlog.
+            wrong = []
+            seats = asyncio.Semaphore(64)
             for mode in PROGRAMS:
                 async with w.proxies(mode):
                     await w.programmed()

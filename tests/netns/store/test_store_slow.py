@@ -19,7 +19,8 @@ from wherry.store.kv import Put
 @pytest.mark.parametrize("delay_ms", [0, 20])
 def test_slow_link_delays_and_drops_until_it_is_restored(delay_ms):
     with hosts(2) as made:
-        port, (one, other) = BridgePort(made.bridge_netns, "m1"), made.hosts.values()
+        port = BridgePort(made.bridge_netns, "m1")
+        (one, other) = made.hosts.values()
 
         def round_trip_ms(size, wait_s=30):
             ping = ["ping", "-c1", f"-w{wait_s}", "-Mdo", f"-s{size - 28}", other.address]

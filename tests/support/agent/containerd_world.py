@@ -81,7 +81,8 @@ class World:
         self._pki = TestPki(tmp)
         node = self._pki.files("system:node:n1", NODES, server=True)
         apiserver = self._pki.files("system:apiserver", ("system:masters",))
-        self._tls, self._apiserver = server_context(node), client_context(apiserver)
+        self._tls = server_context(node)
+        self._apiserver = client_context(apiserver)
         self._serial = 0
         self._tasks = tasks
         self._task: asyncio.Task[None] | None = None

@@ -34,12 +34,14 @@ class Zeros(rpc.DevicePluginServicer):
             yield pb.ListAndWatchResponse(devices=[pb.Device(ID=i, health=h) for i, h in listed])
 
     async def GetPreferredAllocation(self, request: Any, context: Any) -> Any:  # noqa: N802
-        [asked], reply = request.container_requests, pb.PreferredAllocationResponse()
+        [asked] = request.container_requests
+        reply = pb.PreferredAllocationResponse()
         reply.container_responses.add(deviceIDs=asked.available_deviceIDs[-asked.allocation_size :])
         return reply
 
     async def Allocate(self, request: Any, context: Any) -> Any:  # noqa: N802
-        ids, reply = request.container_requests[0].devices_ids, pb.AllocateResponse()
+        ids = request.container_requests[0].devices_ids
+        reply = pb.AllocateResponse()
         answer = reply.container_responses.add(envs={"ZEROS": "".join(sorted(ids))})
         for each in ids:
             answer.devices.add(
@@ -64,7 +66,8 @@ async def register(directory: Path, **other: str) -> None:
 async def serving(directory: Path, ids: str) -> AsyncIterator[Zeros]:
     """Run and register a plugin with a healthy device for each letter."""
     await eventually((directory / "kubelet.sock").exists, within_s=60, step_s=0.01)
-    plugin, server = Zeros(), grpc.aio.server()
+    plugin = Zeros()
+    server = grpc.aio.server()
     plugin.lists.put_nowait(dict.fromkeys(ids, "Healthy"))
     rpc.add_DevicePluginServicer_to_server(plugin, server)
     server.add_insecure_port(f"unix:{directory}/zero.sock")

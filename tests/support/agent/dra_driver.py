@@ -52,7 +52,8 @@ class Driver(rpc.DRAPluginServicer, registration_pb2_grpc.RegistrationServicer):
 
 @asynccontextmanager
 async def serving(socket: Path) -> AsyncIterator[Driver]:
-    driver, server = Driver(), grpc.aio.server()
+    driver = Driver()
+    server = grpc.aio.server()
     rpc.add_DRAPluginServicer_to_server(driver, server)
     registration_pb2_grpc.add_RegistrationServicer_to_server(driver, server)
     server.add_insecure_port(f"unix:{socket}")

@@ -38,7 +38,8 @@ class FakeMounter:
 
 def node_storage(root: Path, mounter: Any = None, api: Any = None, **more: Any) -> NodeStorage:
     """Return the storage of node n1, whose pods may use 1 GiB of memory."""
-    clock, rng = SystemClock(), Random(1)
+    clock = SystemClock()
+    rng = Random(1)
     api = api or FakeApi(clock)
     return NodeStorage(
         StorageFlags(kubelet_dir=None),

@@ -50,7 +50,9 @@ APPLETS = [
 def pause_elf() -> bytes:
     """An x86-64 program of nine bytes: pause(2) for ever."""
     code = bytes.fromhex("b8220000000f05ebf7")
-    base, header, program = 0x400000, 64, 56
+    base = 0x400000
+    header = 64
+    program = 56
     size = header + program + len(code)
     entry = base + header + program
     elf = b"\x7fELF\x02\x01\x01" + b"\0" * 9
@@ -68,15 +70,18 @@ def layer(
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.GNU_FORMAT) as tar:
         for name in directories:
             entry = tarfile.TarInfo(name)
-            entry.type, entry.mode = tarfile.DIRTYPE, 0o1777 if name == "tmp" else 0o755
+            entry.type = tarfile.DIRTYPE
+            entry.mode = 0o1777 if name == "tmp" else 0o755
             tar.addfile(entry)
         for name, (data, mode) in files.items():
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(data), mode
+            entry.size = len(data)
+            entry.mode = mode
             tar.addfile(entry, io.BytesIO(data))
         for name, target in (links or {}).items():
             entry = tarfile.TarInfo(name)
-            entry.type, entry.linkname = tarfile.SYMTYPE, target
+            entry.type = tarfile.SYMTYPE
+            entry.linkname = target
             tar.addfile(entry)
     return buffer.getvalue()
 
@@ -136,7 +141,8 @@ def write_image(
         }
         for part, data in parts.items():
             info = tarfile.TarInfo(part)
-            info.size, info.mode = len(data), 0o644
+            info.size = len(data)
+            info.mode = 0o644
             tar.addfile(info, io.BytesIO(data))
 
 

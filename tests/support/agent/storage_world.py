@@ -30,7 +30,8 @@ async def restart(world: World, api: Any) -> None:
 
 def with_masters(play: Play, story: Any, csi_drivers: dict[str, str] | None = None) -> None:
     async def scenario(world: World) -> None:
-        fake, root = world.api, world.host.directory / "agent"
+        fake = world.api
+        root = world.host.directory / "agent"
         async with masters(csi_drivers, world.clock.now()) as m:
             await restart(world, m.node_api)
             await m.until(NODE, lambda nodes: nodes and not nodes[0]["spec"].get("taints"))

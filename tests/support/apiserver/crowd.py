@@ -94,7 +94,8 @@ class _Fresh:
 
         All send before any reads: on a busy machine, each round trip waits for a core twice.
         """
-        due_before, sent = time.perf_counter() - _AGAIN_S, []
+        due_before = time.perf_counter() - _AGAIN_S
+        sent = []
         for _ in range(_AT_ONCE if self._request else 0):
             if not self._asked or self._asked[0][0] > due_before:
                 break

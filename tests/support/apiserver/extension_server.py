@@ -34,7 +34,8 @@ def server_tls(directory: Path, namespace: str = "default") -> tuple[ssl.SSLCont
     now_s = SystemClock().now()
     ca = create_ca("extension-ca", now_s=now_s)
     subject = Subject("extension", hosts=("127.0.0.1", f"extension.{namespace}.svc"), server=True)
-    pair, path = issue(ca, subject, now_s=now_s), directory / "extension.pem"
+    pair = issue(ca, subject, now_s=now_s)
+    path = directory / "extension.pem"
     path.write_bytes(pair.certificate + pair.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(path)
@@ -92,7 +93,8 @@ async def _loopback(port: int) -> ClientConnection:
 
 async def serve_as_pod(api: Api, port: int, name: str = "extension") -> None:
     """Give `SERVICE` a ready pod, which listens on `port`; the pod and its node are called `name`."""
-    named, ip = {"metadata": {"name": name}}, "10.244.0.5"
+    named = {"metadata": {"name": name}}
+    ip = "10.244.0.5"
     node = {"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}}
     pod = {"spec": {"nodeName": name, "containers": [{"name": "c", "image": "i"}]}}
     ref = {"kind": "Pod", "namespace": "default", "name": name}

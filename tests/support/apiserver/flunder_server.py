@@ -35,7 +35,8 @@ class FlunderServer:
 
     def _write(self, obj: Json) -> Json:
         meta = obj["metadata"]
-        key, meta["resourceVersion"] = (meta["namespace"], meta["name"]), str(len(self._events) + 1)
+        key = (meta["namespace"], meta["name"])
+        meta["resourceVersion"] = str(len(self._events) + 1)
         change = "MODIFIED" if key in self.objects else "ADDED"
         self.objects[key] = obj
         if "deletionTimestamp" in meta and not meta.get("finalizers"):
@@ -55,7 +56,8 @@ class FlunderServer:
 
     async def __call__(self, request: Request) -> Reply:
         path, _, raw_query = request.target.partition("?")
-        query, parts = QueryParameters(raw_query), path.split("/")[4:]
+        query = QueryParameters(raw_query)
+        parts = path.split("/")[4:]
         if not parts:
             resource = {"name": "flunders", "kind": "Flunder", "namespaced": True, "verbs": VERBS}
             return _json({"resources": [resource]})

@@ -61,7 +61,8 @@ class Wire(asyncio.Transport):
 
     def bodies(self) -> list[Any]:
         """Parse what was sent as JSON answers with a Content-Length."""
-        rest, found = self.sent, []
+        rest = self.sent
+        found = []
         while rest:
             head, _, rest = rest.partition(b"\r\n\r\n")
             size = int(head.lower().partition(b"content-length: ")[2].partition(b"\r\n")[0])

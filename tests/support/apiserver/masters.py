@@ -40,7 +40,8 @@ class Masters:
         return self.stores.directory / f"{name}-history"
 
     def start(self, name: str, *flags: str, python: str | Path = sys.executable) -> None:
-        stores, tls = self.stores, self.stores.tls("apiserver")
+        stores = self.stores
+        tls = self.stores.tls("apiserver")
         endpoints = [stores.socket(name), *(stores.rpc(n) for n in stores.names if n != name)]
         if isinstance(stores, EtcdProcesses):  # with TLS, so not on 127.0.0.1
             endpoints = [f"etcd://{stores.etcd(n)}" for n in stores.names]

@@ -16,7 +16,8 @@ class Provider:
         self.rotate("first")
 
     def rotate(self, key_id: str) -> None:
-        self._key_id, self._key = key_id, rsa.generate_private_key(65537, 2048)
+        self._key_id = key_id
+        self._key = rsa.generate_private_key(65537, 2048)
 
     def token(self, algorithm: str = "RS256", **claims: Any) -> str:
         claims = {"iss": self.issuer, "aud": "wherry", "sub": "ann", "exp": 2**33} | claims

@@ -41,7 +41,8 @@ class RestFront:
 
     def __init__(self, directory: Path, *, direct: Dialer | None = None) -> None:
         self.pki = TestPki(directory)
-        self.verbs, self.gate = StubVerbs(), OpenGate()
+        self.verbs = StubVerbs()
+        self.gate = OpenGate()
         clock = SystemClock()
         us = self.pki.files("system:apiserver", ("system:masters",))
         door = RestHandler(

@@ -58,7 +58,8 @@ class World:
         self.gate = OpenGate()
         self.gate.tokens["t"] = User("bob", ("devs",))
         self.broken: dict[str, str] = {"store": ""}
-        clock, registry = StoppedClock(), CollectorRegistry()
+        clock = StoppedClock()
+        registry = CollectorRegistry()
         self.registry = registry
         documents = NonResourceHandler(
             DISCOVERY,

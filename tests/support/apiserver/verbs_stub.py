@@ -70,7 +70,8 @@ class StubVerbs:
         return self._bytes(request.resource, (plural, namespace, name))
 
     async def list(self, request: ApiRequest, options: ListOptions) -> ListPage:
-        resource, namespace = request.resource, request.namespace
+        resource = request.resource
+        namespace = request.namespace
         await self._enter(request, "list", resource.kind.plural, namespace, options)
         found = [
             orjson.dumps(obj)
@@ -95,7 +96,8 @@ class StubVerbs:
             self.watching -= 1
 
     async def create(self, request: ApiRequest, obj: dict[str, Any]) -> WriteResult:
-        resource, namespace = request.resource, request.namespace
+        resource = request.resource
+        namespace = request.namespace
         await self._enter(request, "create", *where(request), request.subresource)
         key = (resource.kind.plural, namespace, obj["metadata"]["name"])
         if key in self.objects:

@@ -36,7 +36,8 @@ class Victim:
 
     def __init__(self, directory: Path, *flags: str) -> None:
         pki = TestPki(directory)
-        serving, admin = pki.files("kube-apiserver", server=True), pki.admin()
+        serving = pki.files("kube-apiserver", server=True)
+        admin = pki.admin()
         self.port, grpc_port = claim(2)
         signing = directory / "sa.key"
         signing.write_bytes(
@@ -44,7 +45,8 @@ class Victim:
                 Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
             )
         )
-        self.ca, self.admin = pki.ca, admin
+        self.ca = pki.ca
+        self.admin = admin
         self.tls = client_context(admin)
         self.log = directory / "apiserver.log"
         with self.log.open("wb") as log:

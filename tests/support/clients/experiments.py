@@ -26,7 +26,8 @@ def replay(page: Iterable[Step], inside: Terminal, outside: Terminal) -> dict[st
 
     A command that only reads is repeated, as the page tells its reader to.
     """
-    exports, printed = "", {}
+    exports = ""
+    printed = {}
     for step in page:
         if step.command.startswith("export "):
             name = step.command.split()[1].partition("=")[0]

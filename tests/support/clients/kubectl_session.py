@@ -53,7 +53,8 @@ def label(version: Version) -> str:
     return ".".join(map(str, version))
 
 
-OLDEST, NEWEST = VERSIONS[0], VERSIONS[-1]
+OLDEST = VERSIONS[0]
+NEWEST = VERSIONS[-1]
 _ALL: Final = os.environ.get("KUBECTL_BUILDS") == "all"
 BETWEEN: Final = VERSIONS[1:-1] if _ALL else ()
 """The builds that `KUBECTL_BUILDS=all` adds."""

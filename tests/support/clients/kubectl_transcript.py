@@ -128,7 +128,8 @@ def parse(
         elif line and step is None:
             raise ValueError(f"{line!r} comes before any command")
         elif line and step is not None:
-            mark, rest = line[:2], line[2:]
+            mark = line[:2]
+            rest = line[2:]
             {"! ": step.err, "~ ": step.absent}.get(mark, step.out).append(
                 rest if mark in ("! ", "~ ") else line
             )
@@ -195,7 +196,8 @@ def _columns(line: str) -> str:
 def _difference(expected: list[str], written: str) -> str:
     """Return where the output is not what is expected, "" if it is, to the last line."""
     lines = [_columns(line) for line in written.splitlines() if line.strip()]
-    at, skip = 0, False
+    at = 0
+    skip = False
     for line in expected:
         if line == _ANY_LINES:
             skip = True
@@ -206,5 +208,6 @@ def _difference(expected: list[str], written: str) -> str:
         if place is None or place >= len(lines) or not pattern.fullmatch(lines[place]):
             printed = repr(lines[at]) if at < len(lines) else "nothing more"
             return f"line {at + 1} should be {line!r} but is {printed}"
-        at, skip = place + 1, False
+        at = place + 1
+        skip = False
     return "" if skip or at == len(lines) else f"there is a line {lines[at]!r} too many"

@@ -20,18 +20,21 @@ OFFERED = ["v5.channel.k8s.io", "v4.channel.k8s.io"]
 def execute(kubeconfig: Path, pod_path: str, command, *messages, **flags):
     """Send `messages`; return what came on each channel, the Status decoded, and if a pong came."""
     config = load(Path(kubeconfig))
-    url, client = urlsplit(config.server), WSConnection(ConnectionType.CLIENT)
+    url = urlsplit(config.server)
+    client = WSConnection(ConnectionType.CLIENT)
     streams = {"stdin": 1, "stdout": 1, "stderr": 1, **flags}
     target = f"{pod_path}/exec?{urlencode({'command': command, **streams}, doseq=True)}"
     credentials = config.credentials
-    certificate, key = read_pem(credentials.certificate), read_pem(credentials.key)
+    certificate = read_pem(credentials.certificate)
+    key = read_pem(credentials.key)
     context = _build_tls_context(
         read_pem(config.ca), certificate, key, insecure=False, least=ssl.TLSVersion.TLSv1_2
     )
     headers = (
         [(b"Authorization", f"Bearer {credentials.token}".encode())] if credentials.token else []
     )
-    got, channel = defaultdict(bytes), None
+    got = defaultdict(bytes)
+    channel = None
     plain = socket.create_connection((url.hostname, url.port), 120)
     with context.wrap_socket(plain, server_hostname=url.hostname) as tls:
         tls.sendall(
@@ -46,7 +49,8 @@ def execute(kubeconfig: Path, pod_path: str, command, *messages, **flags):
                 elif isinstance(event, BytesMessage):
                     piece = bytes(event.data)
                     if channel is None:
-                        channel, piece = piece[0], piece[1:]
+                        channel = piece[0]
+                        piece = piece[1:]
                     got[channel] += piece
                     channel = None if event.message_finished else channel
                 elif isinstance(event, Pong):

@@ -39,7 +39,8 @@ class Life:
     def __init__(self, three: Machines, scale: int, pods: int = 2_000) -> None:
         self._machines = three
         three.patience_s *= scale
-        self._scale, self._pods = scale, pods * scale
+        self._scale = scale
+        self._pods = pods * scale
         self._nodes = pods * scale // PODS_A_NODE
         self._archive = three.data("backup.tar")
         self.costs: dict[str, Cost] = {}
@@ -115,14 +116,16 @@ class Life:
 
     def _leaders_work(self, name: str) -> None:
         """Wait until controller manager, scheduler and agent have read all and start a new pod."""
-        kubectl, app = self._machines.kubectl, f"app{len(self.costs)}"
+        kubectl = self._machines.kubectl
+        app = f"app{len(self.costs)}"
         assert kubectl(name, "create", "deployment", app, "--image=app:1")
         rolled_out = ("rollout", "status", f"deployment/{app}", "--timeout=60s")
         until(lambda: kubectl(name, *rolled_out), f"a new pod, through {name}", timeout_s=600)
 
     @contextmanager
     def _step(self, step: str, name: str) -> Iterator[None]:
-        began, before_s = time.perf_counter(), self._cpu_s()
+        began = time.perf_counter()
+        before_s = self._cpu_s()
         yield
         peaks = sum(map(_peak_kib, self._machines.processes(name)))
         self.costs[step] = cost = Cost(
@@ -135,7 +138,8 @@ class Life:
 
     def _cpu_s(self) -> float:
         """Return the CPU time of the commands that have ended, and of the machines that run."""
-        machines, ended = self._machines, os.times()
+        machines = self._machines
+        ended = os.times()
         pids = [pid for name in machines.running for pid in machines.processes(name)]
         stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split() for pid in pids)
         ticks = sum(int(stat[11]) + int(stat[12]) for stat in stats)

@@ -170,7 +170,9 @@ async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int, pod
         wanted = {obj["metadata"]["name"]: hash(digest(heap, obj)) for obj in made}
         listed = map(orjson.loads, (await api.list(heap.kind, heap.namespace)).items)
         assert {o["metadata"]["name"]: hash(digest(heap, o)) for o in listed} == wanted, heap.kind
-        paged, token, first = [], "", next(iter(wanted))
+        paged = []
+        token = ""
+        first = next(iter(wanted))
         limit = min(500, heap.count // 2)
         while True:
             query = urlencode({"limit": limit, "continue": token})
@@ -193,7 +195,9 @@ def digest(heap: Heap, obj: Object) -> bytes:
 
 
 async def main(verb: str, address: str, pki: Path, scale: int, pods: int, *more: str) -> None:
-    ca, cert, key = pki / "ca.crt", pki / "admin.crt", pki / "admin.key"
+    ca = pki / "ca.crt"
+    cert = pki / "admin.crt"
+    key = pki / "admin.key"
     api = GrpcApi([f"{address}:6444"], ca=ca, cert=cert, key=key, rng=Random(), timeout_s=120)
     tls = ssl.create_default_context(cafile=ca)
     tls.load_cert_chain(cert, key)

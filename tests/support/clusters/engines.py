@@ -261,8 +261,10 @@ def _remove_containers(desk: Desk) -> None:
 def desk_with(program: str, wherry: Path, folder: Path | None = None) -> Iterator[Desk]:
     """Yield an empty engine, whose user has this `wherry` and kubectl; remove all of it afterwards."""
     folder = folder or Path(tempfile.mkdtemp(prefix="engine-", dir="/var/tmp"))
-    name, outside = f"engine-{secrets.token_hex(3)}", f"/proc/{os.getpid()}/ns/net"
-    desk, netns = Desk(program, folder), f"/run/netns/{name}"
+    name = f"engine-{secrets.token_hex(3)}"
+    outside = f"/proc/{os.getpid()}/ns/net"
+    desk = Desk(program, folder)
+    netns = f"/run/netns/{name}"
     with ExitStack() as stack:
         (folder / "bin").mkdir(parents=True)
         stack.callback(shutil.rmtree, folder)

@@ -160,7 +160,8 @@ class Database:
         self._write_status(self.shop.get(self.what), primary=new)
 
     def reconcile(self) -> None:
-        shop, obj = self.shop, self.shop.get(self.what)
+        shop = self.shop
+        obj = self.shop.get(self.what)
         if obj is None or "deletionTimestamp" in obj["metadata"]:
             return
         names = [f"pg-{n + 1}" for n in range(obj["spec"]["instances"])]
@@ -198,7 +199,8 @@ class Database:
 
 @contextmanager
 def running_operator(shop: Shop) -> Iterator[Database]:
-    database, stopping = Database(shop), threading.Event()
+    database = Database(shop)
+    stopping = threading.Event()
 
     def run() -> None:
         while not stopping.wait(0.15):

@@ -56,7 +56,8 @@ def _machines(layout: Layout, count: int, python: Path | str) -> Iterator[Machin
         )
         for host in layout.hosts
     }
-    made, first = Machines(layout.data, LabHosts(hosts)), masters[0]
+    made = Machines(layout.data, LabHosts(hosts))
+    first = masters[0]
     try:
         made.up(
             first,

@@ -95,7 +95,8 @@ class Machines:
         python: Path | str = sys.executable,
     ) -> None:
         """Like `up`, with the whole command line after `wherry`."""
-        log, argv = self._directory / f"{name}.log", self.argv(name, *words, python=python)
+        log = self._directory / f"{name}.log"
+        argv = self.argv(name, *words, python=python)
         with log.open("wb") as output:
             self.running[name] = process = forks.popen(argv, stdout=output, stderr=output)
         if ready:

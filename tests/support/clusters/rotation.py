@@ -87,7 +87,8 @@ def watching(made: Machines, master: str, pki: Path) -> Iterator[list[Path]]:
 
     Both clients trust the servers whatever their authority, and show the certificate in `pki`.
     """
-    own, address = made.data(master) / "pki", made.address(master)
+    own = made.data(master) / "pki"
+    address = made.address(master)
     curl = [
         "curl",
         "-skN",

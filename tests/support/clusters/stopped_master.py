@@ -60,8 +60,11 @@ def read_values(store: Path) -> dict[str, bytes]:
 
 class StoppedMaster:
     def __init__(self, directory: Path) -> None:
-        self.directory, self.store, self.port = directory, directory / "store", first_port()
-        self._state, hosts = MvccState(), (ClusterHost("m1", "127.0.0.1"),)
+        self.directory = directory
+        self.store = directory / "store"
+        self.port = first_port()
+        self._state = MvccState()
+        hosts = (ClusterHost("m1", "127.0.0.1"),)
         initialise_cluster(ClusterInitOptions(directory, hosts, hosts), now_s=1_800_000_000)
         write_masters(directory, ClusterFile(hosts, {"ports-from": self.port}))
         write_pin(pin_file(directory / "store.sock"), CLUSTER)
@@ -79,7 +82,8 @@ class StoppedMaster:
     def write(self, objects: Objects) -> None:
         """Store the objects; None deletes one."""
         for name, body in objects.items():
-            key, value = f"/registry/{name}".encode(), json.dumps(body, separators=",:").encode()
+            key = f"/registry/{name}".encode()
+            value = json.dumps(body, separators=",:").encode()
             for writer in self._encryption.providers_for_key(key)[:1]:
                 value = writer.prefix + writer.encrypt(key, value)
             op = Put(key, value) if body else DeleteRange(key)

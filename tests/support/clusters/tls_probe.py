@@ -16,7 +16,8 @@ SILENT_S = 5.0
 
 def accepts(address: str) -> bool:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     context.load_cert_chain(f"{sys.argv[1]}/admin.crt", f"{sys.argv[1]}/admin.key")
     context.set_alpn_protocols(["h2", "http/1.1"])
     host, _, port = address.partition(":")

@@ -122,7 +122,8 @@ def _namespace(kind: Kind) -> str:
 
 def play(told: Callable[[Story], Awaitable[None]], *, unlucky_seed: int = 0) -> None:
     async def main(world: World) -> None:
-        story, rng = Story(world), Random(unlucky_seed)
+        story = Story(world)
+        rng = Random(unlucky_seed)
         await story.create(manifest(kinds.NAMESPACE, "kube-system"))
         for name in ("n1", "n2"):
             await world.create(kinds.NODE, **node_object(name))

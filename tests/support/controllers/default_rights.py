@@ -50,7 +50,8 @@ class Rights:
     def __getattr__(self, method: str) -> Any:
         def call(*args: Any, **options: Any) -> Any:
             given = dict(zip(_parameters(method), args, strict=False)) | options
-            kind, verb = given["kind"], _VERBS.get(method, method)
+            kind = given["kind"]
+            verb = _VERBS.get(method, method)
             where = (given.get(each, "") for each in ("subresource", "namespace", "name"))
             asked = RequestAttributes(verb, kind.group, kind.version, kind.plural, *where)
             self._check(with_field_selector(asked, given.get("fields", "")))

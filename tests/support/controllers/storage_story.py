@@ -24,7 +24,8 @@ from wherry.pki.certificates import create_signing_key
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 
 Json = dict[str, Any]
-CLAIM, VOLUME = kinds.PERSISTENT_VOLUME_CLAIM, kinds.PERSISTENT_VOLUME
+CLAIM = kinds.PERSISTENT_VOLUME_CLAIM
+VOLUME = kinds.PERSISTENT_VOLUME
 _WORDS = ("volume", "csi", "local-path", "serviceaccount-c", "root-ca", "node-lifecycle")
 
 
@@ -88,7 +89,8 @@ async def masters(
         w.clock.skew_s = now - w.clock.now() if now else 0.0
         for name in ("kube-system", "kube-node-lease"):
             await w.create(kinds.NAMESPACE, name=name)
-        here, rng = Masters(w), Random(1)
+        here = Masters(w)
+        rng = Random(1)
         names = tuple(row.name for row in CONTROLLERS if any(word in row.name for word in _WORDS))
         config = ControllerManagerConfig(
             "m", names, leader_elect=False, root_ca="ca", csi_drivers=csi_drivers or {}

@@ -27,7 +27,9 @@ class Server:
 
     def __init__(self, *objects: Json, **logs: str | Exception) -> None:
         memory = o.memory(*o.NETWORK, *objects)
-        self.get, self.list, self.now = memory.get, memory.list, memory.now
+        self.get = memory.get
+        self.list = memory.list
+        self.now = memory.now
         self._secrets = [o.stored(each) for each in objects if each["kind"] == "Secret"]
         self._logs = logs
 

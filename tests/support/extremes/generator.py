@@ -108,7 +108,8 @@ class Generator:
     ) -> None:
         self._targets = {each.kind: each for each in targets}
         self._rng = Random(seed)
-        self._host, self._url = mock[0], f"http://{mock[0]}:{mock[1]}/a.tgz"
+        self._host = mock[0]
+        self._url = f"http://{mock[0]}:{mock[1]}/a.tgz"
         self._annotations = annotations()
         text = Path(__file__).with_name("seeds.yaml").read_text().replace("NAMESPACE", namespace)
         text = text.replace("MOCK_HOST", self._host).replace("MOCK_URL", self._url)
@@ -132,7 +133,8 @@ class Generator:
             self._accepted[obj["kind"]] = [*self._accepted[obj["kind"]][-7:], text]
 
     def make(self, kind: str, name: str) -> Json:
-        rng, target = self._rng, self._targets[kind]
+        rng = self._rng
+        target = self._targets[kind]
         starts = self._seeds[kind] or [json.dumps(self._least(target, target.schema, ""))]
         if self._accepted[kind] and rng.random() < 0.4:
             starts = self._accepted[kind]
@@ -150,14 +152,18 @@ class Generator:
 
     def _follow_schema(self, target: Target, obj: Json, room: int) -> None:
         """Walk down the schema, create what is missing on the way, and change the last field."""
-        rng, value, schema, name = self._rng, obj, _resolved(target, target.schema), ""
+        rng = self._rng
+        value = obj
+        schema = _resolved(target, target.schema)
+        name = ""
         while fields := [each for each in schema.get("properties", ()) if _is_free(each, name)]:
             deeper = [
                 each
                 for each in fields
                 if isinstance(value.get(each), dict | list) and each != "metadata"
             ]
-            parent, name = value, rng.choice(deeper if deeper and rng.random() < 0.7 else fields)
+            parent = value
+            name = rng.choice(deeper if deeper and rng.random() < 0.7 else fields)
             schema = _resolved(target, schema["properties"][name])
             value = parent.setdefault(name, self._least(target, schema, name))
             if (
@@ -166,7 +172,8 @@ class Generator:
                 and isinstance(value[0], dict)
                 and rng.random() < 0.8
             ):
-                schema, value = _resolved(target, schema.get("items", {})), rng.choice(value)
+                schema = _resolved(target, schema.get("items", {}))
+                value = rng.choice(value)
             if not (isinstance(value, dict) and schema.get("properties")):
                 if "enum" in schema:
                     parent[name] = rng.choice(schema["enum"])
@@ -256,7 +263,8 @@ class Generator:
         """Return the list with copies of one item, which differ where a kind wants them to."""
         if not items:
             return items
-        text, first = json.dumps(self._rng.choice(items)), len(items)
+        text = json.dumps(self._rng.choice(items))
+        first = len(items)
         copies = [json.loads(text) for _ in range(min(count, room // (len(text) + 20)))]
         for number, copy in enumerate(copies, first):
             for field in copy if isinstance(copy, dict) else ():

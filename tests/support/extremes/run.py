@@ -99,10 +99,8 @@ def _prepare(admin: Client, found: list[Target], directory: Path) -> Path:
             "verbs": ["*"],
         }
     ]
-    rbac, user = (
-        "rbac.authorization.k8s.io",
-        [{"kind": "ServiceAccount", "name": NAMESPACE, "namespace": "default"}],
-    )
+    rbac = "rbac.authorization.k8s.io"
+    user = [{"kind": "ServiceAccount", "name": NAMESPACE, "namespace": "default"}]
     admin.apply(named("ServiceAccount", NAMESPACE), namespace="default")
     admin.apply(
         namespace,
@@ -158,7 +156,9 @@ class Run:
         seed: int,
     ) -> None:
         self.report = Report()
-        self._admin, self._processes, self._directory = admin, processes, directory
+        self._admin = admin
+        self._processes = processes
+        self._directory = directory
         self._targets = {each.kind: each for each in targets(admin)}
         host, _, port = mock.heartbeat.split("/")[2].partition(":")
         self._generator = Generator(
@@ -236,7 +236,8 @@ class Run:
                 raise AssertionError(
                     f"{name} has died in round {number}: {self._directory}"
                 ) from None
-            spent, self._cpu_s[name] = (cpu_s - self._cpu_s[name], number), cpu_s
+            spent = (cpu_s - self._cpu_s[name], number)
+            self._cpu_s[name] = cpu_s
             self.report.most_cpu_s[name] = max(spent, self.report.most_cpu_s.get(name, spent))
 
     def _delete(self, created: list[Json]) -> None:

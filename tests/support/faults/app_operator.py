@@ -31,7 +31,8 @@ class Operator:
     def __init__(self, kubeconfig: Path, bug: str) -> None:
         self.bug = bug
         config = json.loads(kubeconfig.read_text())
-        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
+        cluster = config["clusters"][0]["cluster"]
+        user = config["users"][0]["user"]
         authority = base64.b64decode(cluster["certificate-authority-data"]).decode()
         self.tls = ssl.create_default_context(cadata=authority)
         pair = kubeconfig.with_suffix(".pem")

@@ -95,7 +95,8 @@ class Operator(BASE["Operator"]):
                 raise OSError("a conflict")
 
     def secrets(self, app):
-        name, password = app["metadata"]["name"], os.urandom(8).hex()
+        name = app["metadata"]["name"]
+        password = os.urandom(8).hex()
         stored = self.call("GET", f"{SECRETS}/{name}-password")
         if stored and self.is_inherited(app, stored):
             raise OSError("the password belongs to an earlier App")
@@ -129,7 +130,8 @@ class Operator(BASE["Operator"]):
         return not any("deletionTimestamp" in actual.get(claim, ()) for claim in desired)
 
     def reconcile(self, app):
-        meta, path = app["metadata"], f"{APPS}/{app['metadata']['name']}"
+        meta = app["metadata"]
+        path = f"{APPS}/{app['metadata']['name']}"
         finalizers = meta.get("finalizers", [])
         if "deletionTimestamp" in meta:
             if FINALIZER in finalizers:

@@ -88,7 +88,8 @@ def _message(name: str, value: dict[str, Any]) -> bytes:
 
 
 def _fields(words: Iterator[str], properties: dict[str, Any], left: dict[str, Any]) -> bytes:
-    out, number = b"", 1
+    out = b""
+    number = 1
     for word in words:
         if word == ")":
             break

@@ -285,7 +285,8 @@ class Owner:
 
     def start_lone_master(self, step_back: model.StepBack | None) -> None:
         """Start m1 after a restore, check it, and bring the other masters back."""
-        others, self.masters = self.masters[1:], ["m1"]
+        others = self.masters[1:]
+        self.masters = ["m1"]
         self.run("start m1")
         self.skip_old_lease()
         self.is_on_etcd = self.shell.run("is_on_etcd", record=False).code == 0
@@ -333,7 +334,8 @@ class Owner:
         self.values[fact] = ABSENT if is_fenced else FENCED
 
     def rotate(self, credential: str, kind: Kind, choice: int) -> None:
-        users, machine = self.users, self.masters[choice % len(self.masters)]
+        users = self.users
+        machine = self.masters[choice % len(self.masters)]
         grace = "" if credential == "token" else " --grace 0s"
         said = self.complete(machine, f"wherry rotate {credential} --timeout 3m{grace}")
         self.values |= dict.fromkeys(self.facts(kind), REFUSED)
@@ -349,7 +351,8 @@ class Owner:
             self.run(command, "a rotation says when users need a new kubeconfig")
 
     def change_key(self, _choice: int) -> None:
-        old, new = [self.values[KEY], *self.keys], f"key{next(self._numbers)}"
+        old = [self.values[KEY], *self.keys]
+        new = f"key{next(self._numbers)}"
         if len(self.masters) > 1:
             self.restart_with_keys(*old, new)
         self.restart_with_keys(new, *old)
@@ -377,7 +380,8 @@ class Owner:
         self.stop_all()
         self.run("lose_disk m1")
         flags = ["${etcd_flags[@]}"] if self.is_on_etcd else []
-        backup, prefers = self.choose_backup(choice), (f"--etcd-objects {objects}", "--force")
+        backup = self.choose_backup(choice)
+        prefers = (f"--etcd-objects {objects}", "--force")
         self.restore_archive(backup, *flags, prefers=prefers, has_disk=False)
 
     def restore_snapshot(self, choice: int) -> None:
@@ -415,7 +419,8 @@ class Owner:
 
     def recover(self, _choice: int) -> None:
         """Lose the quorum, and go on from m1. It is idle, so it has every write."""
-        others, self.masters = self.masters[1:], ["m1"]
+        others = self.masters[1:]
+        self.masters = ["m1"]
         self.run(f"stop {' '.join(others)}; stop m1")
         self.complete("m1", f"wherry store recover --data-dir {DATA}/store --yes")
         self.run("start m1")
@@ -441,7 +446,8 @@ class Owner:
 
     def leave_etcd(self, _choice: int) -> None:
         self.stop_all()
-        step, self._step = self._step, self._step._replace(kill_at=0)
+        step = self._step
+        self._step = self._step._replace(kill_at=0)
         backup = self.save(with_snapshot=False)
         self._step = step
         self.restore_archive(backup, "--datastore-endpoint ''", prefers=())

@@ -77,7 +77,8 @@ def live(
     steps: Callable[[Owner], Iterable[tuple[Step, bool]]],
 ) -> Life:
     """Take the steps on new machines, until one breaks a rule. Impossible ones are left out."""
-    taken, violation = list[Step](), None
+    taken = list[Step]()
+    violation = None
     with open_shell(directory) as shell:
         owner = Owner(shell)
         try:
@@ -104,7 +105,8 @@ def shrink(failed: Life, attempt: Callable[[Sequence[Step]], Life], max_attempts
     the last step always stays.
     """
     assert failed.violation is not None
-    rule, tried = failed.violation.rule, {tuple(failed.steps)}
+    rule = failed.violation.rule
+    tried = {tuple(failed.steps)}
     while len(tried) <= max_attempts:
         steps = next((each for each in _shorter_lives(failed.steps) if each not in tried), None)
         if steps is None:

@@ -24,14 +24,16 @@ class Shell:
     """`transcript.log` in the directory has each line with its output."""
 
     def __init__(self, bash: subprocess.Popen[str], directory: Path) -> None:
-        self._bash, self._directory = bash, directory
+        self._bash = bash
+        self._directory = directory
         self.lines: list[str] = []
 
     def run(self, line: str, *, record: bool = True) -> Result:
         """Run a line. One that only reads need not be recorded for the script."""
         assert self._bash.stdin is not None
         assert self._bash.stdout is not None
-        file, began_s = self._directory / "output", time.perf_counter()
+        file = self._directory / "output"
+        began_s = time.perf_counter()
         self._bash.stdin.write(f"{{ {line}\n}} > '{file}' 2>&1 < /dev/null; echo $?\n")
         self._bash.stdin.flush()
         code = self._bash.stdout.readline()

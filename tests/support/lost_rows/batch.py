@@ -45,7 +45,9 @@ def _restore_store(cluster: HollowCluster, file: Path) -> None:
 
 def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
     """Play a story for each seed; return the transcript of each that has broken a promise."""
-    port, failures, rng = first_port(), dict[int, str](), Random(seeds[0])
+    port = first_port()
+    failures = dict[int, str]()
+    rng = Random(seeds[0])
 
     def everyone(part: Callable[[Story], None]) -> None:
         def attempt(story: Story) -> None:
@@ -62,13 +64,15 @@ def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
         return running.enter_context(lasting_cluster(home / "data", port, "--name=m", "--nodes=1"))
 
     with _event_loop() as loop, ExitStack() as running, ExitStack() as nodes:
-        cluster, stories = master(), list[Story]()
+        cluster = master()
+        stories = list[Story]()
         for seed in seeds:
             node = Node(cluster, f"story-{seed}", home / str(seed), loop)
             stories.append(Story(seed, cluster, node))
             nodes.callback(node.stop)
             nodes.callback(stories[-1].rest.close)
-        before, between = rng.randint(0, 2), rng.randint(2, 4)
+        before = rng.randint(0, 2)
+        between = rng.randint(2, 4)
         everyone(lambda story: (story.begin(), story.go_on(before), story.store_was_saved()))
         _snapshot("save", home / "snapshot", "--socket", cluster.directory / "store.sock")
         everyone(lambda story: story.go_on(between))

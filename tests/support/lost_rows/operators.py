@@ -28,7 +28,8 @@ class Operator:
     pod: str
 
     def __init__(self, rest: Rest, kind: Kind, node: str) -> None:
-        self._rest, self.kind = rest, kind
+        self._rest = rest
+        self.kind = kind
         self._pod_settings = {"nodeSelector": {"kubernetes.io/hostname": node}}
         self._has_written = False
 
@@ -60,7 +61,9 @@ class Operator:
 
 
 class Owning(Operator):
-    claim, secret, pod = "pg-1", "pg-app", "pg-1"
+    claim = "pg-1"
+    secret = "pg-app"
+    pod = "pg-1"
 
     def _reconcile(self, obj: Any) -> None:
         if obj is None:
@@ -95,7 +98,9 @@ class Owning(Operator):
 
 
 class Unowning(Operator):
-    claim, secret, pod = "data-pg-0", "app.pg.credentials", "pg-0"
+    claim = "data-pg-0"
+    secret = "app.pg.credentials"
+    pod = "pg-0"
     _knows_it = False
 
     def _reconcile(self, obj: Any) -> None:

@@ -100,9 +100,14 @@ class Node:
     """
 
     def __init__(self, cluster: HollowCluster, name: str, home: Path, loop) -> None:
-        self.name, self.home, self.clock = name, home, MovableClock()
-        self.root, self._away = home / name, home / "unmounted"
-        self._cluster, self._loop, self._port = cluster, loop, claim(1)[0]
+        self.name = name
+        self.home = home
+        self.clock = MovableClock()
+        self.root = home / name
+        self._away = home / "unmounted"
+        self._cluster = cluster
+        self._loop = loop
+        self._port = claim(1)[0]
         self.starts: list[Start] = []
         self.refusals: dict[str, str] = {}
         self._runtimes: dict[str, Any] = {}
@@ -114,7 +119,8 @@ class Node:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(120)
 
     async def _start(self) -> None:
-        cluster, rng = self._cluster, Random()
+        cluster = self._cluster
+        rng = Random()
         files = TlsFiles(*map(cluster.pki, ("hollow.crt", "hollow.key", "ca.crt")))
         self._api = GrpcApi([cluster.grpc], ca=files.ca, cert=files.cert, key=files.key, rng=rng)
         config = FleetConfig(
@@ -124,8 +130,10 @@ class Node:
             local_path_dir=self.home,
         )
         fleet = HollowFleet(config, self._api, self.clock, rng, self._runtimes)
-        self._runtimes, guard = fleet.runtimes, fleet.guards[self.name]
-        self._kept, check = guard.survey.directories.kept, guard.check
+        self._runtimes = fleet.runtimes
+        guard = fleet.guards[self.name]
+        self._kept = guard.survey.directories.kept
+        check = guard.check
 
         async def observed(volume) -> None:
             uid = volume.spec.claim_ref.uid

@@ -55,7 +55,8 @@ class Story:
     log: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.name, self._rng = self.node.name, Random(self.seed)
+        self.name = self.node.name
+        self._rng = Random(self.seed)
         self.rest = Rest(self.cluster, self.name)
         self._kind = Kind(f"{self.name}.example.com", "v1", "Widget", "widgets")
         self._operator = (Owning, Unowning)[self.seed % 2](self.rest, self._kind, self.name)
@@ -144,7 +145,8 @@ class Story:
         self.rest.send("DELETE", k.POD, self._operator.pod)
 
     def delete(self) -> None:
-        operator, widget = self._operator, (self._kind, "pg")
+        operator = self._operator
+        widget = (self._kind, "pg")
         kind, name = self._rng.choice(
             [
                 *[(k.NAMESPACE, self.name), widget] * 3,
@@ -162,7 +164,8 @@ class Story:
                 self.rest.send("DELETE", kind, volume["metadata"]["name"])
                 patch = {"metadata": {"finalizers": None}}
                 self.rest.send("PATCH", kind, volume["metadata"]["name"], patch)
-            kind, name = k.NAMESPACE, self.name
+            kind = k.NAMESPACE
+            name = self.name
         if self.rest.send("DELETE", kind, name):
             self.log.append(f"delete {kind.qualified}/{name}")
             if kind == CLAIM:
@@ -182,7 +185,8 @@ class Story:
         self.node.reboot(with_disk=True)
 
     def fill_disk(self) -> None:
-        for_long, before = self._rng.random() < 0.3, self.node.rows_on_disk()
+        for_long = self._rng.random() < 0.3
+        before = self.node.rows_on_disk()
         self.log.append(f"fill the disk for {'long' if for_long else 'a moment'}")
         self.node.fill_disk(for_long=for_long)
         self._check_nothing_erased(before if not for_long else self._rows_of_present_claim(before))
@@ -191,7 +195,8 @@ class Story:
         if self._rng.random() < 0.3:
             self.let_a_day_pass()
             return
-        before, days = self.node.rows_on_disk(), self._rng.choice((-2, 2, 400))
+        before = self.node.rows_on_disk()
+        days = self._rng.choice((-2, 2, 400))
         self.log.append(f"step the clock by {days} days")
         self.node.move_clock(date_s=days * DAY_S)
         self._check_nothing_erased(before)
@@ -204,9 +209,11 @@ class Story:
 
     def undo(self) -> None:
         """Undo the last mistake, and follow the printed commands while rows are missing."""
-        mistake, self._mistake = self._mistake, None
+        mistake = self._mistake
+        self._mistake = None
         assert mistake
-        before, waiting = self.node.rows_on_disk(), [self._undo_words(mistake)]
+        before = self.node.rows_on_disk()
+        waiting = [self._undo_words(mistake)]
         replaced = self._live_rows() - mistake.rows
         for _ in range(_MAX_COMMANDS):
             words = waiting.pop(0)
@@ -248,10 +255,12 @@ class Story:
             self._settle()
 
     def _write_row(self) -> None:
-        claim, volume = self.rest.get(CLAIM, self._operator.claim), self._volume()
+        claim = self.rest.get(CLAIM, self._operator.claim)
+        volume = self._volume()
         if not (volume and self.rest.get(k.POD, self._operator.pod)):
             return
-        rows, self._written = self._live_list(), self._written + 1
+        rows = self._live_list()
+        self._written = self._written + 1
         rows.append(f"row-{self._written}")
         if self._identity() is None:
             note = named("ConfigMap", "identity", data={"first": rows[0]})
@@ -326,19 +335,19 @@ class Story:
 
     def _find_obstacle(self) -> str:
         """Return what is still on its way: a deletion, or the start or the end of the pod."""
-        get, operator = self.rest.get, self._operator
-        widget, claim, pod = (
-            get(self._kind, "pg"),
-            get(CLAIM, operator.claim),
-            get(k.POD, operator.pod),
-        )
+        get = self.rest.get
+        operator = self._operator
+        widget = get(self._kind, "pg")
+        claim = get(CLAIM, operator.claim)
+        pod = get(k.POD, operator.pod)
         homes = get(k.NAMESPACE, self.name), get(k.CUSTOM_RESOURCE_DEFINITION, self._kind.qualified)
         for each in filter(is_terminating, (*homes, widget, claim, pod)):
             return f"the deletion of {each['kind']}"
         if widget is None and claim and claim["metadata"].get("ownerReferences"):
             return "the garbage collector"
         for volume in self.rest.items(k.PERSISTENT_VOLUME):
-            ref, spec = volume["spec"].get("claimRef", {}), volume["spec"]
+            ref = volume["spec"].get("claimRef", {})
+            spec = volume["spec"]
             is_loose = ref.get("uid") != (claim and claim["metadata"]["uid"])
             goes = spec["persistentVolumeReclaimPolicy"] == "Delete"
             if ref.get("namespace") == self.name and is_loose and goes:

@@ -128,7 +128,8 @@ def _edit(chains: dict[Chain, list[Rule]], table: str, line: str) -> None:
     chain = Chain(table, name)
     if chain not in chains:
         raise HostError(f"iptables-restore: no chain {name} in table {table}: {line}")
-    rules, rule = chains[chain], rest[0] if rest else ""
+    rules = chains[chain]
+    rule = rest[0] if rest else ""
     match command:
         case "-A":
             rules.append(rule)

@@ -229,7 +229,8 @@ class Rig:
         """Start a server, as an endpoint of the Service of its name or of `service`; `tls` may be PEM."""
         context = None
         if tls:
-            context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self.directory / "pem"
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            pem = self.directory / "pem"
             pem.write_bytes(self.setup.default_pem.encode() if tls is True else tls)
             context.load_cert_chain(pem)
         server = await asyncio.start_server(
@@ -249,7 +250,8 @@ class Rig:
         tls = None
         if sni is not None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+            tls.check_hostname = False
+            tls.verify_mode = ssl.CERT_NONE
         opening = asyncio.open_connection(
             "127.0.0.1", self.ports[port], ssl=tls, server_hostname=sni, limit=1 << 20
         )

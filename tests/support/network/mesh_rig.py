@@ -53,7 +53,9 @@ exec setpriv --reuid {mesh.SIDECAR_UID} --regid {mesh.SIDECAR_UID} --clear-group
 
 class Pod:
     def __init__(self, rig: "Rig", place: Place, body: Json) -> None:
-        self.rig, self.place, self.body = rig, place, body
+        self.rig = rig
+        self.place = place
+        self.body = body
         self.name: str = body["metadata"]["name"]
         self.address = place.address
         self.uid = ""
@@ -92,7 +94,8 @@ class Pod:
             self.envoy.wait()
 
     def issue(self, account: str = "") -> Path:
-        now, key = SystemClock().now(), create_key()
+        now = SystemClock().now()
+        key = create_key()
         identity = mesh.spiffe_id("shop", account or self.body["spec"]["serviceAccountName"])
         public: Any = load_pem_private_key(key, None).public_key()
         chain = issue_svid(self.rig.root, identity, public, now - 60, now + 3600)
@@ -136,7 +139,9 @@ class Pod:
 
 class Rig:
     def __init__(self, directory: Path, stack: AsyncExitStack, places: list[Place]) -> None:
-        self.directory, self.stack, self._places = directory, stack, places
+        self.directory = directory
+        self.stack = stack
+        self._places = places
         self.api = FakeApi(SystemClock())
         self.root = create_root(SystemClock().now())
         self.pki = TestPki(directory)
@@ -182,7 +187,8 @@ class Rig:
 
     async def put(self, *bodies: Json) -> None:
         for body in bodies:
-            kind, meta = objects.KINDS[body["kind"]], body["metadata"]
+            kind = objects.KINDS[body["kind"]]
+            meta = body["metadata"]
             try:
                 await self.api.update(kind, meta["name"], orjson.dumps(body), meta["namespace"])
             except NotFoundError:

@@ -145,7 +145,8 @@ class Lab:
             self._add_host(net, number)
 
     def _add_host(self, net: str, number: int) -> None:
-        name, address = f"{self.name}-h{number}", f"192.168.77.{number}"
+        name = f"{self.name}-h{number}"
+        address = f"192.168.77.{number}"
         sh("ip", "netns", "add", name)
         sh("ip", "-n", name, "link", "set", "lo", "up")
         sh("ip", "-n", net, "link", "add", f"h{number}", "type", "veth", "peer", "name", "eth0",

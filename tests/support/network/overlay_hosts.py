@@ -49,7 +49,8 @@ async def programmed(
         lease(network, n, (host.address, host.address6), keys[host][1])
         for n, host in enumerate(made.hosts, 1)
     ]
-    host, subnets = made.hosts[number - 1], parse_lease_name(leases[number - 1].metadata.name)
+    host = made.hosts[number - 1]
+    subnets = parse_lease_name(leases[number - 1].metadata.name)
     kernel = NetlinkKernel(host.thread)
     try:
         underlays = await find_underlays(network, OverlayConfig("", "eth0"), kernel)

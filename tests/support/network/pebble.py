@@ -55,9 +55,11 @@ class Zone:
 
     def answer(self, packet: bytes) -> bytes:
         buffer = DNSBuffer(packet)
-        header, question = DNSHeader.parse(buffer), DNSQuestion.parse(buffer)
+        header = DNSHeader.parse(buffer)
+        question = DNSQuestion.parse(buffer)
         reply = DNSRecord(header, q=question).reply()
-        name, kind = str(question.qname).lower(), question.qtype
+        name = str(question.qname).lower()
+        kind = question.qtype
         if header.opcode == OPCODE.UPDATE and not _is_signed(packet):
             reply.header.rcode = RCODE.REFUSED
         elif header.opcode == OPCODE.UPDATE:  # dnslib cannot parse its empty records
@@ -125,7 +127,9 @@ def pebble(
 ) -> Iterator[Pebble]:
     """Listen on `host`, and validate HTTP-01 at `target` and `http_port`."""
     port, management, dns_port = claim(3)
-    now_s, zone, log = SystemClock().now(), Zone(target), directory / "pebble.log"
+    now_s = SystemClock().now()
+    zone = Zone(target)
+    log = directory / "pebble.log"
     ca = create_ca("pebble-ca", now_s=now_s)
     pair = issue(ca, Subject("pebble", hosts=(host,), server=True), now_s=now_s)
     (directory / "pebble.pem").write_bytes(pair.certificate + pair.key)

@@ -66,7 +66,8 @@ def http2_events(connection, stream):
 
 class Http2(socketserver.BaseRequestHandler):
     def handle(self):
-        connection, bodies = H2Connection(H2Configuration(client_side=False)), {}
+        connection = H2Connection(H2Configuration(client_side=False))
+        bodies = {}
         connection.initiate_connection()
         for event in http2_events(connection, self.request):
             if isinstance(event, events.DataReceived):
@@ -79,7 +80,9 @@ class Http2(socketserver.BaseRequestHandler):
 
 def ask_http2(address, host):
     """All requests are in flight on one connection."""
-    connection, answers, ended = H2Connection(), {}, 0
+    connection = H2Connection()
+    answers = {}
+    ended = 0
     connection.initiate_connection()
     for word in WORDS:
         number = connection.get_next_available_stream_id()

@@ -104,7 +104,8 @@ def uses(*claims: str) -> list[Json]:
 def fill(cache: SchedulerCache, *manifests: Manifest) -> SchedulerCache:
     """Give objects to the scheduler's cache, as its watches would."""
     for kind, obj in manifests:
-        objects, meta = cache.claimable.caches[kind], obj["metadata"]
+        objects = cache.claimable.caches[kind]
+        meta = obj["metadata"]
         view = msgspec.convert(obj | {"metadata": meta | {"uid": meta["name"]}}, objects.view)
         objects.set(view.metadata.key, view)
     return cache

@@ -83,7 +83,8 @@ class Translated:
     def put(self, *bodies: Json, delete: bool = False) -> set[tuple[str, ...]]:
         """Return the units that were translated anew."""
         for body in bodies:
-            kind, meta = KINDS[body["kind"]], body["metadata"]
+            kind = KINDS[body["kind"]]
+            meta = body["metadata"]
             key = (kind.kind, f"{meta['namespace']}/{meta['name']}")
             versions = (self.bodies.pop(key, None), None if delete else body)
             if any(versions):

@@ -72,7 +72,8 @@ def defaulted_again(address: str, obj: Object) -> Object:
 
 def refused(address: str, manifest: Object, change: Object | None = None) -> list[str]:
     """Return what is said about the creation of an object; its metadata is not looked at."""
-    strategy, obj = strategy_for(kind_of(address)), created(address, manifest, change)
+    strategy = strategy_for(kind_of(address))
+    obj = created(address, manifest, change)
     return said(strategy.validate(obj) + strategy.validate_create(obj))
 
 

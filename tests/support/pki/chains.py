@@ -93,14 +93,17 @@ class Scene:
     """A path from the leaf to the root, what the server sends along, and what the client trusts."""
 
     def __init__(self, rng):
-        self.rng, self.host, self.edit = rng, rng.choice(HOSTS), (b"", b"")
+        self.rng = rng
+        self.host = rng.choice(HOSTS)
+        self.edit = (b"", b"")
         self.path = [d.ca()]
         for depth in range(rng.choice((0, 0, 1, 1, 2, 3))):
             self.path.insert(0, d.ca(f"ca {depth}", self.path[0]))
         self.leaf = d.leaf(self.path[0], {d.NAMES: d.names(self.host.rstrip("."))})
         self.cas = list(self.path)
         self.path.insert(0, self.leaf)
-        self.sent, self.trusted = self.path[1:-1], self.path[-1:]
+        self.sent = self.path[1:-1]
+        self.trusted = self.path[-1:]
 
     def some(self, choices, least=0, most=2):
         return self.rng.sample(choices, self.rng.randint(least, most))
@@ -137,7 +140,8 @@ class Scene:
         self.add_names(one)
 
     def exclude_under_wildcard(self, _):
-        self.host, self.leaf.extensions[d.NAMES] = d.HOST, d.names("*.example.svc")
+        self.host = d.HOST
+        self.leaf.extensions[d.NAMES] = d.names("*.example.svc")
         self.cas[0].extensions[d.CONSTRAINTS] = d.constraints((), self.some(SUBTREES[:9], 1, 1))
 
     def change_usages(self, one):
@@ -249,7 +253,8 @@ def generate(seed):
     """Return a case whose shape follows from `seed`; keys and signatures are new in each run."""
     rng = Random(seed)
     while True:
-        scene, changes = Scene(rng), rng.choices(CHANGES, k=rng.choice((1, 1, 1, 2, 2, 3, 4)))
+        scene = Scene(rng)
+        changes = rng.choices(CHANGES, k=rng.choice((1, 1, 1, 2, 2, 3, 4)))
         for change in changes:
             change(scene, rng.choice(scene.path))
         signed = {each: each.sign() for each in {scene.leaf, *scene.sent, *scene.trusted}}

@@ -23,7 +23,9 @@ from support.pki.drafts import (
     tagged,
 )
 
-CN, GROUP, UID = "2.5.4.3", "2.5.4.10", "1.3.6.1.4.1.57683.2"
+CN = "2.5.4.3"
+GROUP = "2.5.4.10"
+UID = "1.3.6.1.4.1.57683.2"
 TRUSTED = []
 """The content of the file."""
 
@@ -47,7 +49,8 @@ def usage(name):
     return {USAGES: sequence(oid(name))}
 
 
-ROOT, COMPANY = trusted(ca("root")), ca("company")
+ROOT = trusted(ca("root"))
+COMPANY = ca("company")
 ISSUING = trusted(ca("issuing", COMPANY))
 NO_CA = {BASIC: None, KEY_USAGE: SIGNS_CERTIFICATES}
 LIMITS = {CONSTRAINTS: drafts.constraints(["example.org"])}

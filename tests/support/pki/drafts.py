@@ -17,9 +17,14 @@ KEY_ID, KEY_USAGE, NAMES, BASIC, CONSTRAINTS, POLICIES, MAPPINGS = (
     f"2.5.29.{n}" for n in (14, 15, 17, 19, 30, 32, 33)
 )
 ISSUER_KEY_ID, POLICY_LIMITS, USAGES, INHIBIT_ANY = (f"2.5.29.{n}" for n in (35, 36, 37, 54))
-SERVER, CLIENT, ANY_USAGE = "1.3.6.1.5.5.7.3.1", "1.3.6.1.5.5.7.3.2", "2.5.29.37.0"
-TRUE, FALSE, NULL = b"\1\1\xff", b"\1\1\0", b"\5\0"
-SIGNS_DATA, SIGNS_CERTIFICATES = b"\3\2\7\x80", b"\3\2\2\4"
+SERVER = "1.3.6.1.5.5.7.3.1"
+CLIENT = "1.3.6.1.5.5.7.3.2"
+ANY_USAGE = "2.5.29.37.0"
+TRUE = b"\1\1\xff"
+FALSE = b"\1\1\0"
+NULL = b"\5\0"
+SIGNS_DATA = b"\3\2\7\x80"
+SIGNS_CERTIFICATES = b"\3\2\2\4"
 _OID_ENDS = {"SHA1": (5, "1"), "SHA224": (14, "3.1"), "SHA256": (11, "3.2"), "SHA512": (13, "3.4")}
 """With RSA, and with ECDSA."""
 
@@ -110,7 +115,8 @@ class Draft:
 
     def sign(self):
         """Return the certificate as PEM."""
-        by, now = self.issuer or self, datetime.now(UTC)
+        by = self.issuer or self
+        now = datetime.now(UTC)
         algorithm, arguments = self._algorithm(by.key)
         extensions = [
             sequence(oid(key), self.critical.get(key, b""), tagged(4, value))
@@ -136,7 +142,8 @@ class Draft:
         return ssl.DER_cert_to_PEM_cert(sequence(body, algorithm, signature)).encode()
 
     def _algorithm(self, key):
-        digest, (with_rsa, with_ecdsa) = getattr(hashes, self.digest)(), _OID_ENDS[self.digest]
+        digest = getattr(hashes, self.digest)()
+        (with_rsa, with_ecdsa) = _OID_ENDS[self.digest]
         if isinstance(key, ec.EllipticCurvePrivateKey):
             return sequence(oid(f"1.2.840.10045.4.{with_ecdsa}")), [ec.ECDSA(digest)]
         if not isinstance(key, rsa.RSAPrivateKey):
@@ -145,7 +152,8 @@ class Draft:
         if not self.pss_salt:
             algorithm = sequence(oid(f"1.2.840.113549.1.1.{with_rsa}"), NULL)
             return algorithm, [padding.PKCS1v15(), digest]
-        digest, sha256 = hashes.SHA256(), sequence(oid("2.16.840.1.101.3.4.2.1"), NULL)
+        digest = hashes.SHA256()
+        sha256 = sequence(oid("2.16.840.1.101.3.4.2.1"), NULL)
         parameters = sequence(
             tagged(0xA0, sha256),
             tagged(0xA1, sequence(oid("1.2.840.113549.1.1.8"), sha256)),
@@ -178,7 +186,8 @@ def server_showing(own, *others, chain=None):
 
 def refusal(client, server, host=HOST):
     """Shake hands in memory; return the client's error, "" if it trusts the server."""
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
     here = client.wrap_bio(down, up, server_hostname=host)
     there = server.wrap_bio(up, down, server_side=True)
     for _ in range(5):

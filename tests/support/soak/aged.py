@@ -24,7 +24,8 @@ def main() -> int:
     top = Path(tempfile.mkdtemp(prefix="wherry-aged-"))
     print(f"data and logs are in {top}, and stay there after a failure", flush=True)
     python = released.checkout(released.LAST, top / "release")
-    lives, faults = [], []
+    lives = []
+    faults = []
     for size in (1, scale):
         with machines(Path(tempfile.mkdtemp(dir=top)), 3) as three:
             lives.append(life := Life(three, size))

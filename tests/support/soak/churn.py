@@ -65,7 +65,8 @@ class Churn:
         await self._create(kinds.VALIDATING_WEBHOOK_CONFIGURATION, "dead", webhooks=[hook])
 
     async def round(self, number: int) -> None:
-        api, namespace = self._api, f"churn-{number}"
+        api = self._api
+        namespace = f"churn-{number}"
         thing = kinds.Kind(f"g{number}.churn.example", "v1", "Thing", "things")
         await self._create(kinds.NAMESPACE, namespace)
         await self._define(thing, number)
@@ -177,10 +178,13 @@ def growing(samples: list[dict[str, float]]) -> list[str]:
 async def soak(cluster: HollowCluster, minutes: int) -> list[str]:
     ca, cert, key = map(cluster.pki, ("ca.crt", "admin.crt", "admin.key"))
     api = GrpcApi([cluster.grpc], ca=ca, cert=cert, key=key, rng=Random(), timeout_s=60)
-    churn, pids, samples = Churn(cluster, api), processes(cluster.pid), []
+    churn = Churn(cluster, api)
+    pids = processes(cluster.pid)
+    samples = []
     await churn.dead_webhook()
     print("minute rounds", *sample(cluster, pids), "(MB)", flush=True)
-    began, rounds = time.perf_counter(), 0
+    began = time.perf_counter()
+    rounds = 0
     while len(samples) < minutes:
         await churn.round(rounds)
         rounds += 1
@@ -202,7 +206,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/soak churn", description=__doc__)
     parser.add_argument("--minutes", type=int, default=60, help="3 or more")
     minutes = max(3, parser.parse_args().minutes)
-    top, port = Path(tempfile.mkdtemp(prefix="wherry-churn-")), first_port()
+    top = Path(tempfile.mkdtemp(prefix="wherry-churn-"))
+    port = first_port()
     print(f"data and logs are in {top}, and stay there after a failure", flush=True)
     flags = ("--nodes", "2", "--data-dir", str(top / "data"), "--ports-from", str(port))
     argv = [sys.executable, "-m", "wherry.cli", "up", "--runtime", "hollow", *flags]

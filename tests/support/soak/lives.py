@@ -27,7 +27,9 @@ from support.lives.search import Life, choose_steps, live, parse_step, replay, s
 
 
 def try_seed(seed: int, flags: argparse.Namespace, root: Path) -> Life:
-    began_s, directory, numbers = time.perf_counter(), root / str(seed), itertools.count()
+    began_s = time.perf_counter()
+    directory = root / str(seed)
+    numbers = itertools.count()
     life = live(directory, partial(choose_steps, seed, flags.steps))
     verdict = f"FAILED: {life.violation}" if life.violation else "holds"
     steps = " ".join(map(str, life.steps))
@@ -55,7 +57,8 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--shrink", type=int, default=20)
     parser.add_argument("--replay", type=parse_step, nargs="+")
-    flags, root = parser.parse_args(), Path(tempfile.mkdtemp(prefix="lives-"))
+    flags = parser.parse_args()
+    root = Path(tempfile.mkdtemp(prefix="lives-"))
     print(f"the lives are in {root}", flush=True)
     if "LIFE_PREVIOUS" not in os.environ:
         os.environ["LIFE_PREVIOUS"] = str(released.checkout(released.LAST, root / "previous"))

@@ -62,7 +62,9 @@ def main(arguments: list[str]) -> int:
     faults = tuple(parse(given.faults, kinds)) if given.faults is not None else None
     seeds = itertools.count(given.start)
     count = 1 if faults is not None else given.seeds
-    total, failed, done = Outcome(), 0, 0
+    total = Outcome()
+    failed = 0
+    done = 0
     for seed in seeds if count is None else itertools.islice(seeds, count):
         members = given.members or (3, 5, 3, 1)[seed % 4]
         plans = [

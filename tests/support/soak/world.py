@@ -102,7 +102,8 @@ class Trouble:
             self.remakes[f"owner {name}"] = partial(user().remake_owner, kind, name)
 
     async def run(self) -> None:
-        story, rng = self._story, self._rng
+        story = self._story
+        rng = self._rng
         while story.faults.total() < story.wanted:
             await asyncio.sleep(rng.expovariate(7.0))
             [sort] = rng.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
@@ -115,13 +116,16 @@ class Trouble:
                 continue
             story.faults[sort] += 1
             if story.trace:
-                now_s, revision = asyncio.get_running_loop().time(), truth(self._world).revision
+                now_s = asyncio.get_running_loop().time()
+                revision = truth(self._world).revision
                 print(f"{now_s:9.3f}  revision {revision:<6} {key}", flush=True)
             self.running[key] = self._world.spawn(fault())
 
     def _kill(self) -> tuple[str, Fault | None]:
-        world, rng = self._world, self._rng
-        host, roll = rng.choice(world.masters), rng.random()
+        world = self._world
+        rng = self._rng
+        host = rng.choice(world.masters)
+        roll = rng.random()
         if roll < 0.02:
             chosen = list(itertools.product(world.masters, MASTER_PROCESSES))
         elif roll < 0.12:
@@ -140,7 +144,8 @@ class Trouble:
         return ", ".join(map("/".join, victims)), kill if victims else None
 
     def _cut(self) -> tuple[str, Fault]:
-        wires, rng = self._world.wires, self._rng
+        wires = self._world.wires
+        rng = self._rng
         one, *others = rng.sample([*self._world.masters, *self._world.nodes], 4)
         others = others if rng.random() < 0.3 else others[:1]
 
@@ -175,7 +180,8 @@ class Trouble:
         return host, partial(self._delay, self._world.wires.slow_s, host, 1.0)
 
     def _narrow(self) -> tuple[str, Fault]:
-        host, uplinks = self._rng.choice(self._world.masters), self._world.wires.uplinks
+        host = self._rng.choice(self._world.masters)
+        uplinks = self._world.wires.uplinks
 
         async def narrow() -> None:
             uplinks[host] = SlowLink(self._rng.choice([0.5e6, 2e6]), delay_s=0.02)
@@ -234,7 +240,8 @@ async def tell(story: Story) -> None:
         writer = world.spawn(User(world, story.ledger).write("counter"))
         await trouble.run()
         writer.cancel()
-        verdict, seen = Verdict(story.ledger), 0
+        verdict = Verdict(story.ledger)
+        seen = 0
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLE_S
         while True:
@@ -251,7 +258,8 @@ async def tell(story: Story) -> None:
         await asyncio.sleep(5.0)  # for the caches that were late
         await eventually(lambda: len({r.state.digest() for r in world.replicas.values()}) == 1)
         await eventually(trouble.deeds.one_cluster)
-        state, verdict = truth(world), Verdict(story.ledger)
+        state = truth(world)
+        verdict = Verdict(story.ledger)
         verdict.replay(state.events_between(0, state.revision))
         verdict.check_writes()
         story.collected = verdict.collected
@@ -263,7 +271,8 @@ def run(seed: int, faults: int = FAULTS_A_SEED, *, trace: bool = False) -> Story
     Raises:
         BrokenPromiseError: and says how to replay it.
     """
-    story, bugs = Story(seed, faults, trace), Bugs()
+    story = Story(seed, faults, trace)
+    bugs = Bugs()
     logging.getLogger("wherry").addHandler(bugs)
     try:
         with unwrapped():

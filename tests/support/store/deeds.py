@@ -124,7 +124,8 @@ class Deeds:
     async def _replace(self, name: str, fault: Fault, copy: SimDisk) -> None:
         """Leave on the member's disk what it rejoins with."""
         world = self._world
-        config, disk = world.config(name), world.disks[name]
+        config = world.config(name)
+        disk = world.disks[name]
         disk.wipe()
         if fault.kind == "restore":
             alone = replace(config, cluster=RESTORED, members=(name,), joined=None)
@@ -151,7 +152,8 @@ class Deeds:
 
     async def _stray(self, config: RaftConfig, disk: SimDisk, for_s: float) -> DivergedError | None:
         """Run a lone member; one of the cluster is out of its fellows' reach for `for_s`."""
-        injector, name = self._injector, config.name
+        injector = self._injector
+        name = config.name
         stray = Stray(self._world, injector.network, config, disk)
         injector.network.clusters[name] = RESTORED
         task = asyncio.ensure_future(stray.run())

@@ -27,7 +27,8 @@ def restored(config: RaftConfig, backup: SimDisk) -> SimDisk:
     state = MvccState()
     node = recovered(config, backup, state)
     assert node._wal is not None
-    index, term = 1, 1
+    index = 1
+    term = 1
     for command, index, term in node._wal.entries:  # noqa: B007  # the last ones are wanted
         if index > node.applied_index and command[:1] == COMMAND:
             state.apply(command[1:])

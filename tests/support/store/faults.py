@@ -127,7 +127,8 @@ def with_deeds(
     rng: Random, faults: Sequence[Fault], members: Sequence[str], length_s: float
 ) -> list[Fault]:
     """Add up to three of the owner's deeds. A lone member then gets fellows first, and the deeds."""
-    count, alone = rng.randrange(4), len(members) == 1
+    count = rng.randrange(4)
+    alone = len(members) == 1
     more: list[Fault] = []
     if count and alone:
         more = [Fault(0.6, "add", ("r",), 0.1), Fault(1.0, "add", ("s",), 0.1)]

@@ -92,8 +92,10 @@ class TappedMachine:
         self._name = name
 
     def apply(self, data: bytes) -> Outcome:
-        canon, state = self._canon, self._state
-        position, before = state.applied, state.revision
+        canon = self._canon
+        state = self._state
+        position = state.applied
+        before = state.revision
         outcome = state.apply(data)
         assert state.applied == position + 1, "every command counts one"
         where = f"{self._name} at command {position}"

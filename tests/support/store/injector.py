@@ -90,7 +90,8 @@ class Injector:
         self.in_force -= failure
 
     async def _begin(self, fault: Fault) -> Callable[[], None]:
-        kind, arguments = fault.kind, fault.arguments
+        kind = fault.kind
+        arguments = fault.arguments
         if kind in _OF_NETWORK:
             return self._disturb(fault)
         if kind in _OF_ALL:

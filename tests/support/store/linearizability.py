@@ -317,6 +317,7 @@ def _linked(operations: list[Operation]) -> tuple[_Node, int]:
     moments.sort(key=lambda moment: moment[:3])
     head = last = _Node(Operation("", "", 0, None, "get"), 0, call=True)
     for _, _, _, node in moments:
-        node.prev, last.next = last, node
+        node.prev = last
+        last.next = node
         last = node
     return head, answered

@@ -141,8 +141,10 @@ class LoadClient:
     # ---- what clients do
 
     async def _put(self) -> None:
-        key, value = self.rng.choice(KEYS), self._value()
-        call, known = asyncio.get_running_loop().time(), True
+        key = self.rng.choice(KEYS)
+        value = self._value()
+        call = asyncio.get_running_loop().time()
+        known = True
         try:
             done = await self.client.txn([], [Put(key.encode(), value.encode())])
             self._stamp(call, done.revision, wrote=True)
@@ -166,9 +168,12 @@ class LoadClient:
         self._told(call, "get", key, None, value, known=True)
 
     async def _cas(self) -> None:
-        key, value = self.rng.choice(KEYS), self._value()
+        key = self.rng.choice(KEYS)
+        value = self._value()
         expected = self._seen.get(key)
-        call, known, result = asyncio.get_running_loop().time(), True, False
+        call = asyncio.get_running_loop().time()
+        known = True
+        result = False
         try:
             done = await self.client.txn(
                 [_holds(key, expected)], [Put(key.encode(), value.encode())]
@@ -184,7 +189,9 @@ class LoadClient:
 
     async def _delete(self) -> None:
         key = self.rng.choice(KEYS)
-        call, known, result = asyncio.get_running_loop().time(), True, False
+        call = asyncio.get_running_loop().time()
+        known = True
+        result = False
         try:
             done = await self.client.txn([], [DeleteRange(key.encode())])
             (gone,) = done.results
@@ -197,9 +204,12 @@ class LoadClient:
 
     async def _pair(self) -> None:
         """Write both keys of the pair, if the first is what this client last wrote or saw."""
-        value, first = self._value(), PAIR[0]
+        value = self._value()
+        first = PAIR[0]
         expected = self._seen.get(first)
-        call, known, result = asyncio.get_running_loop().time(), True, False
+        call = asyncio.get_running_loop().time()
+        known = True
+        result = False
         txn = Txn(((first, expected),), tuple((key, value) for key in PAIR))
         try:
             done = await self.client.txn(

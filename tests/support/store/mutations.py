@@ -103,7 +103,8 @@ class Mutation:
 
 def _vote_in_memory(patch: Patch) -> None:
     def save_vote(self: Wal, term: int, vote: str | None) -> None:
-        self.term, self.vote = term, vote
+        self.term = term
+        self.vote = vote
 
     patch.set(Wal, "save_vote", save_vote)
 
@@ -129,7 +130,8 @@ def _commit_during_sync(patch: Patch) -> None:
 
 def _leader_counts_unsynced(patch: Patch) -> None:
     """A leader syncs in every fiftieth round only, and counts itself in all of them."""
-    sync, tick = Wal.sync, RaftCore.tick
+    sync = Wal.sync
+    tick = RaftCore.tick
     lazy: dict[int, int] = {}
 
     def lazy_sync(self: Wal) -> None:
@@ -259,7 +261,8 @@ def _read_before_noop(patch: Patch) -> None:
     begin = RaftCore._begin_reads
 
     def early(self: Any) -> bool:
-        noop, self._SyncObj__noopIDx = self._SyncObj__noopIDx, 0
+        noop = self._SyncObj__noopIDx
+        self._SyncObj__noopIDx = 0
         try:
             return begin(self)
         finally:

@@ -86,7 +86,8 @@ class Probes:
 
     def _follow(self, name: str, core: Any) -> None:
         """Note what a member has applied, and on which disk it is."""
-        wal, applied = core._wal, core.applied
+        wal = core._wal
+        applied = core.applied
         self._see_disk(name, wal)
         self._applied = max(self._applied, applied)
         term = wal.term_at(applied)
@@ -99,7 +100,8 @@ class Probes:
             self._held[name] = max(self._held.get(name, 0), applied)
 
     def _look_at_leader(self, name: str, core: Any) -> None:
-        wal, commit = core._wal, core.commit_index
+        wal = core._wal
+        commit = core.commit_index
         pending = [index for index, _ in wal.configurations if index > commit]
         if len(pending) > 1 and wal.term_at(pending[-1]) == core.term:
             self._complain(f"{name} changes the members twice at once: entries {pending}")
@@ -171,7 +173,8 @@ class Probes:
         core: Any = replica.node._core
         if core is None or core._wal is None or not core._wal.entries:
             return
-        wal, last = core._wal, core._wal.entries[-1][1]
+        wal = core._wal
+        last = core._wal.entries[-1][1]
         if wal._buffer or replica.node.disk_stalled_s:
             last = _last_durable_index(self._world.disks[name], wal)
         self._durable[name] = last

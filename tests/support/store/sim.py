@@ -35,7 +35,9 @@ class _Content:
     def copy(self) -> "_Content":
         other = _Content()
         other.data = bytearray(self.data)
-        other.durable, other.batch, other.reserved = self.durable, self.batch, self.reserved
+        other.durable = self.durable
+        other.batch = self.batch
+        other.reserved = self.reserved
         return other
 
 

@@ -55,9 +55,12 @@ class SlowInjector:
         await asyncio.sleep(max(0.0, fault.at_s - loop.time()))
         end_s = loop.time() + fault.for_s
         if fault.kind in ("crash", "isolate"):
-            named, levels, step_s = fault.arguments, "1", "0"
+            named = fault.arguments
+            levels = "1"
+            step_s = "0"
         else:
-            named, (levels, step_s) = fault.arguments[:-2], fault.arguments[-2:]
+            named = fault.arguments[:-2]
+            (levels, step_s) = fault.arguments[-2:]
         sickness = self._sickness(fault.kind, named)
         title = " ".join([fault.kind, *sickness.victims])
         self._in_force.append(sickness)

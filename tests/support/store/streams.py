@@ -63,7 +63,8 @@ class SimStreams:
 
     def heal(self) -> None:
         """What was sent over a cut meanwhile is lost: those connections end now."""
-        cut, self._cut = self._cut, set()
+        cut = self._cut
+        self._cut = set()
         for connection in sorted(self.connections, key=lambda one: one.number):
             if frozenset((connection.host, connection.peer_host)) in cut:
                 connection.reset()
@@ -106,11 +107,10 @@ class HostNetwork:
             if (host, endpoint) not in streams.listeners:
                 raise ConnectionResetError(endpoint)
             accept = streams.listeners[host, endpoint]
-        mine, theirs = (
-            SimConnection(streams, self._host, host),
-            SimConnection(streams, host, self._host),
-        )
-        mine.other, theirs.other = theirs, mine
+        mine = SimConnection(streams, self._host, host)
+        theirs = SimConnection(streams, host, self._host)
+        mine.other = theirs
+        theirs.other = mine
         mine.handler = handler
         theirs.handler = accept(theirs)
         return mine
@@ -204,7 +204,8 @@ class SimConnection:
 
     def resume(self) -> None:
         self._paused = False
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         for frame in held:
             asyncio.get_running_loop().call_soon(self.arrive, frame)
 
@@ -215,7 +216,8 @@ class SimConnection:
 
     def reset(self) -> None:
         """End both ends: this one now, the other when word of it arrives."""
-        other, self.other = self.other, None
+        other = self.other
+        self.other = None
         self._end()
         if other is not None:
             other.other = None
@@ -226,6 +228,7 @@ class SimConnection:
         self.streams.connections.discard(self)
         if self._link is not None:
             self._link.discard(self)
-        handler, self.handler = self.handler, None
+        handler = self.handler
+        self.handler = None
         if handler is not None:
             handler.on_closed()

@@ -46,7 +46,8 @@ def applied_once(canon: Canon) -> None:
 def revisions_keep_real_time(record: Record) -> None:
     """What begins after something was acknowledged has at least its revision; a write, more."""
     by_end = sorted(record.stamps, key=lambda stamp: stamp.end)
-    reached, position = 0, 0
+    reached = 0
+    position = 0
     for stamp in sorted(record.stamps, key=lambda stamp: stamp.call):
         while position < len(by_end) and by_end[position].end < stamp.call:
             reached = max(reached, by_end[position].revision)

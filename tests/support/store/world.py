@@ -203,7 +203,8 @@ class StoreWorld:
         if not endpoints:
             own = [SOCKET] if host in self.names else []
             endpoints = own + [f"{name}:2381" for name in self.names if name != host]
-        network, rng = self.streams.host(host), Random(self.rng.random())
+        network = self.streams.host(host)
+        rng = Random(self.rng.random())
         return StoreClient(endpoints, network, rng, timeout_s=timeout_s, pin=ClusterPin("sim"))
 
     def leader(self) -> str | None:

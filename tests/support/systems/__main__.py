@@ -19,7 +19,8 @@ from vmlib.layout import GUESTS, REGISTRY
 
 def main(count: str, *command: str) -> int:
     with site() as here:
-        machines, programs = Machines(here), here.layout.data / "bin"
+        machines = Machines(here)
+        programs = here.layout.data / "bin"
         programs.mkdir()
         for guest in GUESTS[: int(count)]:
             enter = shlex.join(here.boot(guest).command("env", "--chdir=/root"))

@@ -101,7 +101,8 @@ def typed(system: System, step: Step) -> str:
 
 
 def joined(here: Site, master: System) -> System:
-    node, token = here.boot(NODE), master.run("cat", "/var/lib/wherry/join.token").strip()
+    node = here.boot(NODE)
+    token = master.run("cat", "/var/lib/wherry/join.token").strip()
     node.install("--join", str(master.guest.address), "--token", token)
     return node
 

@@ -87,7 +87,8 @@ class System:
             run(["ip", "-n", netns, "-batch", "-"], stdin="\n".join(lines) + "\n")
         places = bare.tree(_RELEASE), self._disk, self._netns, ROOT
         boot = ["bash", str(Path(__file__).with_name("boot.sh")), *map(str, places)]
-        programs, name = Programs(self.layout), self.guest.name
+        programs = Programs(self.layout)
+        name = self.guest.name
         programs.start(name, in_netns(self._netns, boot))
         until(
             lambda: self._init() and self._state() in ("running", "degraded"),
@@ -197,7 +198,8 @@ class Site:
 @contextmanager
 def site() -> Iterator[Site]:
     """Make a site without systems, and remove all of it afterwards."""
-    served, layout = bare.supplies(_RELEASE), Layout(f"s{secrets.token_hex(3)}")
+    served = bare.supplies(_RELEASE)
+    layout = Layout(f"s{secrets.token_hex(3)}")
     print(f"site {layout.name}")
     try:
         layout.data.mkdir(parents=True, mode=0o700)

@@ -63,7 +63,8 @@ def folders_host(home: Path) -> Host:
 def systems_host() -> Iterator[Host]:
     """Make a host whose machines are empty systems, and remove them afterwards."""
     with site() as here:
-        layout, share = here.layout, here.layout.data / "share"
+        layout = here.layout
+        share = here.layout.data / "share"
         shutil.copytree(_locked_wheels(), share / "wheels")
         for wheel in bare.supplies("bookworm").glob("wheels/setuptools-*"):  # builds PySyncObj
             shutil.copy(wheel, share / "wheels")

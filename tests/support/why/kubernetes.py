@@ -100,12 +100,14 @@ class _Nodes:
         status = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
         for pod in self._client.get("pods", all_namespaces=True):
             if pod["spec"].get("nodeName") == node:
-                name, namespace = pod["metadata"]["name"], pod["metadata"]["namespace"]
+                name = pod["metadata"]["name"]
+                namespace = pod["metadata"]["namespace"]
                 self._client.patch(f"pod/{name}", status, namespace=namespace, subresource="status")
 
     def tick(self) -> None:
         for pod in self._client.get("pods", all_namespaces=True):
-            meta, node = pod["metadata"], pod["spec"].get("nodeName")
+            meta = pod["metadata"]
+            node = pod["spec"].get("nodeName")
             if not node or node in self._lost:
                 continue
             with suppress(NotFoundError, ConflictError):
@@ -126,17 +128,18 @@ class _Nodes:
         time.sleep(0.5)
 
     def _status(self, pod: Json) -> Json:
-        now, address = format_time(time.time()), next(self._addresses)  # noqa: TID251
+        now = format_time(time.time())  # noqa: TID251
+        address = next(self._addresses)
         (container,) = pod["spec"]["containers"]
-        phase, state = "Running", {"running": {"startedAt": now}}
+        phase = "Running"
+        state = {"running": {"startedAt": now}}
         if container["image"].startswith("does-not-exist/"):
             message = f'failed to resolve reference "{container["image"]}": not found'
-            phase, state = "Pending", {"waiting": {"reason": "ErrImagePull", "message": message}}
+            phase = "Pending"
+            state = {"waiting": {"reason": "ErrImagePull", "message": message}}
         elif pod["spec"]["restartPolicy"] == "Never":
-            phase, state = (
-                "Succeeded",
-                {"terminated": {"exitCode": 0, "startedAt": now, "finishedAt": now}},
-            )
+            phase = "Succeeded"
+            state = {"terminated": {"exitCode": 0, "startedAt": now, "finishedAt": now}}
         is_ready = phase == "Running"
         own = {
             "name": container["name"],

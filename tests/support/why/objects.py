@@ -41,7 +41,8 @@ def define_widgets(client: Client) -> None:
 def publish_addresses(client: Client) -> None:
     """Act as the controller of the IngressClass `edge`."""
     for each in client.get("ingresses", all_namespaces=True):
-        meta, status = each["metadata"], {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}
+        meta = each["metadata"]
+        status = {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}
         if each["spec"].get("ingressClassName") == "edge" and each.get("status") != status:
             client.patch(
                 f"ingress/{meta['name']}",

@@ -130,7 +130,8 @@ def _steps(world: World, each: Situation) -> Steps:
         yield "its ServiceAccount"
     world.apply(each.name, *each.objects)
     if each.then:
-        words, reason = each.settled[0] or each.ask, each.settled[1]
+        words = each.settled[0] or each.ask
+        reason = each.settled[1]
         while reason not in (
             *reasons(found := _ask(world, each, words)),
             "" if _states(found) <= {"fine"} else None,

@@ -146,7 +146,8 @@ class World:
     async def _apiserver(self, host: str, life: Life) -> None:
         others = [f"{m}:2381" for m in self.masters if m != host]
         rng = self.chance()
-        streams, pin = self.streams.on(host, life), ClusterPin("world")
+        streams = self.streams.on(host, life)
+        pin = ClusterPin("world")
         store = StoreClient([f"unix:///{host}", *others], streams, rng, pin=pin)
         registry = Registry(store, clock=self.clock, rng=rng)
         number = self.masters.index(host) + 1

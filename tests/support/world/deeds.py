@@ -75,7 +75,8 @@ class Deeds:
 
     async def _serve_restored(self, host: str, backup: SimDisk) -> None:
         """Run the restored store where the API servers of the other masters look for a store."""
-        world, life = self._world, Life()
+        world = self._world
+        life = Life()
         config = world.store_config(host)
         replica = Replica(
             replace(config, cluster=RESTORED, members=(host,)),

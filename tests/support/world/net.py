@@ -44,7 +44,8 @@ class Network:
     def cut(self, one: str, other: str) -> None:
         """Let nothing pass between two hosts."""
         self._cut.add(frozenset((one, other)))
-        changed, self._changed = self._changed, asyncio.Event()
+        changed = self._changed
+        self._changed = asyncio.Event()
         changed.set()
 
     def mend(self, one: str, other: str) -> None:
@@ -158,7 +159,8 @@ class Door:
         self.api_for: Callable[[str], Api] | None = None
 
     def open(self, life: Life, api_for: Callable[[str], Api]) -> None:
-        self.life, self.api_for = life, api_for
+        self.life = life
+        self.api_for = api_for
 
 
 class RemoteApi:
@@ -179,7 +181,8 @@ class RemoteApi:
         self._life.check()
         for _ in self._doors:
             door = self._doors[self._at % len(self._doors)]
-            life, api_for = door.life, door.api_for
+            life = door.life
+            api_for = door.api_for
             if (
                 life is not None
                 and api_for is not None

@@ -191,7 +191,8 @@ def unsettled(objects: Sequence[Json]) -> list[str]:
 
 async def tell(story: Story) -> None:
     async with World(story.seed, nodes=0) as world:
-        rng, api = world.chance(), world.client()
+        rng = world.chance()
+        api = world.client()
         while not await world.objects(kinds.SERVICE_ACCOUNT, "default"):
             await asyncio.sleep(0.5)
         since = {}

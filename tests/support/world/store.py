@@ -53,7 +53,8 @@ class HostStreams:
         local = endpoint.startswith("unix:")
         near = _End(wires, self._host, self._life, None if local else APISERVER)
         far = _End(wires, host, life, None if local else APISERVER)
-        near.peer, far.peer = far, near
+        near.peer = far
+        far.peer = near
         near.handler = handler
         far.handler = accept(far)
         for end in (near, far):
@@ -128,7 +129,8 @@ class _End:
             self._paused = []
 
     def resume(self) -> None:
-        waiting, self._paused = self._paused or [], None
+        waiting = self._paused or []
+        self._paused = None
         for frame in waiting:
             self.take(frame)
 
@@ -143,7 +145,8 @@ class _End:
         self._watcher = asyncio.get_running_loop().call_later(0.05, self.watch)
 
     def _break(self) -> None:
-        handler, self.handler = self.handler, None
+        handler = self.handler
+        self.handler = None
         if self._watcher is not None:
             self._watcher.cancel()
         if handler is not None and not self._life.over:

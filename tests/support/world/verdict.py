@@ -64,7 +64,8 @@ class Verdict:
 
     def _take(self, obj: Json, revision: int, *, gone: bool) -> None:
         meta = obj["metadata"]
-        uid, before = meta["uid"], self.there.get(meta["uid"])
+        uid = meta["uid"]
+        before = self.there.get(meta["uid"])
         if before is None:
             self._homes[uid] = self._named.get(("Namespace", meta.get("namespace", "")), "")
         elif not going(before) and (gone or going(obj)):
@@ -99,11 +100,13 @@ class Verdict:
 
     def _judge(self, obj: Json, revision: int) -> None:
         meta = obj["metadata"]
-        uid, owners = meta["uid"], owners_of(obj)
+        uid = meta["uid"]
+        owners = owners_of(obj)
         if uid in self._ledger.asked or obj["kind"] in _NOT_JUDGED:
             return
         self.collected += 1
-        home, definition = self.there.get(self._homes[uid]), self._definition(obj)
+        home = self.there.get(self._homes[uid])
+        definition = self._definition(obj)
         if home is not None and going(home):
             return
         if definition is not None and CLEANUP in definition["metadata"].get("finalizers", ()):

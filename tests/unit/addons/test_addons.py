@@ -101,7 +101,8 @@ def test_manifests_with_windows_encodings_and_crlf_are_read(encoding: str) -> No
 
 
 def test_undecodable_manifest_is_reported_and_changes_nothing(tmp_path: Path) -> None:
-    (plain,), directory = addons.find_addons(["plain"]), tmp_path / "manifests"
+    (plain,) = addons.find_addons(["plain"])
+    directory = tmp_path / "manifests"
     addons.write_manifests(directory, [plain])
     (plain.folder / "manifests/b.yaml").write_bytes("# Büro".encode("cp1252"))
     with pytest.raises(ConfigError, match=r"cannot read .*b\.yaml: line 1"):
@@ -148,7 +149,8 @@ def test_master_starts_although_the_ingress_certificate_is_missing(
 ) -> None:
     masters = (HOST, ClusterHost("n", "127.0.0.2"))
     initialise_cluster(ClusterInitOptions(tmp_path, masters, ()), now_s=1.8e9)
-    ingress, roles = addons.find_addons(["ingress"]), frozenset({"master"})
+    ingress = addons.find_addons(["ingress"])
+    roles = frozenset({"master"})
     machine = MachineConfig(HOST, tmp_path, dict(PORTS), roles, masters=masters, addons=ingress)
     certificate = tmp_path / "pki/addon-ingress.crt"
     certificate.unlink()

@@ -69,7 +69,8 @@ def test_a_node_that_is_created_again_gets_heartbeats(away_s: float) -> None:
         await asyncio.sleep(away_s)
         await bench.api.create(NODE, orjson.dumps({"metadata": {"name": NAME}}))
         await asyncio.sleep(25)
-        (node,), (lease,) = bench.api.objects(NODE), bench.api.objects(LEASE)
+        (node,) = bench.api.objects(NODE)
+        (lease,) = bench.api.objects(LEASE)
         assert ready(node)
         assert lease["metadata"]["ownerReferences"][0]["uid"] == node["metadata"]["uid"]
 
@@ -142,7 +143,8 @@ def test_back_offs_and_reports_go_on_after_the_clock_jumps(jump_s: float) -> Non
         await bench.create("q", containers=[{"name": "c", "image": "does-not-exist/a"}])
         await bench.until(lambda p: restarts(p) == 3)
         await asyncio.sleep(5)
-        bench.clock.skew_s, Registry.has_all = jump_s, True
+        bench.clock.skew_s = jump_s
+        Registry.has_all = True
         await bench.until(lambda p: restarts(p) == 4)
         await bench.until(ready, "q")
         await asyncio.sleep(60)
@@ -157,7 +159,8 @@ class Issuer:
     """An API server that gives numbered tokens for an hour, by its own clock."""
 
     def __init__(self, clock: VirtualClock) -> None:
-        self.clock, self.issued = clock, 0
+        self.clock = clock
+        self.issued = 0
 
     async def create(self, *_args: Any, **_options: Any) -> bytes:
         self.issued += 1
@@ -272,7 +275,9 @@ def test_objects_of_pods_that_are_gone_are_pruned(tmp_path: Path) -> None:
 
 def entries(root: object, *but: object) -> int:
     """Count the entries of all containers that Wherry's objects lead to from `root`."""
-    seen, todo, count = set(map(id, but)), [root], 0
+    seen = set(map(id, but))
+    todo = [root]
+    count = 0
     while todo:
         item = todo.pop()
         container = isinstance(item, dict | list | set | tuple)

@@ -34,7 +34,8 @@ from wherry.agent.spec.views import Pod
 from wherry.wire.cri import runtime_pb2 as pb
 from wherry.wire.cri.runtime_pb2 import StatusResponse
 
-SYSTEMD, CGROUPFS = CgroupDriver.SYSTEMD, CgroupDriver.CGROUPFS
+SYSTEMD = CgroupDriver.SYSTEMD
+CGROUPFS = CgroupDriver.CGROUPFS
 NAME = "kubepods-burstable-podu_1.slice"
 PATH = f"/kubepods.slice/kubepods-burstable.slice/{NAME}"
 LIMITED = PodCgroup(PATH, cpu_shares=512, cpu_quota_us=50_500, memory_limit_bytes=64 << 20)
@@ -262,7 +263,8 @@ def test_systemd_error_is_logged_once_and_is_not_fatal(
 
 
 def test_failure_to_set_a_cgroup_limit_is_returned_as_a_message(unified: Path) -> None:
-    cgroups, limited = LinuxCgroups(unified), PodCgroup("/kubepods/podu", 2, 0, 1 << 20)
+    cgroups = LinuxCgroups(unified)
+    limited = PodCgroup("/kubepods/podu", 2, 0, 1 << 20)
     (unified / "kubepods/podu/memory.max").mkdir(parents=True)
     assert cgroups.ensure(limited).endswith("podu/memory.max: Is a directory")
     assert cgroups.ensure(PodCgroup(limited.path, 2)) == ""
@@ -321,7 +323,8 @@ def test_huge_page_limit_also_holds_for_reservations(unified: Path) -> None:
 
 
 def test_memory_limit_is_not_lowered_below_the_working_set(unified: Path) -> None:
-    cgroups, made = LinuxCgroups(unified), unified / "kubepods/podu"
+    cgroups = LinuxCgroups(unified)
+    made = unified / "kubepods/podu"
     cgroups.ensure(PodCgroup("/kubepods/podu", 2, memory_limit_bytes=512))
     (made / "memory.current").write_text("428")
     smaller = PodCgroup("/kubepods/podu", 2, 5000, memory_limit_bytes=160)

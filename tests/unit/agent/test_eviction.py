@@ -90,7 +90,8 @@ def test_soft_threshold_evicts_only_after_its_grace_period() -> None:
         eviction_soft_grace_period="pid.available=1m",
         eviction_minimum_reclaim="pid.available=50",
     )
-    thresholds, state = flags.parse_settings().eviction.thresholds, PressureState()
+    thresholds = flags.parse_settings().eviction.thresholds
+    state = PressureState()
     for now, free, due, reported in [
         (0, 100, False, False),
         (10, 99, False, True),
@@ -213,9 +214,11 @@ def test_evicted_pods_containers_are_removed_even_without_disk_pressure() -> Non
 def test_garbage_collection_precedes_eviction_and_eviction_is_minimal() -> None:
     async def main() -> None:
         clock = virtual_loop.VirtualClock()
-        api, events = FakeApi(clock), list[str]()
+        api = FakeApi(clock)
+        events = list[str]()
         fleet = HollowFleet(FleetConfig((NodeIdentity("n", "127.0.0.1"),)), api, clock, Random(1))
-        agent, disk = fleet.agents["n"], SmallDisk(fleet.runtimes["n"])
+        agent = fleet.agents["n"]
+        disk = SmallDisk(fleet.runtimes["n"])
         settings = ResourceFlags(eviction_hard="imagefs.inodesFree<1").parse_settings()
         garbage = GarbageCollector(settings.images, agent, disk, clock)
         evictor = Evictor(

@@ -31,7 +31,8 @@ DONE = {"capacity": {"storage": "2"}}
     ],
 )
 def test_every_node_grows_a_shared_volume(mode, annotations, status, grown):
-    sizes, reasons = {}, set()
+    sizes = {}
+    reasons = set()
 
     async def node(api, name, request):
         async def grow(size_bytes):

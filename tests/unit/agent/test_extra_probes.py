@@ -9,7 +9,8 @@ from support.objects.agent import ready
 from wherry.agent.probe.results import ProbeResult
 from wherry.api.kinds import EVENT
 
-TCP, EXEC = {"tcpSocket": {"port": 80}}, {"exec": {"command": ["probe"]}}
+TCP = {"tcpSocket": {"port": 80}}
+EXEC = {"exec": {"command": ["probe"]}}
 
 
 async def start(bench: Bench, listens_s: float, **probes: dict) -> list[float]:

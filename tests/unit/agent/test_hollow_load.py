@@ -13,7 +13,8 @@ def test_pods_of_two_nodes_share_their_load() -> None:
     async def main() -> None:
         import asyncio
 
-        clock, load = VirtualClock(), SharedLoad()
+        clock = VirtualClock()
+        load = SharedLoad()
         nodes = [HollowRuntime(clock, name=name, load=load) for name in ("n1", "n2")]
 
         async def start(node: HollowRuntime, name: str) -> str:

@@ -131,7 +131,8 @@ def test_hollow_flags_translate_to_rules(tmp_path: Path) -> None:
 
 
 def test_the_file_is_read_again_and_a_mistake_keeps_the_earlier_rules(tmp_path: Path) -> None:
-    path, used = tmp_path / "rules.yaml", []
+    path = tmp_path / "rules.yaml"
+    used = []
 
     async def main() -> None:
         file = RulesFile(HollowFlags(hollow_rules=path).rules, (), used.append)

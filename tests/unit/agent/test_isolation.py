@@ -31,11 +31,9 @@ def test_security_context_fields_are_passed_to_the_runtime(root_id: int) -> None
     spec = {"securityContext": whole, "containers": [{"name": "c", "securityContext": own}]}
     made = pod(spec, metadata={"annotations": {ROOT_ID_ANNOTATION: "1"}})
     outer = with_isolation(sandbox_config(made, 0, SETTINGS, CgroupDriver.CGROUPFS), "", root_id)
-    start, image, mounts = (
-        StartContainer("c", 0, 0),
-        Image("i", username="www"),
-        (Mount("/a", "/b"),),
-    )
+    start = StartContainer("c", 0, 0)
+    image = Image("i", username="www")
+    mounts = (Mount("/a", "/b"),)
     config = container_config(made, made.spec.containers[0], start, image, {}, mounts, SETTINGS)
     message = container_message(config, outer)
     got = message.linux.security_context

@@ -9,7 +9,8 @@ from wherry.agent.storage.kept.retention import Shortage, Shortages, expiry, ove
 
 DAY_S = 86_400
 NOW_S = 10 * 3600
-OLD, FRESH = 0, NOW_S - 600
+OLD = 0
+FRESH = NOW_S - 600
 RESTORED = replace(kept_files(), restored_into="shop/data/u2", size_bytes=10)
 
 

@@ -49,7 +49,9 @@ class Node(SystemClock):
     """An agent's kept volumes, and its clock."""
 
     def __init__(self, root: Path, keep_s: float = DAY_S) -> None:
-        self.root, self.time, self.events = root, 1000.0, list[str]()
+        self.root = root
+        self.time = 1000.0
+        self.events = list[str]()
         self.step_s = 0.0
         self.kept = KeptVolumes("n", root, keep_s, self.event, self, Random(1), VolumeThreads())
         self.directories = LocalPathDirectories(self.kept)
@@ -137,7 +139,8 @@ def room_on_a_disk(node: Node, free: list[int]) -> KeptVolumeRoom:
 
 
 def test_a_disk_that_is_full_for_a_moment_erases_nothing_and_evicts_nobody(tmp_path: Path) -> None:
-    node, free = Node(tmp_path), [0]
+    node = Node(tmp_path)
+    free = [0]
     node.delete(node.fill("a"))
     room = room_on_a_disk(node, free)
 
@@ -232,7 +235,8 @@ def test_a_disk_without_room_for_a_record_still_deletes(tmp_path, monkeypatch) -
 
 
 def test_no_files_are_swapped_under_a_pod_or_for_another_pvc(tmp_path: Path) -> None:
-    node, api = Node(tmp_path / "storage"), FakeApi(SystemClock())
+    node = Node(tmp_path / "storage")
+    api = FakeApi(SystemClock())
     node.delete(node.fill("a"))
     node.fill("b")
     asyncio.run(api.create(PERSISTENT_VOLUME, orjson.dumps(node.manifest("b"))))
@@ -298,7 +302,8 @@ def survives(calls: int, work: Callable[..., Any], *arguments: Any) -> bool:
 def test_an_agent_killed_at_any_step_of_keeping_or_restoring_loses_no_file(tmp_path: Path) -> None:
     for calls in itertools.count():
         node = Node(root := tmp_path / str(calls))
-        old, new = node.fill("old"), node.fill("new")
+        old = node.fill("old")
+        new = node.fill("new")
         before = described(root / "old"), described(root / "new")
         ended = survives(calls, node.directories.remove, old)
         ended &= survives(calls, Node(root).kept.tidy)

@@ -10,7 +10,8 @@ from wherry.agent.runtime.cri.leaked_address_cleanup import LeakedAddressCleaner
 from wherry.agent.runtime.cri.values import configuration
 from wherry.overlay.plan import CNI_FILE, cni_config
 
-LIVE, GONE = "a" * 64, "b" * 64
+LIVE = "a" * 64
+GONE = "b" * 64
 
 
 @pytest.fixture

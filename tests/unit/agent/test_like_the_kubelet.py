@@ -47,7 +47,8 @@ def test_replacement_pod_starts_as_soon_as_the_host_port_is_free() -> None:
         server = {"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 80}]}
         await bench.create("old", containers=[server])
         await asyncio.sleep(5)
-        may_stop, stop = asyncio.Event(), bench.runtime.stop_container
+        may_stop = asyncio.Event()
+        stop = bench.runtime.stop_container
 
         async def slow_stop(*arguments, **keywords):
             await may_stop.wait()

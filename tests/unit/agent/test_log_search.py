@@ -52,7 +52,9 @@ class Node:
     """A node's files, with a clock and a disk that the test sets."""
 
     def __init__(self, root: Path, most_bytes: int = 1 << 30) -> None:
-        self.time, self.written, self.disk_bytes = START + 100.0, 0, 1 << 40
+        self.time = START + 100.0
+        self.written = 0
+        self.disk_bytes = 1 << 40
         policy = ArchivePolicy(most_bytes)
         self.archive = LogArchive(root / "archive", root / "pods", policy, self, self.spare_bytes)
         self.files = LogFiles(root / "pods", self.archive.archive_file)
@@ -75,7 +77,8 @@ class Node:
         return path
 
     def write(self, pod: Pod, *texts: str) -> Path:
-        first, self.written = self.written, self.written + len(texts)
+        first = self.written
+        self.written = self.written + len(texts)
         return self.append(pod, b"".join(record(first + n, text) for n, text in enumerate(texts)))
 
     def rotate(self, path: Path) -> None:
@@ -107,7 +110,8 @@ def node(tmp_path: Path) -> Node:
     return Node(tmp_path)
 
 
-A, B = make_pod("a", labels={"app": "web"}), make_pod("b")
+A = make_pod("a", labels={"app": "web"})
+B = make_pod("b")
 
 
 def test_search_spans_all_namespaces_and_counts_pods_without_matches(node: Node) -> None:
@@ -131,7 +135,9 @@ def test_search_spans_all_namespaces_and_counts_pods_without_matches(node: Node)
 
 @given(steps=st.lists(st.tuples(st.sampled_from("wwwrdks"), st.sampled_from([A, B])), max_size=25))
 def test_each_line_is_returned_once_despite_rotation_deletion_and_restart(tmp_path_factory, steps):
-    node, written, followed = Node(tmp_path_factory.mktemp("node")), [], []
+    node = Node(tmp_path_factory.mktemp("node"))
+    written = []
+    followed = []
     follower = node.search(follow=True)
     for step, pod in steps:
         path = node.files.path(pod_ref(pod), "main", 0)
@@ -210,7 +216,8 @@ def test_pod_owner_chain_is_derived_from_owner_references(kind: str, name: str, 
 
 
 def test_a_follower_waits_for_the_end_of_a_record_and_of_a_line(node: Node):
-    follower, last = node.search(follow=True, pattern="^one two$|tail"), record(3, "two")
+    follower = node.search(follow=True, pattern="^one two$|tail")
+    last = record(3, "two")
     node.append(A, record(1, "one ", "P") + record(2, "other", stream="stderr"))
     node.rotate(node.append(A, b""))
     node.append(A, last[:-3])

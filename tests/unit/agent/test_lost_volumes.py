@@ -29,7 +29,8 @@ class Node:
     """An agent's storage, with the claim `db` on the volume `pv`."""
 
     def __init__(self, root: Path, source: str = "local-path") -> None:
-        self.root, self.path = root, root / "storage/pv"
+        self.root = root
+        self.path = root / "storage/pv"
         self.api = FakeApi(SystemClock())
         self.create(kinds.NODE, {"metadata": {"name": "n1"}})
         claim = {"spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}}
@@ -192,7 +193,8 @@ def test_unmounted_disk_fails_the_mount_without_a_backup_too(tmp_path: Path, sou
 
 
 def test_disks_are_known_from_earlier_mounts_and_from_fstab(tmp_path: Path) -> None:
-    fstab, disk = tmp_path / "fstab", tmp_path / "my disk"
+    fstab = tmp_path / "fstab"
+    disk = tmp_path / "my disk"
     disks = KnownMountPoints(tmp_path / "known", fstab)
     disks.remember(Path("/proc/sys/volume"))
     assert "/proc" in (tmp_path / "known").read_text()

@@ -128,6 +128,7 @@ def test_cpu_and_memory_stats_are_read_from_cgroup_v2(tmp_path: Path) -> None:
     }.items():
         (tmp_path / name).write_text(text)
     kernel = KernelCounters(tmp_path)
-    cpu, memory = (7000, 5, 2, 3000), (100, 70, 60, 40, 9, 8, 1)
+    cpu = (7000, 5, 2, 3000)
+    memory = (100, 70, 60, 40, 9, 8, 1)
     assert kernel.cgroup_stats("/") == CgroupStats("/", *cpu, *memory, threads=4, quota_us=50_000)
     assert kernel.cgroup_stats("/gone") == CgroupStats("/gone")

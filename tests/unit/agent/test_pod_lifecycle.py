@@ -393,7 +393,8 @@ def test_rejection_that_comes_during_a_checkpoint_is_saved_before_the_pod_is_sto
         await bench.create("p", containers=[one("web")])
         await bench.until(ready)
         (worker,) = bench.agent.workers()
-        shutdown, saved = Rejection("Terminated", "shutdown", 30), []
+        shutdown = Rejection("Terminated", "shutdown", 30)
+        saved = []
 
         async def save_on_a_slow_disk(_pod, rejection=None) -> None:
             worker.reject(shutdown)

@@ -122,7 +122,8 @@ def test_after_damage_to_the_records_every_pod_proves_its_login_again(node: Node
 
 def test_records_of_removed_images_are_dropped(node: Node) -> None:
     assert node.starts(ANN) == ""
-    node.images, node.is_registry_up = [], False
+    node.images = []
+    node.is_registry_up = False
     node.starts(ANN, name="registry.test/other:1")
     assert b"shop" not in node.file.read_bytes()
 

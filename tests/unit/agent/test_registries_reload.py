@@ -16,13 +16,16 @@ LOGIN = "configs:\n  a.test: {auth: {username: ann, password: %s}}\n"
 
 
 def test_registries_yaml_is_reloaded_and_bad_edits_keep_old_credentials(tmp_path: Path) -> None:
-    file, providers = tmp_path / "registries.yaml", tmp_path / "providers.yaml"
+    file = tmp_path / "registries.yaml"
+    providers = tmp_path / "providers.yaml"
     providers.write_text("kind: CredentialProviderConfig\nproviders: []\nproviders:\n")
     flags = RegistryFlags(image_credential_provider_config=providers)
 
     async def main() -> None:
-        clock, told = virtual_loop.VirtualClock(), []
-        api, runtime = FakeApi(clock), HollowRuntime(clock)
+        clock = virtual_loop.VirtualClock()
+        told = []
+        api = FakeApi(clock)
+        runtime = HollowRuntime(clock)
         registries = NodeRegistries(
             flags, tmp_path, api, runtime, clock, Random(1), lambda _, why: told.append(why)
         )
@@ -54,8 +57,10 @@ def test_numeric_registry_password_in_the_secret_is_read_as_a_string(tmp_path: P
     secret = json.dumps({"metadata": {"name": "wherry-registries"}, "data": data})
 
     async def main() -> None:
-        clock, told = virtual_loop.VirtualClock(), []
-        api, runtime = FakeApi(clock), HollowRuntime(clock)
+        clock = virtual_loop.VirtualClock()
+        told = []
+        api = FakeApi(clock)
+        runtime = HollowRuntime(clock)
         await api.create(SECRET, secret.encode(), "kube-system")
         registries = NodeRegistries(
             RegistryFlags(), tmp_path, api, runtime, clock, Random(1), lambda *why: told.append(why)

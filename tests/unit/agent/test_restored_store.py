@@ -30,7 +30,8 @@ class RestorableApi(FakeApi):
         return deepcopy(self._objects)
 
     async def restore(self, snapshot: Any) -> None:
-        self._objects, self.delivers_events = snapshot, True
+        self._objects = snapshot
+        self.delivers_events = True
         self._revision += 1_000_000_000
         self.restores += 1
         self._history += self._history  # wakes the watches, which end before they yield it
@@ -95,7 +96,8 @@ def test_a_nodes_address_and_labels_are_written_again() -> None:
 def test_the_csi_node_is_written_again() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.agent.heartbeat.registered.wait()
-        saved, nodes = bench.api.snapshot(), Informer(bench.api, NODE, Node, rng=Random(1))
+        saved = bench.api.snapshot()
+        nodes = Informer(bench.api, NODE, Node, rng=Random(1))
         plugins = CSIPlugins(bench.api, "hollow-0", nodes, set)
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(each.run()) for each in (nodes, plugins)]

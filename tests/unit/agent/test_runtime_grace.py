@@ -5,7 +5,8 @@ import pytest
 from wherry.agent.node.runtime_grace import RuntimeGrace
 from wherry.agent.runtime.interface import RuntimeHealth
 
-UP, DOWN = RuntimeHealth(), RuntimeHealth("connection refused")
+UP = RuntimeHealth()
+DOWN = RuntimeHealth("connection refused")
 NO_NETWORK = RuntimeHealth(network_message="cni plugin not initialized")
 
 

@@ -11,7 +11,8 @@ from wherry.agent.node.service_sync import PERIOD_S, ServiceSyncMonitor
 @pytest.mark.parametrize("reaches_masters", [True, False])
 def test_lasting_problem_is_reported_only_while_the_agent_reaches_the_masters(reaches_masters):
     async def main():
-        answers, seen = {1: "", 2: "does not answer"}, []
+        answers = {1: "", 2: "does not answer"}
+        seen = []
 
         async def ask(port):
             return answers[port]

@@ -275,7 +275,8 @@ def test_a_new_image_does_not_rerun_a_finished_container(policy: str, image_at_e
         return pod({"restartPolicy": policy, "containers": apps}, **top)
 
     done = dataclasses.replace(exited("a", code=0), annotations={IMAGE_ANNOTATION: "i:1"})
-    runtime, then = has(sandbox(), done, running("b")), using(image_at_exit)
+    runtime = has(sandbox(), done, running("b"))
+    then = using(image_at_exit)
     status = render_status(then, PodSnapshot(then, runtime, NOW), StatusInputs(("192.0.2.1",), "x"))
     again = policy == "Always" or image_at_exit == "i:2"
     actions = plan(using("i:2", status=status), runtime).actions

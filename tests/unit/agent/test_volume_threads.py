@@ -9,11 +9,13 @@ import pytest
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.volume_io_threads import VolumeThreads
 
-DEAD, OTHER = Path("/mnt/nas"), Path("/mnt/disk")
+DEAD = Path("/mnt/nas")
+OTHER = Path("/mnt/disk")
 
 
 def test_a_blocked_volume_has_one_daemon_thread_and_works_again_when_it_ends() -> None:
-    answer, began = threading.Event(), []
+    answer = threading.Event()
+    began = []
 
     def stat() -> str:
         began.append(threading.current_thread().daemon)

@@ -90,7 +90,8 @@ def test_projected_volume_update_is_swapped_atomically(tmp_path: Path) -> None:
 
 
 def test_projected_file_gets_its_owner_uid(tmp_path: Path) -> None:
-    of, user = volumes(tmp_path), os.getuid() or 7
+    of = volumes(tmp_path)
+    user = os.getuid() or 7
     path = write(of, ("a", "1"))
     mounted(of, using({"configMap": {"name": "m"}}), [VolumeFile("a", b"1", 0o640, user)])
     assert (path / "a").stat().st_uid == user
@@ -173,7 +174,8 @@ def test_a_device_needs_an_absolute_path(tmp_path: Path) -> None:
 
 def test_sub_path_cannot_escape_its_volume(tmp_path: Path) -> None:
     mounter = FakeMounter()
-    of, made = volumes(tmp_path, mounter), using(EMPTY, {"subPathExpr": "$(P)"})
+    of = volumes(tmp_path, mounter)
+    made = using(EMPTY, {"subPathExpr": "$(P)"})
     base = Path(mounted(of, using(EMPTY)).host_path)
     for name, target in {"out": tmp_path, "in": "deep", "loop": "loop"}.items():
         (base / name).symlink_to(target)
@@ -266,7 +268,8 @@ def test_unusable_volume_source_raises_a_mount_error(
 
 
 def test_usage_counts_a_file_once_and_follows_no_link(tmp_path: Path) -> None:
-    of, made = volumes(tmp_path), using(EMPTY)
+    of = volumes(tmp_path)
+    made = using(EMPTY)
     base = Path(mounted(of, made).host_path)
     for file in (base / "a", tmp_path / "outside"):
         file.write_bytes(os.urandom(1 << 20))
@@ -284,7 +287,8 @@ def test_usage_counts_a_file_once_and_follows_no_link(tmp_path: Path) -> None:
 
 
 def test_very_deep_directory_tree_can_be_measured_and_removed(tmp_path: Path) -> None:
-    top, above = tmp_path / "top", tmp_path / "above"
+    top = tmp_path / "top"
+    above = tmp_path / "above"
     top.mkdir()
     for _ in range(1200):
         above.mkdir()
@@ -319,7 +323,8 @@ def bound(path: Path, phase: str = "Bound", gid: str = "", **spec: Any) -> FakeA
 
 
 def test_a_read_write_once_pod_volume_serves_one_pod_at_a_time(tmp_path: Path) -> None:
-    api, first = bound(tmp_path, accessModes=["ReadWriteOncePod"]), using(CLAIMED)
+    api = bound(tmp_path, accessModes=["ReadWriteOncePod"])
+    first = using(CLAIMED)
     meta = msgspec.structs.replace(first.metadata, uid="successor")
     second = msgspec.structs.replace(first, metadata=meta)
     mounted(volumes(tmp_path, api=api), first)
@@ -333,7 +338,8 @@ def test_a_read_write_once_pod_volume_serves_one_pod_at_a_time(tmp_path: Path) -
 
 def test_pv_gid_is_added_to_the_containers_supplemental_groups(tmp_path: Path) -> None:
     def groups(gid: str) -> tuple[int, ...]:
-        storage, made = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid)), using(CLAIMED)
+        storage = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid))
+        made = using(CLAIMED)
         mounted(storage.volumes, made)
         edits = asyncio.run(storage.container_edits(made, made.spec.containers[0]))
         own = ContainerConfig(
@@ -391,7 +397,8 @@ def test_fs_group_is_applied_once_for_a_pod(tmp_path: Path, policy: str, next_po
     "first", [CLAIMED, {"persistentVolumeClaim": {"claimName": "p-v", "readOnly": True}}]
 )
 def test_a_second_pods_fs_group_leaves_a_running_pods_files(tmp_path: Path, first: Json) -> None:
-    data, events = tmp_path / "data", []
+    data = tmp_path / "data"
+    events = []
     data.mkdir(mode=0o700)
     (data / "key").touch(mode=0o600)
     of = node_storage(tmp_path, api=bound(data), event=lambda *e: events.append(e[2])).volumes

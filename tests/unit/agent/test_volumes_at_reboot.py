@@ -13,7 +13,8 @@ def test_nfs_is_unmounted_and_an_empty_dir_in_memory_stays(tmp_path: Path) -> No
         {"name": "share", "nfs": {"server": "nas", "path": "/x"}},
         {"name": "scratch", "emptyDir": {"medium": "Memory"}},
     ]
-    made, mounter = pod({"volumes": volumes}), FakeMounter()
+    made = pod({"volumes": volumes})
+    mounter = FakeMounter()
 
     async def main() -> None:
         storage = node_storage(tmp_path, mounter)

@@ -22,7 +22,10 @@ def many(namespace, count):
 
 class Owner:
     def __init__(self):
-        self.alerts, self.got, self.sent, self.now_s = [], [], {}, 0
+        self.alerts = []
+        self.got = []
+        self.sent = {}
+        self.now_s = 0
 
     def look(self, seconds, *keys, away=False, **unknown):
         unknown = decide.UnobservedScope(

@@ -98,10 +98,13 @@ def test_a_webhook_gets_the_text_as_it_is_and_a_chat_without_markup():
 
 def test_alert_text_is_rendered_at_send_time():
     with http_receiver() as web:
-        cluster, web.away = Cluster(web.url), True
-        leader, crash = cluster.leader(), AlertCause("objects", "web", "web", "", lane="shop")
+        cluster = Cluster(web.url)
+        web.away = True
+        leader = cluster.leader()
+        crash = AlertCause("objects", "web", "web", "", lane="shop")
         cluster.steps(leader, 9, crash)
-        web.away, now = False, cluster.clock.now()
+        web.away = False
+        now = cluster.clock.now()
         cluster.steps(leader, 1, crash)
         assert web.body("web").startswith(f"as of {now:.0f}\n")
 

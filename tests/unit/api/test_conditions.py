@@ -5,7 +5,8 @@ import pytest
 from wherry.api.conditions import transition_time
 from wherry.api.objects import Condition
 
-THEN, NOW = "1970-01-01T00:00:01Z", "1970-01-01T00:01:00Z"
+THEN = "1970-01-01T00:00:01Z"
+NOW = "1970-01-01T00:01:00Z"
 
 
 @pytest.mark.parametrize(

@@ -85,8 +85,10 @@ def test_an_exponent_is_a_power_of_ten(number: Decimal, power: int) -> None:
 def test_order_and_sums_are_those_of_the_values(
     number: Decimal, suffix: str, other: Decimal, other_suffix: str
 ) -> None:
-    one, two = f"{number:f}{suffix}", f"{other:f}{other_suffix}"
-    left, right = Fraction(number) * FACTORS[suffix], Fraction(other) * FACTORS[other_suffix]
+    one = f"{number:f}{suffix}"
+    two = f"{other:f}{other_suffix}"
+    left = Fraction(number) * FACTORS[suffix]
+    right = Fraction(other) * FACTORS[other_suffix]
     assert (parse_quantity(one) < parse_quantity(two)) is (left < right)
     assert parse_quantity(one) + parse_quantity(two) == left + right
 

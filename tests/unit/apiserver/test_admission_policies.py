@@ -209,7 +209,8 @@ def test_policy_author_needs_read_permission_on_its_params():
 async def grant(w, user, verb, resource):
     rules = [{"apiGroups": ["", "apps"], "resources": [resource], "verbs": [verb]}]
     await w.create(kinds.CLUSTER_ROLE, name=verb, rules=rules)
-    role, subject = {"kind": "ClusterRole", "name": verb}, {"kind": "User", "name": user}
+    role = {"kind": "ClusterRole", "name": verb}
+    subject = {"kind": "User", "name": user}
     await w.create(kinds.CLUSTER_ROLE_BINDING, name=verb, roleRef=role, subjects=[subject])
     await w.objects(kinds.CLUSTER_ROLE_BINDING)
 
@@ -253,7 +254,8 @@ def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expec
 
 def test_stored_mixed_type_cel_expression_still_runs_and_passes_updates():
     async def story(w):
-        kind, mixed = VALIDATING[0], {"validations": [{"expression": "size([1, 'a']) == 2"}]}
+        kind = VALIDATING[0]
+        mixed = {"validations": [{"expression": "size([1, 'a']) == 2"}]}
         await validating(w, "false")
         with pytest.raises(InvalidError, match="expected type 'int'"):
             await widgets.patch(w, "p", kind, spec=mixed)

@@ -95,7 +95,8 @@ def test_invalid_objects_are_rejected_as_by_kube_apiserver(name, change, message
 def test_object_stored_by_a_laxer_release_can_still_be_updated(name, change):
     async def story(w):
         kind, made = await create(w, name, {})
-        old, row = merge_patch(made, change), BUILT_IN[kind]
+        old = merge_patch(made, change)
+        row = BUILT_IN[kind]
         row.strategy.default(old)
         key = row.storage_key(made["metadata"].get("namespace", ""), "sample")
         await w.store.txn((), [Put(key, encode(old))])

@@ -98,7 +98,8 @@ def test_audit_level_decides_which_fields_an_event_holds(
     tmp_path: Path, rule: str, decision: str, sent: Any, answered: Any
 ) -> None:
     record = AuditRecord(REQUESTS["pod"], ANN, annotations={DECISION: decision}, user_agent='a\n"b')
-    record.body, record.content_type = b"a: 1", "application/apply-patch+yaml"
+    record.body = b"a: 1"
+    record.content_type = "application/apply-patch+yaml"
     record.answer = b'{"metadata":{"name":"p","managedFields":[]}}'
     rules = policy(tmp_path, f"{{level: {rule}, omitStages: [RequestReceived]}}")
     assert render_event(rules, record, "RequestReceived", now=0) == b""
@@ -112,7 +113,8 @@ def test_audit_level_decides_which_fields_an_event_holds(
 
 @pytest.mark.parametrize(("backups", "age_s", "first"), [(0, 0, 0), (2, 0, 70), (0, 35, 50)])
 def test_two_workers_rotate_one_file(tmp_path: Path, backups: int, age_s: int, first: int) -> None:
-    path, rotation = tmp_path / "audit.log", RotationLimits(30, backups, age_s)
+    path = tmp_path / "audit.log"
+    rotation = RotationLimits(30, backups, age_s)
     with closing(RotatedFile(path, rotation)) as one, closing(RotatedFile(path, rotation)) as other:
         for n in range(100):
             (one, other)[n % 2].write(b"%02d\n" % n, now=1000 + n)
@@ -159,7 +161,8 @@ def test_batched_audit_events_are_flushed_promptly_and_at_shutdown(tmp_path: Pat
         return [orjson.loads(e)["responseStatus"]["code"] for e in path.read_text().splitlines()]
 
     async def story() -> None:
-        flags, record = AuditFlags(audit_log_path=path), AuditRecord(REQUESTS["log"], code=200)
+        flags = AuditFlags(audit_log_path=path)
+        record = AuditRecord(REQUESTS["log"], code=200)
         with open_audit_log(flags, clock=VirtualClock(), rng=Random(1)) as audit:
             assert audit is not None
             audit.log_stage(record, "ResponseStarted")

@@ -40,7 +40,8 @@ def policy() -> Authorizer:
     async def fill(w: World) -> None:
         await w.create(kinds.POD, "default", name="mine", spec=MINE)
         for name in ("bound", "foreign"):
-            size, modes = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"]}
+            size = {"storage": "1Gi"}
+            modes = {"accessModes": ["ReadWriteOnce"]}
             secret = {"namespace": "storage", "name": name}
             volume = {
                 "capacity": size,

@@ -40,7 +40,9 @@ def test_token_reviews_are_not_served_by_the_registry() -> None:
 
 def test_a_kind_is_added_while_the_server_runs() -> None:
     catalogue = Catalogue()
-    paths, discovery, openapi = PathParser(catalogue), Discovery(catalogue), OpenApi(catalogue)
+    paths = PathParser(catalogue)
+    discovery = Discovery(catalogue)
+    openapi = OpenApi(catalogue)
 
     def mentioned() -> list[bool]:
         resources = discovery.api_resource_list(V1.group, V1.version)

@@ -56,12 +56,14 @@ def test_cluster_info_tracks_changes_to_the_ca_file(
 
 
 def test_a_line_that_is_removed_from_the_token_file_ends_its_token(tmp_path: Path) -> None:
-    ca, tokens = tmp_path / "ca.crt", tmp_path / "tokens.csv"
+    ca = tmp_path / "ca.crt"
+    tokens = tmp_path / "tokens.csv"
     ca.write_bytes(OLD)
     tokens.write_text("first,ann,1\n")
 
     async def run(w: World) -> None:
-        flags, rng = AccessFlags(token_auth_file=tokens), random.Random(1)
+        flags = AccessFlags(token_auth_file=tokens)
+        rng = random.Random(1)
         gate = build_access_gate(
             flags, w.registry, w.store, ca_file=ca, clock=SystemClock(), rng=rng
         )

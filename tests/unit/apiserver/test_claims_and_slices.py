@@ -28,7 +28,8 @@ from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Reque
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.quota_usage import tracked_resource_names, usage_of
 
-R, D = "resource.k8s.io/v1", "spec.devices[0]"
+R = "resource.k8s.io/v1"
+D = "spec.devices[0]"
 
 
 def one(**fields: Any) -> Json:
@@ -117,7 +118,8 @@ def test_a_quota_counts_the_most_devices_that_a_claim_may_get() -> None:
 
 
 def test_pvc_data_source_and_data_source_ref_are_kept_in_sync() -> None:
-    address, source = "v1/PersistentVolumeClaim", {"kind": "PersistentVolumeClaim", "name": "a"}
+    address = "v1/PersistentVolumeClaim"
+    source = {"kind": "PersistentVolumeClaim", "name": "a"}
     old = created(address, claim("c", dataSourceRef=source)[1])
     assert old["spec"]["dataSource"] == source
     assert step_refused(address, old, {"spec": {"dataSource": None}}) == []
@@ -158,7 +160,8 @@ def test_a_node_cannot_give_itself_a_config_source() -> None:
 
 def test_node_may_write_only_its_own_resource_slices_and_storage_objects() -> None:
     async def story(w: World) -> None:
-        api, pvc = LocalApi(w.registry, user_named("system:node:n1")), kinds.PERSISTENT_VOLUME_CLAIM
+        api = LocalApi(w.registry, user_named("system:node:n1"))
+        pvc = kinds.PERSISTENT_VOLUME_CLAIM
         await w.create(kinds.RESOURCE_SLICE, **devices("n2")[1])
         await w.create(pvc, "default", **claim("c")[1])
         await api.create(kinds.CSI_NODE, b'{"metadata": {"name": "n1"}, "spec": {}}')

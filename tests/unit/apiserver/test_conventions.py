@@ -64,7 +64,8 @@ def test_update_with_missing_or_mismatched_identity_is_a_bad_request(
 
 def test_scale_update_with_missing_or_mismatched_identity_is_a_bad_request() -> None:
     async def run(w: World) -> None:
-        row, labels = BUILT_IN[kinds.REPLICA_SET], {"a": "b"}
+        row = BUILT_IN[kinds.REPLICA_SET]
+        labels = {"a": "b"}
         template = {
             "metadata": {"labels": labels},
             "spec": {"containers": [{"name": "c", "image": "i"}]},

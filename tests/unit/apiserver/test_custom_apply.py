@@ -129,7 +129,8 @@ class RenamingWebhook:
         if self.is_down:
             raise UnavailableError("connection refused")
         review = orjson.loads(body)
-        request, other = review["request"], {"suspend": "paused", "paused": "suspend"}
+        request = review["request"]
+        other = {"suspend": "paused", "paused": "suspend"}
         for obj in request["objects"]:
             obj["apiVersion"] = request["desiredAPIVersion"]
             if "spec" in obj:

@@ -71,10 +71,8 @@ def test_no_custom_resource_outlives_its_crd(seed: int) -> None:
         )
         await asyncio.sleep(2)
         assert await w.objects(CRD) == []
-        prefix, since = (
-            b"/registry/example.test/",
-            orjson.loads(marked)["metadata"]["resourceVersion"],
-        )
+        prefix = b"/registry/example.test/"
+        since = orjson.loads(marked)["metadata"]["resourceVersion"]
         assert not (await w.store.range(Range(prefix, prefix_end(prefix)))).kvs
         async for batch in w.store.watch(prefix, prefix_end(prefix), revision=int(since)):
             assert all(event.deleted for event in batch.events)
@@ -127,7 +125,8 @@ def test_accepted_crd_names_are_not_rechecked_for_conflicts() -> None:
     """Every change of a definition reconciles all: among 1,000, the comparisons took seconds."""
 
     async def run(w: World) -> None:
-        crd, taken = await define(w), iter([{"plural": "gadgets", "kind": "Gadget"}])
+        crd = await define(w)
+        taken = iter([{"plural": "gadgets", "kind": "Gadget"}])
         assert status.reconcile(crd, taken, now=w.clock.now()) == crd["status"]
         assert list(taken)
 
@@ -264,7 +263,8 @@ def test_crd_versions_appear_in_discovery_and_openapi() -> None:
         assert (
             rows[0].deprecated == "example.test/v1 Widget is deprecated; use example.test/v2 Widget"
         )
-        openapi, name = OpenApi(Catalogue(rows)), "test.example.v1.Widget"
+        openapi = OpenApi(Catalogue(rows))
+        name = "test.example.v1.Widget"
         group = Discovery(w.registry.catalogue).api_group(V1.group)
         v3 = openapi.v3_group_version("apis/example.test/v1")
         assert group is not None

@@ -176,7 +176,8 @@ def schema_and_value(draw: st.DrawFn, depth: int = 3) -> tuple[Any, Any]:
 )
 def test_pruning_and_defaulting_are_idempotent(drawn: tuple[Any, Any]) -> None:
     schema, value = copy.deepcopy(drawn)
-    structural, report = StructuralSchema(schema), TypeCheckReport()
+    structural = StructuralSchema(schema)
+    report = TypeCheckReport()
     pruned = structural.prune(value, None, TypeCheckReport())
     assert json_equal(structural.prune(pruned, None, report), pruned)
     assert not report.unknown
@@ -197,7 +198,9 @@ def test_schema_violations_are_reported_unless_the_value_is_unchanged(
 
 
 def test_ratcheting_pairs_elements_only_by_keys() -> None:
-    old, new, schema = load("[{k: a, v: 2}]"), load("[{k: b, v: 2}, {k: a, v: 2}]"), load(KEYED)
+    old = load("[{k: a, v: 2}]")
+    new = load("[{k: b, v: 2}, {k: a, v: 2}]")
+    schema = load(KEYED)
     assert [cause.field for cause in validate(schema, "", new, old)] == ["[0].v"]
     assert len(list(validate({"items": schema["items"]}, "", new, old))) == 2
 
@@ -234,7 +237,8 @@ def test_unchanged_stored_cel_rule_is_accepted_even_if_now_invalid() -> None:
         crd["spec"]["versions"] = [version(yaml.dump(schema))]
         return crd
 
-    strategy, old = BUILT_IN[CRD].strategy, ruled("size([1, 1.5]) > 0", "string")
+    strategy = BUILT_IN[CRD].strategy
+    old = ruled("size([1, 1.5]) > 0", "string")
     assert not strategy.validate_update(ruled("size([1, 1.5]) > 0", "integer"), old)
     assert strategy.validate_update(ruled("size([1, 1.5]) > 1", "integer"), old)
 

@@ -76,10 +76,8 @@ def test_missing_rules_and_subjects_are_restored_at_startup(autoupdate: str) -> 
 def test_upgrade_binding_keeps_legacy_admin_rights_until_deleted() -> None:
     async def run(w: World) -> None:
         def allowed() -> list[bool]:
-            asked, account = (
-                RequestAttributes("create", resource="pods"),
-                "serviceaccount:kube-system",
-            )
+            asked = RequestAttributes("create", resource="pods")
+            account = "serviceaccount:kube-system"
             users = ("kube-controller-manager", f"{account}:addon", f"{account}:default")
             return [
                 w.registry.authorizer.authorize(User(f"system:{u}"), asked).allowed for u in users
@@ -102,7 +100,8 @@ def test_clients_must_retry_until_default_roles_are_written() -> None:
         roles = BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1))
         who = Authenticator(w.registry, clock=w.clock)
         gate = AccessGate(who, Authorizer(w.registry.caches), ready=roles.done.is_set)
-        scheduler, asked = User("system:kube-scheduler"), RequestAttributes("list", resource="pods")
+        scheduler = User("system:kube-scheduler")
+        asked = RequestAttributes("list", resource="pods")
         require_authorized(gate, User("admin", ("system:masters",)), asked)
         with pytest.raises(ServiceUnavailableError):
             require_authorized(gate, scheduler, asked)

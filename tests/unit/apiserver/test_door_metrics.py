@@ -135,7 +135,8 @@ def test_inflight_and_object_count_gauges_are_read_at_scrape_time() -> None:
         registry = CollectorRegistry()
         flight = InFlightLimiter(Limits(), lambda _request: False)
         registry.register(GaugeCollector(flight, w.registry.caches))
-        flight.reads.count, flight.writes.count = 3, 2
+        flight.reads.count = 3
+        flight.writes.count = 2
         for name in ("a", "b"):
             await w.create(kinds.CONFIG_MAP, "default", name=name)
         await asyncio.sleep(1)  # the caches follow

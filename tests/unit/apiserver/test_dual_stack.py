@@ -11,8 +11,11 @@ from wherry.apiserver.registry.allocator import IP_PREFIX
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.store.kv import Range, prefix_end
 
-SINGLE, DUAL = "10.96.0.0/12", "10.96.0.0/12,fd00::/64"
-V4, V6, BOTH = ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]
+SINGLE = "10.96.0.0/12"
+DUAL = "10.96.0.0/12,fd00::/64"
+V4 = ["IPv4"]
+V6 = ["IPv6"]
+BOTH = ["IPv4", "IPv6"]
 ONE, PREFER, REQUIRE = (
     {"ipFamilyPolicy": p} for p in ("SingleStack", "PreferDualStack", "RequireDualStack")
 )

@@ -63,7 +63,8 @@ def test_stored_resources_match_the_kinds_known_to_controllers() -> None:
 @EACH
 def test_every_kind_can_be_created_read_updated_and_deleted(sample: dict[str, Any]) -> None:
     resource = row_of(sample)
-    namespace, name = where(resource), sample["metadata"]["name"]
+    namespace = where(resource)
+    name = sample["metadata"]["name"]
 
     async def run(w: World) -> None:
         served = verbs(w)

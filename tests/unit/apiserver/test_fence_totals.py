@@ -13,7 +13,8 @@ from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.objects import fence
 from wherry.apiserver.admission.builtin import fence_totals
 
-POLICY, FENCED = kinds.NETWORK_POLICY, {fence.LABEL: "true"}
+POLICY = kinds.NETWORK_POLICY
+FENCED = {fence.LABEL: "true"}
 BLOCKS = [f"10.0.{n // 100}.{n % 100}/32" for n in range(400)]
 VALUES = {"key": "a", "operator": "In", "values": [str(n) for n in range(400)]}
 PORTS = {"ingress": [{"ports": [{"port": 1 + n} for n in range(400)]}]}

@@ -63,7 +63,8 @@ def test_busy_level_borrows_idle_seats_without_starving_other_levels() -> None:
 def test_flows_take_turns_also_after_their_level_is_deleted() -> None:
     seats = SeatAllocator[str](1)
     seats.configure({"one": LEVELS["global-default"]})
-    loud, quiet = Flow("one", "", "loud"), Flow("one", "", "quiet")
+    loud = Flow("one", "", "loud")
+    quiet = Flow("one", "", "quiet")
     assert fill(seats, "one") == 1
     assert [seats.enqueue(loud, f"loud-{n}") for n in range(301)] == [""] * 300 + ["queue-full"]
     assert not seats.enqueue(quiet, "quiet")

@@ -49,7 +49,8 @@ class Clock:
     """`wait` lets time pass; `date` alone is a clock that is set."""
 
     def __init__(self) -> None:
-        self.date, self.uptime = 1_800_000_000.0, 0.0
+        self.date = 1_800_000_000.0
+        self.uptime = 0.0
 
     def now(self) -> float:
         return self.date
@@ -118,7 +119,9 @@ class Master:
         await self.api.create(NAMESPACE, orjson.dumps({"metadata": {"name": name}}))
 
     async def at(self, time: float, namespace: str = "default", limit: int = 0) -> dict[str, str]:
-        moment, token, found = await self.past.snapshot_at(round(time * 1e6)), "", {}
+        moment = await self.past.snapshot_at(round(time * 1e6))
+        token = ""
+        found = {}
         while True:
             request = ApiRequest("list", BUILT_IN[CONFIG_MAP], namespace)
             page = await moment.list(request, ListOptions(limit=limit, continue_token=token))
@@ -132,7 +135,9 @@ class Master:
     async def changes(
         self, name: str, namespace: str = "default", kind: Kind = CONFIG_MAP, limit: int = 0
     ) -> list[Change]:
-        request, token, found = ApiRequest("get", BUILT_IN[kind], namespace, name), "", []
+        request = ApiRequest("get", BUILT_IN[kind], namespace, name)
+        token = ""
+        found = []
         while True:
             page = await self.past.object_changes(
                 request, HistoryWindow(limit=limit, continue_token=token)
@@ -208,7 +213,10 @@ def test_storage_key_decides_whether_an_object_is_recorded(
 @in_a_loop
 async def test_point_in_time_read_is_exact_or_is_rejected(tmp_path: Path, seed: int) -> None:
     """Through restarts, gaps and a bound that drops the oldest changes again and again."""
-    rng, objects, states, most_bytes = random.Random(seed), {}, [], 200_000
+    rng = random.Random(seed)
+    objects = {}
+    states = []
+    most_bytes = 200_000
     async with master() as m:
 
         async def write(count: int) -> None:
@@ -233,7 +241,8 @@ async def test_point_in_time_read_is_exact_or_is_rejected(tmp_path: Path, seed: 
             if life % 2:
                 await m.compact()
         async with m.recording(tmp_path, most_bytes=most_bytes):
-            span, read = await m.past.recorded_span(), 0
+            span = await m.past.recorded_span()
+            read = 0
             since = max(span.since, span.trimmed["default"])
             assert since > states[0][0]
             assert span.gaps
@@ -429,7 +438,9 @@ async def test_objects_exceeding_history_max_bytes_are_reported(tmp_path: Path) 
 async def test_backoff_of_too_small_history_grows_with_attempt_duration(
     tmp_path, monkeypatch, attempt_s, expected_s
 ):
-    pauses, resumed, sleep = asyncio.Queue(), asyncio.Semaphore(0), asyncio.sleep
+    pauses = asyncio.Queue()
+    resumed = asyncio.Semaphore(0)
+    sleep = asyncio.sleep
     record = HistoryRecorder._record_by_resync
 
     async def slow_attempt(recorder, state):
@@ -570,7 +581,8 @@ async def test_history_file_follows_the_encryption_configuration(tmp_path: Path)
     async with master() as m:
         async with m.recording(directory):
             await m.put("a", noise(random.Random(1), 20_000))
-            then, before = await m.round(), await m.at(m.clock.now())
+            then = await m.round()
+            before = await m.at(m.clock.now())
         for providers in ((key("one"), IDENTITY), (key("two", provider="aescbc"), key("one"))):
             [old] = [b.data for b in blocks(directory) if b.resource == "/registry/configmaps/"]
             keys = config(*providers)

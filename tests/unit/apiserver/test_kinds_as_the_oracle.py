@@ -25,7 +25,8 @@ from wherry.store.kv import Put
 
 SAMPLES = {each["kind"]: each for each in reversed(samples())}
 AGGREGATED = "aggregationRule.clusterRoleSelectors[0]"
-THEN, NOW = "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"
+THEN = "2026-01-01T00:00:00Z"
+NOW = "2026-01-02T00:00:00Z"
 
 
 def address(name):
@@ -51,7 +52,8 @@ def request(**fields):
     )
 
 
-D, POLICY = "spec.devices[0]", "spec.devices[0].capacity[m].requestPolicy"
+D = "spec.devices[0]"
+POLICY = "spec.devices[0].capacity[m].requestPolicy"
 TOLERATION = "spec.devices.requests[0].exactly.tolerations[0].value"
 ZONE = {"matchLabelExpressions": [{"key": "zone", "values": ["a"]}]}
 INLINE = {"accessModes": ["ReadWriteOnce"], "csi": {"driver": "a", "volumeHandle": "a"}}
@@ -96,7 +98,8 @@ def test_create_validation_matches_kube_apiserver(name, change, expected):
 def test_invalid_objects_from_an_earlier_release_can_still_be_updated():
     async def story(w):
         for name, change, _ in LATER:
-            old, row = made(name, change), row_of(SAMPLES[name])
+            old = made(name, change)
+            row = row_of(SAMPLES[name])
             namespace = old["metadata"]["namespace"] = "default" if row.kind.namespaced else ""
             await w.store.txn((), [Put(row.storage_key(namespace, "sample"), encode(old))])
             await w.api.patch(row.kind, "sample", b'{"metadata":{"labels":{"a":"b"}}}', namespace)
@@ -132,7 +135,8 @@ DROPPED = [
 
 @pytest.mark.parametrize(("name", "change"), DROPPED)
 def test_ignored_field_is_dropped_unless_already_stored(name, change):
-    strategy, plain = row_of(SAMPLES[name]).strategy, made(name)
+    strategy = row_of(SAMPLES[name]).strategy
+    plain = made(name)
     assert made(name, change) == plain
     having = merge_patch(copy.deepcopy(plain), change)
     for old in (plain, having):
@@ -179,7 +183,8 @@ def test_pv_phase_change_sets_last_phase_transition_time(was, status, expected):
 
 
 def test_only_new_device_taints_get_time_added():
-    old, new = device(taints=[{"key": "a"}]), device(taints=[{"key": "a"}, {"key": "b"}])
+    old = device(taints=[{"key": "a"}])
+    new = device(taints=[{"key": "a"}, {"key": "b"}])
     row_of(SAMPLES["ResourceSlice"]).strategy.set_timestamps(new, old, NOW)
     assert new == device(taints=[{"key": "a"}, {"key": "b", "timeAdded": NOW}])
 
@@ -198,7 +203,8 @@ FLOW = "flowcontrol.apiserver.k8s.io/v1"
     ],
 )
 def test_mandatory_flow_control_objects_must_keep_their_fixed_spec(kind, name, change, is_fixed):
-    at, specs = f"{FLOW}/{kind}", SCHEMAS if kind == "FlowSchema" else LEVELS
+    at = f"{FLOW}/{kind}"
+    specs = SCHEMAS if kind == "FlowSchema" else LEVELS
     manifest = {"metadata": {"name": name}, "spec": specs[name]}
     assert refused(at, manifest) == []
     for found in (refused(at, manifest, change), step_refused(at, created(at, manifest), change)):

@@ -30,7 +30,8 @@ MAPS = "/api/v1/namespaces/a/configmaps"
 
 async def turns(work: Awaitable[T]) -> tuple[int, T]:
     """Return how often another task ran during some work, and the work's result."""
-    task, count = asyncio.ensure_future(work), -1
+    task = asyncio.ensure_future(work)
+    count = -1
     while not task.done():
         await asyncio.sleep(0)
         count += 1
@@ -147,7 +148,8 @@ def test_a_refused_apply_names_a_hundred_conflicts_and_counts_the_rest() -> None
     ],
 )
 def test_leases_and_heartbeats_overtake_queued_requests(urgent: RequestAttributes) -> None:
-    filters, begun = RequestFilters(OpenGate()), list[RequestAttributes]()
+    filters = RequestFilters(OpenGate())
+    begun = list[RequestAttributes]()
 
     async def enter(asked: RequestAttributes) -> None:
         await filters.begin_request(AuditRecord(asked), User("a", ()), (), None)
@@ -189,7 +191,8 @@ def test_a_dead_webhook_is_logged_once_in_ten_minutes(caplog: pytest.LogCaptureF
 
 def test_large_requests_of_one_namespace_leave_a_thread_to_the_others() -> None:
     """That holds also for requests whose clients have gone while a thread works for them."""
-    release, started = threading.Event(), []
+    release = threading.Event()
+    started = []
 
     def blocked() -> None:
         started.append(True)

@@ -77,7 +77,8 @@ def test_signing_keys_follow_rotation_and_survive_provider_outage() -> None:
     provider = Provider()
 
     async def story(oidc) -> None:
-        old, ann = provider.token(), "ann system:authenticated"
+        old = provider.token()
+        ann = "ann system:authenticated"
         provider.down = True
         answers = await asyncio.gather(*(said(oidc, old) for _ in range(5)))
         assert (set(answers), provider.asked) == ({"oidc: authenticator not initialized"}, 1)
@@ -163,7 +164,8 @@ def test_a_withdrawn_key_ends_after_an_hour_and_no_login_waits_for_that() -> Non
 
 
 def test_tokens_of_unknown_keys_cause_bounded_work() -> None:
-    token, (fetch, urls) = PROVIDER.sign(b"{}", kid="unknown"), delayed(PROVIDER, 0, 0, 0)
+    token = PROVIDER.sign(b"{}", kid="unknown")
+    (fetch, urls) = delayed(PROVIDER, 0, 0, 0)
 
     async def story(oidc) -> None:
         await said(oidc, token)

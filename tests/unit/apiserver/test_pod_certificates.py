@@ -34,7 +34,8 @@ from wherry.pki.subject import Subject
 SIGNER = "example.com/pods"
 WANTED = {"signerName": SIGNER, "keyType": "ECDSAP256", "keyPath": "key"}
 CA = create_ca("a", now_s=1e9)
-ROOT, LEAF = CA.certificate.decode(), issue(CA, Subject("a"), now_s=1e9).certificate.decode()
+ROOT = CA.certificate.decode()
+LEAF = issue(CA, Subject("a"), now_s=1e9).certificate.decode()
 DER = serialization.Encoding.DER
 
 
@@ -62,7 +63,8 @@ async def ask(w, spec, user="system:node:n1"):
 async def allow(w, verb, signer):
     rule = {"apiGroups": [BUNDLE.group], "resources": ["signers"], "verbs": [verb]}
     await w.create(kinds.CLUSTER_ROLE, name="r", rules=[rule | {"resourceNames": [signer]}])
-    ref, ann = {"kind": "ClusterRole", "name": "r"}, {"kind": "User", "name": "ann"}
+    ref = {"kind": "ClusterRole", "name": "r"}
+    ann = {"kind": "User", "name": "ann"}
     await w.create(kinds.CLUSTER_ROLE_BINDING, name="r", roleRef=ref, subjects=[ann])
     await w.objects(kinds.CLUSTER_ROLE_BINDING)  # a list waits for the cache
 
@@ -138,10 +140,13 @@ def test_certificate_request_with_an_invalid_or_weak_key_is_rejected():
 
 def test_only_the_signer_issues_once_and_matching_the_request():
     async def run(w):
-        spec, root, now = await spec_for_a_pod(w), create_root(w.clock.now()), w.clock.now()
+        spec = await spec_for_a_pod(w)
+        root = create_root(w.clock.now())
+        now = w.clock.now()
         other = spec | {"stubPKCS10Request": create_request("ECDSAP384")[1]}
         request, foreign = [Decoder(CertificateRequest)(await ask(w, s)) for s in (spec, other)]
-        good, ann = sign_or_deny_request(request, root, now), LocalApi(w.registry, User("ann"))
+        good = sign_or_deny_request(request, root, now)
+        ann = LocalApi(w.registry, User("ann"))
         denied = [good["conditions"][0] | {"type": "Denied"}]
 
         async def tell(status):
@@ -198,7 +203,8 @@ def test_trust_bundle_needs_ca_roots_signer_prefix_and_attest_permission():
 
 def test_trust_bundle_update_needs_attest_except_for_garbage_collection():
     async def run(w):
-        name, ann = "example.com:pods:a", LocalApi(w.registry, User("ann"))
+        name = "example.com:pods:a"
+        ann = LocalApi(w.registry, User("ann"))
         await w.create(BUNDLE, name=name, spec={"signerName": SIGNER, "trustBundle": ROOT})
         await ann.patch(BUNDLE, name, b'{"metadata": {"finalizers": ["orphan"]}}')
         other = create_ca("other", now_s=w.clock.now()).certificate.decode()

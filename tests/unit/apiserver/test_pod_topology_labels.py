@@ -7,7 +7,8 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import NODE, POD
 
-ZONE, REGION = "topology.kubernetes.io/zone", "topology.kubernetes.io/region"
+ZONE = "topology.kubernetes.io/zone"
+REGION = "topology.kubernetes.io/region"
 TOPOLOGY = {ZONE: "cellar", REGION: "home"}
 
 

@@ -66,7 +66,9 @@ class Sample:
     """The sample of one kind, in a world."""
 
     def __init__(self, w, name):
-        self.w, self.sample, self.row = w, SAMPLES[name], row_of(SAMPLES[name])
+        self.w = w
+        self.sample = SAMPLES[name]
+        self.row = row_of(SAMPLES[name])
         self.namespace = "default" if self.row.kind.namespaced else ""
 
     async def create(self, change):
@@ -83,7 +85,8 @@ class Sample:
         return old
 
     async def patch(self, change, part=""):
-        kind, body = self.row.kind, orjson.dumps(change)
+        kind = self.row.kind
+        body = orjson.dumps(change)
         done = await self.w.api.patch(kind, "sample", body, self.namespace, subresource=part)
         return orjson.loads(done)
 
@@ -303,7 +306,8 @@ def test_daemon_set_template_change_bumps_template_generation_annotation(first):
         return obj["metadata"].get("annotations", {}).get(COUNT)
 
     async def story(w):
-        daemons, given = Sample(w, "DaemonSet"), {"metadata": {"annotations": {COUNT: first}}}
+        daemons = Sample(w, "DaemonSet")
+        given = {"metadata": {"annotations": {COUNT: first}}}
         await (daemons.create(given) if first else daemons.of_earlier_release(given))
         for part in ("", "status"):
             forged = {"metadata": {"annotations": {COUNT: "99"}}, "spec": {"minReadySeconds": 1}}

@@ -29,7 +29,8 @@ DEPLOYMENT = {
         },
     }
 }
-MAP, WEB = (kinds.CONFIG_MAP, CONFIG_MAP), (kinds.DEPLOYMENT, DEPLOYMENT)
+MAP = (kinds.CONFIG_MAP, CONFIG_MAP)
+WEB = (kinds.DEPLOYMENT, DEPLOYMENT)
 POD_SPEC = {"containers": [{"name": "c", "image": "i"}]}
 STORED = (
     'Operation cannot be fulfilled on {what} "x": StorageError: invalid object, Code: 4, Key: '

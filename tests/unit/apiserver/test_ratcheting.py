@@ -14,7 +14,9 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 
 Object = dict[str, Any]
-GOOD, MAPPED, OTHER = "fd00::7", "::ffff:127.0.0.1", "::ffff:127.0.0.2"
+GOOD = "fd00::7"
+MAPPED = "::ffff:127.0.0.1"
+OTHER = "::ffff:127.0.0.2"
 PORTS = [{"port": 80}]
 CONTAINERS = [{"name": "c", "image": "i"}]
 BALANCER = {"ports": PORTS, "type": "LoadBalancer"}

@@ -122,7 +122,8 @@ class Caches(dict):
 
     def write(self, kind: kinds.Kind, namespace: str, name: str, body: Object | None) -> None:
         cache = self[BUILT_IN[kind]]
-        key, at = cache.resource.storage_key(namespace, name), cache.revision + 1
+        key = cache.resource.storage_key(namespace, name)
+        at = cache.revision + 1
         head = {"metadata": {"name": name, "namespace": namespace}, "apiVersion": "", "kind": ""}
         cache.apply(
             [(key, body and cache.codec.decode_entry(key, encode(head | body), at), at)], at
@@ -132,7 +133,8 @@ class Caches(dict):
 @settings(max_examples=sized(12, release=50), deadline=None)
 @given(st.fixed_dictionaries(PLACES), st.lists(CHANGES, max_size=2), st.sampled_from([1, 100]))
 def test_decisions_equal_brute_force_while_roles_change(first, changes, ring_events) -> None:
-    caches, objects = Caches(ring_events), {}
+    caches = Caches(ring_events)
+    objects = {}
     authorizer = Authorizer(caches)
     for step in (first, *changes):
         objects |= step
@@ -168,7 +170,8 @@ def test_coverage_check_of_a_huge_rule_returns_one_uncovered_rule() -> None:
 
 def test_a_malformed_role_and_a_rebuilt_cache_grant_nothing() -> None:
     caches = Caches()
-    authorizer, asked = Authorizer(caches), RequestAttributes("get", path="/a")
+    authorizer = Authorizer(caches)
+    asked = RequestAttributes("get", path="/a")
     binding = {"roleRef": {"kind": "ClusterRole", "name": "n"}, "subjects": SUBJECTS}
     caches.write(kinds.CLUSTER_ROLE_BINDING, "", "n", binding)
     for verbs, allowed in (("get", False), (["get"], True)):
@@ -182,7 +185,8 @@ def test_a_malformed_role_and_a_rebuilt_cache_grant_nothing() -> None:
 
 
 def test_reasons_name_the_binding_or_the_missing_role() -> None:
-    rbac, meta = RbacAuthorizer(), {"namespace": "one", "name": "n"}
+    rbac = RbacAuthorizer()
+    meta = {"namespace": "one", "name": "n"}
     asked = attributes(("get", "", "pods", "a"), "one")
     rbac.add({"metadata": meta, "roleRef": {"kind": "Role", "name": "n"}, "subjects": SUBJECTS})
     assert (

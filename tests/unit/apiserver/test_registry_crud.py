@@ -309,7 +309,8 @@ def test_pages_are_all_of_one_revision() -> None:
         assert first.remaining == 6
         await w.create(kinds.CONFIG_MAP, "default", name="c45")
         await w.api.delete(kinds.CONFIG_MAP, "c9", "default")
-        seen, page = [*first.items], first
+        seen = [*first.items]
+        page = first
         while page.continue_token:
             options = ListOptions(limit=4, continue_token=page.continue_token)
             page = await w.registry.list(ApiRequest("list", CONFIG_MAP, user=ADMIN), options)

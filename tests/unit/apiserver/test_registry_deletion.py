@@ -199,7 +199,8 @@ def test_delete_collection_returns_the_error_of_a_failed_item() -> None:
     async def test(w: World) -> None:
         for name in ("a", "b"):
             await w.create(kinds.CONFIG_MAP, "default", name=name)
-        everything, stale = ListOptions(), DeleteOptions(uid="other")
+        everything = ListOptions()
+        stale = DeleteOptions(uid="other")
         with pytest.raises(ConflictError, match="the UID in the precondition"):
             await w.registry.delete_collection(
                 ApiRequest("deletecollection", BUILT_IN[kinds.CONFIG_MAP], "default", user=ADMIN),

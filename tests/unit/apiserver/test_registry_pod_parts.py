@@ -49,7 +49,8 @@ def init(**fields: Any) -> Object:
 
 def test_an_update_keeps_the_default_tolerations() -> None:
     async def run(w: World) -> None:
-        before, own = await pod(w), {"key": "a", "operator": "Exists"}
+        before = await pod(w)
+        own = {"key": "a", "operator": "Exists"}
         after = await patched(w, "", {"spec": {"tolerations": [own], "activeDeadlineSeconds": 9}})
         assert after["spec"]["tolerations"] == [own, *before["spec"]["tolerations"]]
 

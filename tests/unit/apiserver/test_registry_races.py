@@ -197,7 +197,8 @@ def test_write_decided_on_a_stale_cache_is_retried_against_the_store() -> None:
 def test_get_is_consistent_even_when_the_cache_lags() -> None:
     async def run(w: World) -> None:
         resource = BUILT_IN[kinds.CONFIG_MAP]
-        cache, key = w.registry.caches[resource], resource.storage_key("default", "a")
+        cache = w.registry.caches[resource]
+        key = resource.storage_key("default", "a")
 
         async def get() -> bytes:
             return await w.registry.get(ApiRequest("get", resource, "default", "a", user=ADMIN))

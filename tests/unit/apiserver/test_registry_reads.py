@@ -108,7 +108,8 @@ def test_list_and_watch_survive_heavy_writes_and_compaction() -> None:
         names = [f"c{number:02}" for number in range(30)]
         for name in names:
             await w.create(kinds.CONFIG_MAP, "default", name=name, data={"k": "x" * 10_000})
-        whole, first = await page(w), await page(w, limit=10)
+        whole = await page(w)
+        first = await page(w, limit=10)
         for name in names[::3]:
             await write(w, 1, name)
         now = (await page(w)).revision

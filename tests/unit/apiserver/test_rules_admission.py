@@ -9,12 +9,10 @@ from wherry.api.kinds import API_SERVICE
 from wherry.kinds.catalogue import BUILT_IN
 
 A = "admissionregistration.k8s.io/v1"
-HOOKS, MUTATING, POLICY, BINDING = (
-    f"{A}/ValidatingWebhookConfiguration",
-    f"{A}/MutatingWebhookConfiguration",
-    f"{A}/ValidatingAdmissionPolicy",
-    f"{A}/ValidatingAdmissionPolicyBinding",
-)
+HOOKS = f"{A}/ValidatingWebhookConfiguration"
+MUTATING = f"{A}/MutatingWebhookConfiguration"
+POLICY = f"{A}/ValidatingAdmissionPolicy"
+BINDING = f"{A}/ValidatingAdmissionPolicyBinding"
 RULE = {"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}
 FORM = "; desired format: https://host[/path]"
 OTHERS = "if '*' is present, must not specify other"
@@ -43,8 +41,10 @@ def url(text: str) -> dict[str, Any]:
     return hook(clientConfig={"url": text})
 
 
-W, R = "webhooks[0]", "webhooks[0].rules[0]"
-URL, PATH = f"{W}.clientConfig.url", f"{W}.clientConfig.service.path"
+W = "webhooks[0]"
+R = "webhooks[0].rules[0]"
+URL = f"{W}.clientConfig.url"
+PATH = f"{W}.clientConfig.service.path"
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,9 @@ def policy(**spec: Any) -> dict[str, Any]:
     return {"spec": {k: v for k, v in given.items() if v is not None}}
 
 
-V, N, K = "spec.validations[0]", "spec.auditAnnotations", "spec.paramKind"
+V = "spec.validations[0]"
+N = "spec.auditAnnotations"
+K = "spec.paramKind"
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,8 @@ import pytest
 from support.objects.strategy_cases import created, cut, refused, spec, step_refused
 from wherry.kinds.job_policy import IndexesError, parse_indexes
 
-JOB, CRON = "batch/v1/Job", "batch/v1/CronJob"
+JOB = "batch/v1/Job"
+CRON = "batch/v1/CronJob"
 POD = {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i:1"}]}
 MANIFEST: dict[str, Any] = {"spec": {"template": {"spec": POD}}}
 CRON_MANIFEST: dict[str, Any] = {
@@ -30,7 +31,8 @@ def succeeding(*rules: dict[str, Any]) -> dict[str, Any]:
     return indexed(successPolicy={"rules": list(rules)})
 
 
-RULES, SUCCESS = "spec.podFailurePolicy.rules", "spec.successPolicy.rules"
+RULES = "spec.podFailurePolicy.rules"
+SUCCESS = "spec.successPolicy.rules"
 CODES = {"operator": "In", "values": [1]}
 
 
@@ -224,7 +226,8 @@ def test_job_index_ranges_are_parsed_or_rejected(
     assert str(refusal.value) == expected
 
 
-TEMPLATE, COUNT = "spec.template", "spec.completions"
+TEMPLATE = "spec.template"
+COUNT = "spec.completions"
 SIZE = {"containers": [{"name": "c", "image": "i:1", "resources": {"limits": {"cpu": "2"}}}]}
 NEAR: dict[str, Any] = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}}
 TERM = {"labelSelector": {}, "topologyKey": "zone"}

@@ -7,12 +7,12 @@ import pytest
 from support.objects.strategy_cases import created, cut, refused, step_refused
 
 R = "resource.k8s.io/v1"
-CLAIM, TEMPLATE, CLASS = (f"{R}/ResourceClaim", f"{R}/ResourceClaimTemplate", f"{R}/DeviceClass")
-RUNTIME, PRIORITY, SERVICE = (
-    "node.k8s.io/v1/RuntimeClass",
-    "scheduling.k8s.io/v1/PriorityClass",
-    "apiregistration.k8s.io/v1/APIService",
-)
+CLAIM = f"{R}/ResourceClaim"
+TEMPLATE = f"{R}/ResourceClaimTemplate"
+CLASS = f"{R}/DeviceClass"
+RUNTIME = "node.k8s.io/v1/RuntimeClass"
+PRIORITY = "scheduling.k8s.io/v1/PriorityClass"
+SERVICE = "apiregistration.k8s.io/v1/APIService"
 ONE_OF = "exactly one of `exactly` or `firstAvailable` is required"
 REFERENCE = (
     "must be the name of a request in the claim or the name of a request and a subrequest "
@@ -31,7 +31,9 @@ def exactly(**fields: Any) -> dict[str, Any]:
     return claim({"name": "a", "exactly": GPU | fields})
 
 
-Q, C, OPAQUE = "spec.devices.requests[0]", "spec.devices.constraints[0]", "spec.devices.config[0]"
+Q = "spec.devices.requests[0]"
+C = "spec.devices.constraints[0]"
+OPAQUE = "spec.devices.config[0]"
 SUB = {"name": "b", "deviceClassName": "gpu"}
 
 

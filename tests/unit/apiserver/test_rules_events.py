@@ -20,8 +20,10 @@ from wherry.kinds.rules.fields import IMMUTABLE
 
 Object = dict[str, Any]
 EVENT = "v1/Event"
-CORE, NEW = BUILT_IN[kinds.EVENT], BUILT_IN[kinds.EVENT_V1]
-SEEN, LATER = "2026-11-20T10:00:00.000000Z", "2026-11-20T10:05:00.000000Z"
+CORE = BUILT_IN[kinds.EVENT]
+NEW = BUILT_IN[kinds.EVENT_V1]
+SEEN = "2026-11-20T10:00:00.000000Z"
+LATER = "2026-11-20T10:05:00.000000Z"
 FORM: Object = {
     "eventTime": SEEN,
     "reportingComponent": "a/b",

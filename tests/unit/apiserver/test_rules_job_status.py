@@ -18,7 +18,8 @@ LIMITED = {**INDEXED, "backoffLimitPerIndex": 1}
 ELASTIC = {**INDEXED, "parallelism": 5}
 POLICY = {**INDEXED, "successPolicy": {"rules": [{"succeededCount": 1}]}}
 AT = "status.conditions: Invalid value: "
-BEGUN, ENDED = "2026-01-01T00:00:00Z", "2026-01-01T01:00:00Z"
+BEGUN = "2026-01-01T00:00:00Z"
+ENDED = "2026-01-01T01:00:00Z"
 RUNNING = {"active": 1, "ready": 1, "startTime": BEGUN}
 NOT_NEGATIVE = "must be greater than or equal to 0"
 
@@ -130,7 +131,8 @@ STATUSES = st.builds(
 def test_accepted_job_status_keeps_a_single_terminal_condition(
     was: Object, becomes: Object, spec: Object
 ) -> None:
-    old, new = job(spec, was), job(spec, becomes)
+    old = job(spec, was)
+    new = job(spec, becomes)
     before = copy.deepcopy((old, new))
     causes = validate_job_status(new, old)
     assert (old, new) == before

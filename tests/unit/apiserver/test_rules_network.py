@@ -16,14 +16,13 @@ from support.objects.strategy_cases import (
 from wherry.kinds.rules import address
 
 N = "networking.k8s.io/v1"
-ING, CLASS, POLICY, RANGE, IP = (
-    f"{N}/Ingress",
-    f"{N}/IngressClass",
-    f"{N}/NetworkPolicy",
-    f"{N}/ServiceCIDR",
-    f"{N}/IPAddress",
-)
-SLICE, PDB = "discovery.k8s.io/v1/EndpointSlice", "policy/v1/PodDisruptionBudget"
+ING = f"{N}/Ingress"
+CLASS = f"{N}/IngressClass"
+POLICY = f"{N}/NetworkPolicy"
+RANGE = f"{N}/ServiceCIDR"
+IP = f"{N}/IPAddress"
+SLICE = "discovery.k8s.io/v1/EndpointSlice"
+PDB = "policy/v1/PodDisruptionBudget"
 SERVICE = {"service": {"name": "web", "port": {"number": 80}}}
 PATHS = "spec.rules[0].http.paths[0]"
 IP_TEXT = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
@@ -130,7 +129,8 @@ def peers(*each: dict[str, Any]) -> dict[str, Any]:
     return {"spec": {"egress": [{"to": list(each)}]}}
 
 
-P, PEER = "spec.ingress[0].ports[0]", "spec.egress[0].to[0]"
+P = "spec.ingress[0].ports[0]"
+PEER = "spec.egress[0].to[0]"
 
 
 @pytest.mark.parametrize(

@@ -13,15 +13,15 @@ from support.objects.strategy_cases import (
     step_refused,
 )
 
-S, F = "storage.k8s.io/v1", "flowcontrol.apiserver.k8s.io/v1"
-DRIVER, NODE, ATTACHMENT, CAPACITY, CLASS = (
-    f"{S}/CSIDriver",
-    f"{S}/CSINode",
-    f"{S}/VolumeAttachment",
-    f"{S}/CSIStorageCapacity",
-    f"{S}/VolumeAttributesClass",
-)
-SCHEMA, LEVEL = f"{F}/FlowSchema", f"{F}/PriorityLevelConfiguration"
+S = "storage.k8s.io/v1"
+F = "flowcontrol.apiserver.k8s.io/v1"
+DRIVER = f"{S}/CSIDriver"
+NODE = f"{S}/CSINode"
+ATTACHMENT = f"{S}/VolumeAttachment"
+CAPACITY = f"{S}/CSIStorageCapacity"
+CLASS = f"{S}/VolumeAttributesClass"
+SCHEMA = f"{F}/FlowSchema"
+LEVEL = f"{F}/PriorityLevelConfiguration"
 ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
 REQUESTS = "spec.tokenRequests"
 
@@ -266,7 +266,8 @@ def queuing(**numbers: int) -> dict[str, Any]:
     return limited(limitResponse={"type": "Queue", "queuing": numbers})
 
 
-L, Q = "spec.limited", "spec.limited.limitResponse.queuing"
+L = "spec.limited"
+Q = "spec.limited.limitResponse.queuing"
 
 
 @pytest.mark.parametrize(

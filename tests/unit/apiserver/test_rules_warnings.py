@@ -38,13 +38,11 @@ OLD_CLASS = (
     "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' "
     "instead"
 )
-D, STS, JOB, CRON, ING = (
-    "apps/v1/Deployment",
-    "apps/v1/StatefulSet",
-    "batch/v1/Job",
-    "batch/v1/CronJob",
-    "networking.k8s.io/v1/Ingress",
-)
+D = "apps/v1/Deployment"
+STS = "apps/v1/StatefulSet"
+JOB = "batch/v1/Job"
+CRON = "batch/v1/CronJob"
+ING = "networking.k8s.io/v1/Ingress"
 
 
 def row(address: str) -> Any:

@@ -22,13 +22,11 @@ CLAIM = {
     "metadata": {"name": "data"},
     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
 }
-D, RS, RC, DS, STS = (
-    "apps/v1/Deployment",
-    "apps/v1/ReplicaSet",
-    "v1/ReplicationController",
-    "apps/v1/DaemonSet",
-    "apps/v1/StatefulSet",
-)
+D = "apps/v1/Deployment"
+RS = "apps/v1/ReplicaSet"
+RC = "v1/ReplicationController"
+DS = "apps/v1/DaemonSet"
+STS = "apps/v1/StatefulSet"
 LESS = "must be greater than or equal to 0"
 MISMATCH = (
     'spec.template.metadata.labels: Invalid value: {"app":"x"}: `selector` does not match '

@@ -64,7 +64,8 @@ def test_compiled_selection_matches_like_label_and_field_selectors(
     label_terms: list[str],
     field_terms: list[str],
 ) -> None:
-    by_labels, by_fields = ",".join(label_terms), ",".join(field_terms)
+    by_labels = ",".join(label_terms)
+    by_fields = ",".join(field_terms)
     fields = dict(zip(("metadata.name", "spec.nodeName", "status.phase"), values, strict=True))
     expected = parse_labels(by_labels).matches(labels) and parse_fields(by_fields).matches(
         fields.__getitem__

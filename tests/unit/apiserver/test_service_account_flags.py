@@ -18,7 +18,8 @@ from wherry.apiserver.command import ApiServerFlags, command, registry_config
 from wherry.process.flags import from_parameters
 
 REQUIRED = ("advertise-address", "store", "tls-cert-file", "tls-private-key-file", "client-ca-file")
-RSA, EC = private_key("tokens", "RSA2048"), private_key("tokens")
+RSA = private_key("tokens", "RSA2048")
+EC = private_key("tokens")
 PUBLIC = RSA.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
 OLD, NEW = (f"--service-account-issuer=https://{name}" for name in ("old", "new"))
 SAVED = {
@@ -78,10 +79,12 @@ def test_api_audiences_replace_the_issuers(server):
 )
 def test_each_key_type_signs_and_is_published(server, kind, algorithm):
     pem = key_pem(private_key("other", kind), PrivateFormat.TraditionalOpenSSL)
-    issuer, verifier = server(signs=pem), server(trusts=[pem, PUBLIC])
+    issuer = server(signs=pem)
+    verifier = server(trusts=[pem, PUBLIC])
     assert accepts(verifier, issuer)
     assert not accepts(server(trusts=[PUBLIC]), issuer)
-    token, keys = token_of(issuer), jwt.PyJWKSet.from_dict(verifier.json_web_key_set())
+    token = token_of(issuer)
+    keys = jwt.PyJWKSet.from_dict(verifier.json_web_key_set())
     assert jwt.api_jws.decode(token, keys[jwt.get_unverified_header(token)["kid"]], [algorithm])
 
 

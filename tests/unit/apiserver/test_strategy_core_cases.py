@@ -192,7 +192,8 @@ SERVICE_UPDATES: list[tuple[Object, Object, Object, list[str]]] = [
 def test_service_updates_are_defaulted_to_a_valid_spec(
     was: Object, sent: Object, becomes: Object, expected: list[str]
 ) -> None:
-    strategy, old = strategy_for(kinds.SERVICE), ready(kinds.SERVICE, service(**was))
+    strategy = strategy_for(kinds.SERVICE)
+    old = ready(kinds.SERVICE, service(**was))
     new: Object = {"metadata": {"name": "x"}, **copy.deepcopy(service(**sent))}
     strategy.prepare_update(new, old)
     strategy.default(new)

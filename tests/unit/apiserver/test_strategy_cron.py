@@ -83,7 +83,8 @@ def test_huge_numbers_in_a_schedule_are_rejected_quickly() -> None:
 def test_next_run_times_are_computed_from_the_schedule(
     text: str, after: str, times: list[str]
 ) -> None:
-    schedule, now = parse_schedule(text), datetime.fromisoformat(after).timestamp()
+    schedule = parse_schedule(text)
+    now = datetime.fromisoformat(after).timestamp()
     for time in times:
         found = schedule.next_time(now)
         assert found is not None
@@ -113,7 +114,8 @@ def test_next_run_time_is_correct_across_dst_changes(
     zone: str, back: bool, minute: int, hour: int, early_min: int
 ) -> None:
     """Also when they are set forward or back: the same as looking at every minute."""
-    schedule, place = parse_schedule(f"{minute} {hour} * * *"), ZoneInfo(zone)
+    schedule = parse_schedule(f"{minute} {hour} * * *")
+    place = ZoneInfo(zone)
     change = datetime.fromisoformat(_CHANGES[zone][back]).timestamp()
     begin = int(change) - 60 * early_min
     minutes = range(begin + 60, begin + 86_400 * 2, 60)

@@ -77,6 +77,8 @@ def test_wildcard_subdomains_are_validated(text: str, good: bool) -> None:
 
 def test_validation_results_for_long_names_are_not_cached() -> None:
     """Whoever sends them could fill the memory; of a short one the same answer is kept."""
-    rule, long, short = names.dns1123_label_errors, "a" * 100_000, "a" * 64
+    rule = names.dns1123_label_errors
+    long = "a" * 100_000
+    short = "a" * 64
     assert rule(long) == rule(short) == ("must be no more than 63 characters",)
     assert (rule(short) is rule(short), rule(long) is rule(long)) == (True, False)

@@ -287,7 +287,8 @@ def test_each_kind_reports_the_expected_update_errors(
     kind: Kind, new: dict[str, Any], old: dict[str, Any], expected: list[str]
 ) -> None:
     strategy = strategy_for(kind)
-    new, old = copy.deepcopy(new), copy.deepcopy(old)
+    new = copy.deepcopy(new)
+    old = copy.deepcopy(old)
     for obj in (new, old):
         obj.setdefault("metadata", {"name": "x"})
         strategy.default(obj)

@@ -142,7 +142,8 @@ KINDS = kinds_known()
 def test_validation_never_raises_and_defaulting_is_idempotent(kind: Kind, seed: int) -> None:
     rng = random.Random(seed)
     strategy = strategy_for(kind)
-    obj, other = made(kind, rng), made(kind, rng)
+    obj = made(kind, rng)
+    other = made(kind, rng)
     for each in (obj, other):
         strategy.prepare_create(each)
         strategy.default(each)

@@ -65,7 +65,8 @@ CHANGED_BY_STATUS = {
 
 
 async def put(w: World, sample: Object) -> WriteResult:
-    row, name = row_of(sample), sample["metadata"]["name"]
+    row = row_of(sample)
+    name = sample["metadata"]["name"]
     namespace = "default" if row.kind.namespaced else ""
     body = orjson.loads(orjson.dumps(sample))
     return await VersionConvertingVerbs(w.registry, clock=w.clock).update(
@@ -124,7 +125,8 @@ WITH_STATUS = [each for each in SAMPLES if row_of(each).subresource("status") is
 def test_metadata_changed_by_a_status_update_depends_on_the_kind(sample: Object) -> None:
     async def run(w: World) -> None:
         made = await create(w, sample)
-        row, name = row_of(sample), made["metadata"]["name"]
+        row = row_of(sample)
+        name = made["metadata"]["name"]
         namespace = made["metadata"].get("namespace", "")
         owner = {"apiVersion": "v1", "kind": "Pod", "name": "o", "uid": "u"}
         wanted: Object = {

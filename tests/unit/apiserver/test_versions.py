@@ -18,7 +18,8 @@ from wherry.kinds import component_status as components
 from wherry.kinds import event as events
 from wherry.kinds.catalogue import BUILT_IN
 
-V1, V2 = BUILT_IN[kinds.HORIZONTAL_POD_AUTOSCALER_V1], BUILT_IN[kinds.HORIZONTAL_POD_AUTOSCALER]
+V1 = BUILT_IN[kinds.HORIZONTAL_POD_AUTOSCALER_V1]
+V2 = BUILT_IN[kinds.HORIZONTAL_POD_AUTOSCALER]
 TARGET = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
 NOW = 1_800_000_000.0
 

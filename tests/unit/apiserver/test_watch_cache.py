@@ -224,7 +224,8 @@ def test_only_the_slow_watcher_is_terminated() -> None:
 
     async def run() -> None:
         everything = Selection(cache.codec, "", "", "")
-        slow, quick = cache.watch(everything, 1), cache.watch(everything, 1)
+        slow = cache.watch(everything, 1)
+        quick = cache.watch(everything, 1)
         seen = 0
         for revision in range(2, 30):
             put(cache, f"c{revision}", revision)

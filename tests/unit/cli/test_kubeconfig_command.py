@@ -125,7 +125,9 @@ def test_removing_a_missing_context_creates_no_files(tmp_path: Path) -> None:
 
 
 def test_target_file_is_chosen_from_kubeconfig_env_or_home(tmp_path: Path) -> None:
-    home, first, second = tmp_path, tmp_path / "first", tmp_path / "second"
+    home = tmp_path
+    first = tmp_path / "first"
+    second = tmp_path / "second"
     assert user_files({"KUBECONFIG": ""}, home) == [home / ".kube" / "config"]
     files = user_files({"KUBECONFIG": f"{first}::{second}"}, home)
     assert files == [first, second]

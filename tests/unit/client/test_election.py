@@ -105,20 +105,24 @@ def test_at_most_one_leader_for_any_valid_durations(durations: Durations, seed: 
 
     async def main() -> None:
         leaders: set[str] = set()
-        api, rng, step_s = FakeApi(VirtualClock()), Random(seed), durations[0] / 100
+        api = FakeApi(VirtualClock())
+        rng = Random(seed)
+        step_s = durations[0] / 100
         candidates = [Candidate(api, f"{seed}{n}", leaders, durations) for n in "abc"]
         for _ in range(3):
             await eventually(lambda: len(leaders) == 1, within_s=20 * durations[0], step_s=step_s)
             await asyncio.sleep(rng.uniform(0, 2 * durations[0]))
             for first in candidates:
                 if first.name in leaders:
-                    first.link.up, first.link.hangs = False, rng.random() < 0.5
+                    first.link.up = False
+                    first.link.hangs = rng.random() < 0.5
                     await eventually(
                         lambda f=first: bool(leaders) and f.name not in leaders,  # type: ignore[misc]  # closure
                         within_s=20 * durations[0],
                         step_s=step_s,
                     )
-                    first.link.up, first.link.hangs = True, False
+                    first.link.up = True
+                    first.link.hangs = False
         for c in candidates:
             assert not c.task.done(), "two led at once"
             c.task.cancel()
@@ -212,7 +216,8 @@ def test_only_a_lone_master_renews_less_often(
 ) -> None:
     async def main() -> None:
         leaders: set[str] = set()
-        api, masters = FakeApi(VirtualClock()), tmp_path / "masters"
+        api = FakeApi(VirtualClock())
+        masters = tmp_path / "masters"
         masters.write_text("a\n")
         first = Candidate(api, "a", leaders, masters=masters)
         await asyncio.sleep(30)

@@ -10,7 +10,8 @@ from wherry.client.grpc_batching import WriteBatcher
 from wherry.client.grpc_failure import UnimplementedError
 from wherry.wire.v1 import cluster_pb2 as pb
 
-ALONE, CANCELLED = type(None), asyncio.CancelledError
+ALONE = type(None)
+CANCELLED = asyncio.CancelledError
 
 
 def write(requests, *, failure=None, cancel=None, after_s=0):

@@ -42,7 +42,8 @@ class Flaky(FakeApi):
             raise self.watch_errors.pop(0)
         stream = super().watch(kind, namespace, **options)
         while True:
-            nxt, cut = asyncio.ensure_future(anext(stream)), asyncio.ensure_future(self.cut.wait())
+            nxt = asyncio.ensure_future(anext(stream))
+            cut = asyncio.ensure_future(self.cut.wait())
             await asyncio.wait([nxt, cut], return_when=asyncio.FIRST_COMPLETED)
             cut.cancel()
             if not nxt.done():
@@ -179,7 +180,8 @@ def test_large_list_yields_to_other_tasks_while_notifying_listeners() -> None:
         api = Flaky()
         for number in range(1200):
             await api.create(POD, pod(f"p{number}"), "d")
-        informer, counts = Informer(api, POD, Pod, rng=Random(1)), set()
+        informer = Informer(api, POD, Pod, rng=Random(1))
+        counts = set()
         task = asyncio.ensure_future(informer.run())
         while not informer.synced.is_set():
             counts.add(len(informer.items))

@@ -37,7 +37,8 @@ def test_reconnect_neither_repeats_nor_loses_lines(
     times: list[int], cuts: list[int], complete: bool
 ):
     lines = [line(t * OVERLAP_NS // 3, str(n), "pq"[n % 3 == 0]) for n, t in enumerate(times)]
-    cursor, shown = Cursor(0), []
+    cursor = Cursor(0)
+    shown = []
     for cut in [*(sorted(cuts) if complete else cuts), len(lines)]:
         sent = [each for each in lines[:cut] if each.time_ns >= cursor.since_ns]
         shown += cursor.take(Batch(sent, sent[-1].time_ns if sent else 0, complete)).lines

@@ -18,7 +18,8 @@ class FailingApi(FakeApi):
 
     def __init__(self, *faults):
         super().__init__(VirtualClock())
-        self.faults, self.away = [*faults], False
+        self.faults = [*faults]
+        self.away = False
 
     async def list(self, *args, **options):
         if self.away:

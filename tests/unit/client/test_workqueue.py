@@ -38,7 +38,8 @@ def test_key_added_while_processing_is_requeued_after_done() -> None:
 
 def test_rate_limited_backoff_grows_until_forget() -> None:
     async def main() -> None:
-        queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
+        queue = WorkQueue(Random(1))
+        loop = asyncio.get_running_loop()
         waits = []
         for _ in range(4):
             began = loop.time()
@@ -55,7 +56,8 @@ def test_rate_limited_backoff_grows_until_forget() -> None:
 
 def test_add_after_keeps_the_earliest_deadline() -> None:
     async def main() -> None:
-        queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
+        queue = WorkQueue(Random(1))
+        loop = asyncio.get_running_loop()
         queue.add_after("a", 5.0)
         queue.add_after("a", 1.0)
         queue.add_after("a", 9.0)
@@ -118,7 +120,8 @@ def test_no_key_is_worked_on_twice_at_once_and_none_is_lost(adds: list[tuple[str
 
 def test_done_with_a_delay_postpones_only_that_key() -> None:
     async def main() -> None:
-        queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
+        queue = WorkQueue(Random(1))
+        loop = asyncio.get_running_loop()
         began = loop.time()
         queue.add("a")
         queue.done(await queue.get(), after_s=2)

@@ -84,7 +84,8 @@ def test_the_example_of_the_documentation_works(tmp_path: Path) -> None:
 
     async def main() -> None:
         clock = VirtualClock()
-        api, rng = FakeApi(clock), Random(1)
+        api = FakeApi(clock)
+        rng = Random(1)
         for name, notes in (("a", {"example.com/expires": format_time(EPOCH_S + 60)}), ("b", {})):
             body = {"metadata": {"name": name, "annotations": notes}}
             await api.create(CONFIG_MAP, orjson.dumps(body), "default")

@@ -104,7 +104,8 @@ def test_pvc_hold_is_refused_if_a_pod_would_not_be_recreated(owner: str, told: s
 @pytest.mark.parametrize("steps", range(1, 9))
 def test_crashed_holder_leaves_both_pvs_on_one_node_and_the_pod_running(steps: int) -> None:
     async def story(m: Masters) -> None:
-        a, b = hold(m, "a"), hold(m, "b")
+        a = hold(m, "a")
+        b = hold(m, "b")
         first = (await m.until(CLAIM))[0]["spec"]["volumeName"]
         script = [
             a.take,

@@ -98,7 +98,8 @@ class Cluster:
         turn = 0
         while True:
             for pod in self.all(kinds.POD, ""):
-                name, namespace = pod["metadata"]["name"], pod["metadata"]["namespace"]
+                name = pod["metadata"]["name"]
+                namespace = pod["metadata"]["namespace"]
                 if "deletionTimestamp" in pod["metadata"]:
                     await self.api.delete(kinds.POD, name, namespace, grace_s=0)
                 elif "nodeName" not in pod["spec"]:

@@ -229,7 +229,8 @@ def test_approved_csr_is_signed_only_if_it_fits_its_signer(
 
 
 def test_init_omits_api_server_hosts_from_worker_certificates() -> None:
-    m1, n1 = ClusterHost("m1", "10.0.0.1"), ClusterHost("n1.example.org", "10.0.0.11")
+    m1 = ClusterHost("m1", "10.0.0.1")
+    n1 = ClusterHost("n1.example.org", "10.0.0.11")
     made = certificate_subjects([m1], [m1, n1], service_ip="10.96.0.1", sans=["*.example.org"])
     assert made["agent-n1.example.org"].hosts == ("10.0.0.11",)
     assert made["agent-m1"] == node_subject("m1", "10.0.0.1")
@@ -544,7 +545,8 @@ def test_a_kubelets_client_certificate_is_signed_once_approved(tmp_path: Path) -
 
 
 def test_a_client_certificate_has_all_names_of_its_request(tmp_path: Path) -> None:
-    user, unit = "agent:" * 15, x509.NameAttribute(x509.OID_ORGANIZATIONAL_UNIT_NAME, "edge")
+    user = "agent:" * 15
+    unit = x509.NameAttribute(x509.OID_ORGANIZATIONAL_UNIT_NAME, "edge")
     names = [x509.DNSName("a.b.svc"), x509.UniformResourceIdentifier("spiffe://a/b")]
     with warnings.catch_warnings(action="ignore"):
         name = x509.Name([unit, x509.NameAttribute(x509.OID_COMMON_NAME, user, _validate=False)])

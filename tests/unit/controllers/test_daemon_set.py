@@ -24,7 +24,8 @@ from wherry.controllers.daemon_set.pod import (
 )
 from wherry.controllers.views import DaemonSet
 
-OLD, NEW = revision(DAEMON_SET, 1, "nginx:1"), revision(DAEMON_SET, 2, "nginx:2")
+OLD = revision(DAEMON_SET, 1, "nginx:1")
+NEW = revision(DAEMON_SET, 2, "nginx:2")
 NODES = [node(f"n{i}") for i in (1, 2, 3)]
 UNREACHABLE = [("node.kubernetes.io/unreachable", e) for e in ("NoSchedule", "NoExecute")]
 
@@ -290,10 +291,13 @@ def test_new_pod_is_available_only_after_min_ready_seconds() -> None:
 
 
 def test_failed_pod_is_replaced_with_exponential_backoff() -> None:
-    failed, others = new("a", "n1", phase="Failed"), (new("b", "n2"), new("c", "n3"))
+    failed = new("a", "n1", phase="Failed")
+    others = (new("b", "n2"), new("c", "n3"))
     held = decide(daemon_set(), failed, *others, wait_s=lambda _: 8.0)
     assert (brief(held.actions), held.again_s) == ([], 8.0)
-    backoff, key, now = FailedPodBackoff(), ("web", "n1"), NOW
+    backoff = FailedPodBackoff()
+    key = ("web", "n1")
+    now = NOW
     waits = []
     for _ in range(12):
         waits.append(wait_s := backoff.remaining_s(key, now))

@@ -81,7 +81,8 @@ def test_every_node_converges_to_one_pod_under_random_faults(seed: int) -> None:
             await story.api.create(DAEMON_SET, orjson.dumps(body("nginx:1")), "default")
             for turn in range(30):
                 await asyncio.sleep(story.rng.uniform(0, 5))
-                node, pods = story.rng.choice(NODES), story.pods()
+                node = story.rng.choice(NODES)
+                pods = story.pods()
                 taints = story.rng.choice(([], [{"key": "k", "effect": "NoExecute"}]))
                 await story.api.patch(NODE, node, orjson.dumps({"spec": {"taints": taints}}))
                 if pods and turn % 3 == 0:

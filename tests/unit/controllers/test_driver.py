@@ -136,8 +136,10 @@ def play(
 ) -> None:
     async def main() -> None:
         clock = VirtualClock()
-        server, rng = api(clock), Random(1)
-        controller, caches = Scripted(decide), SharedInformers(server, rng)
+        server = api(clock)
+        rng = Random(1)
+        controller = Scripted(decide)
+        caches = SharedInformers(server, rng)
         events = EventRecorder(server, clock, "test", rng=rng)
         driver = Driver(controller, server, caches, clock=clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
@@ -247,7 +249,8 @@ def test_creations_of_one_kind_go_in_parallel_and_other_kinds_wait_for_them() ->
 
 
 def test_pods_are_patched_in_parallel_and_a_conflict_stops_no_other() -> None:
-    busy, most = 0, 0
+    busy = 0
+    most = 0
 
     class Slow(Refusing):
         async def patch(self, kind: Kind, name: str, *args: Any, **named: Any) -> bytes:
@@ -370,10 +373,12 @@ def test_stopping_leader_waits_for_in_flight_writes(answer_s: float, made: int) 
 
     async def main() -> None:
         clock = VirtualClock()
-        api, rng = Slow(clock), Random(1)
+        api = Slow(clock)
+        rng = Random(1)
         await api.create(POD, b'{"metadata":{"name":"first"}}', "default")
         await put(api)
-        controller, caches = Scripted(lambda *_: [a_pod(5)]), SharedInformers(api, rng)
+        controller = Scripted(lambda *_: [a_pod(5)])
+        caches = SharedInformers(api, rng)
         events = EventRecorder(api, clock, "test", rng=rng)
         driver = Driver(controller, api, caches, clock=clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
@@ -407,7 +412,8 @@ def test_fetch_reads_from_the_api_server() -> None:
 
     async def main() -> None:
         clock = VirtualClock()
-        api, rng = Refusing(clock), Random(1)
+        api = Refusing(clock)
+        rng = Random(1)
         caches = SharedInformers(api, rng)
         events = EventRecorder(api, clock, "test", rng=rng)
         controller = Asking(lambda *_: ())
@@ -470,7 +476,8 @@ def test_a_creation_whose_answer_was_lost_is_not_repeated(server: type[Lossy]) -
 
 
 def test_long_task_runs_once_and_its_result_survives_an_api_outage() -> None:
-    started, may_end = [], asyncio.Event()
+    started = []
+    may_end = asyncio.Event()
 
     async def work() -> Result:
         started.append(True)
@@ -511,7 +518,8 @@ def test_a_long_task_that_fails_backs_off(error: Exception) -> None:
 
 
 def test_a_cancelled_task_counts_as_running_until_it_has_cleaned_up() -> None:
-    seen, cleaned = [], []
+    seen = []
+    cleaned = []
 
     async def work() -> Result:
         try:

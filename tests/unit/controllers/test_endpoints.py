@@ -267,10 +267,14 @@ def test_pod_with_matching_subdomain_gets_an_endpoint_hostname() -> None:
 
 
 def test_memoization_does_not_change_the_result() -> None:
-    plain, near = service(), service(trafficDistribution="PreferSameZone", ports=[{"port": 1}])
-    a, b, sick = backend("a"), backend("b", "10.0.0.2"), backend("b", "10.0.0.2", ready=False)
+    plain = service()
+    near = service(trafficDistribution="PreferSameZone", ports=[{"port": 1}])
+    a = backend("a")
+    b = backend("b", "10.0.0.2")
+    sick = backend("b", "10.0.0.2", ready=False)
     node = view(Node, {"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z"}}})
-    of_slices, of_object = PerPodCache[Any](), PerPodCache[Any]()
+    of_slices = PerPodCache[Any]()
+    of_object = PerPodCache[Any]()
     for web, pods, nodes in (
         (plain, [a, b], {}),
         (plain, [sick, a], {}),

@@ -43,7 +43,9 @@ from wherry.controllers.garbage.collector import (
     reconcile,
 )
 
-SOLID, WAITING, ABSENT = OwnerState.SOLID, OwnerState.WAITING, OwnerState.ABSENT
+SOLID = OwnerState.SOLID
+WAITING = OwnerState.WAITING
+ABSENT = OwnerState.ABSENT
 ELSEWHERE = OwnerState.ELSEWHERE
 FLUNDER = Kind("a.test", "v1", "Flunder", "flunders")
 

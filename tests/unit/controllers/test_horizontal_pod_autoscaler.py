@@ -300,11 +300,13 @@ async def kubelet(w: World) -> None:
     """Run every pod."""
     while True:
         for raw in (await w.api.list(POD)).items:
-            now, obj = format_time(w.clock.now()), orjson.loads(raw)
+            now = format_time(w.clock.now())
+            obj = orjson.loads(raw)
             if obj["status"]["phase"] != "Running":
                 ready = {"type": "Ready", "status": "True", "lastTransitionTime": now}
                 status = {"phase": "Running", "startTime": now, "conditions": [ready]}
-                body, name = orjson.dumps({"status": status}), obj["metadata"]["name"]
+                body = orjson.dumps({"status": status})
+                name = obj["metadata"]["name"]
                 await w.api.patch(POD, name, body, "default", subresource="status")
         await asyncio.sleep(1)
 

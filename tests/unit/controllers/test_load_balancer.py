@@ -91,14 +91,16 @@ class Cluster:
 
 def story(tell: Callable[[Cluster], Awaitable[None]]) -> Callable[[], None]:
     async def main(w: World) -> None:
-        c, rng = Cluster(w.api), Random(1)
+        c = Cluster(w.api)
+        rng = Random(1)
         await c.create(NAMESPACE, SPACE)
         for n in (1, 2):
             addresses = [{"type": "InternalIP", "address": f"192.0.2.{n}"}]
             await c.create(NODE, f"n{n}", status={"addresses": addresses})
             await c.ready(f"n{n}", "True")
         api: Any = Rights(w.api, "system:serviceaccount:kube-system:service-controller", set())
-        caches, events = SharedInformers(w.api, rng), EventRecorder(api, w.clock, "test", rng=rng)
+        caches = SharedInformers(w.api, rng)
+        events = EventRecorder(api, w.clock, "test", rng=rng)
         controller = LoadBalancerController([7000], [API_ADDRESS])
         driver = Driver(controller, api, caches, clock=w.clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
@@ -232,7 +234,8 @@ def test_invalid_settings_are_rejected(key: str, value: str, why: str) -> None:
         parse_settings({key: value})
 
 
-FIXED, SHARED = "metallb.io/loadBalancerIPs", "metallb.universe.tf/allow-shared-ip"
+FIXED = "metallb.io/loadBalancerIPs"
+SHARED = "metallb.universe.tf/allow-shared-ip"
 
 
 @story
@@ -258,7 +261,8 @@ async def test_services_with_the_same_sharing_key_and_distinct_ports_share_an_ip
     c: Cluster,
 ) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.11"})
-    ours, key = "192.0.2.11", {SHARED: "dns"}
+    ours = "192.0.2.11"
+    key = {SHARED: "dns"}
     assert await c.ask("tcp", key, 53, loadBalancerIP=ours) == ours
     assert await c.ask("udp", key, 53, protocol="UDP", loadBalancerIP=ours) == ours
     assert await c.ask("web", key, 80) == ours
@@ -310,7 +314,8 @@ async def test_an_address_that_metallb_removes_is_not_written_again(c: Cluster) 
 
 @story
 async def test_servicelbs_labels_choose_the_nodes(c: Cluster) -> None:
-    enable, pool = "svccontroller.k3s.cattle.io/enablelb", "svccontroller.k3s.cattle.io/lbpool"
+    enable = "svccontroller.k3s.cattle.io/enablelb"
+    pool = "svccontroller.k3s.cattle.io/lbpool"
     assert await c.add("a") == BOTH
     await c.patch(NODE, "n2", metadata={"labels": {enable: "true"}})
     assert await c.shown("a") == "192.0.2.2"

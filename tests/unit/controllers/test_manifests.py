@@ -138,7 +138,8 @@ def play(directory: Path, story: Story) -> None:
 
 
 def test_files_are_applied_when_they_change(tmp_path: Path) -> None:
-    web, more = tmp_path / "web.yaml", tmp_path / "more" / "b.yml"
+    web = tmp_path / "web.yaml"
+    more = tmp_path / "more" / "b.yml"
 
     async def story(w: World, seen: Callable[[], Awaitable[dict[str, str]]]) -> None:
         assert await seen() == {}  # the directory is empty
@@ -221,7 +222,8 @@ async def warnings(w: World) -> dict[str, str]:
 def test_pruning_is_deferred_while_a_file_is_empty_or_invalid(
     tmp_path: Path, spoil: Callable[[Path], object]
 ) -> None:
-    old, new = tmp_path / "old.yaml", tmp_path / "new.yaml"
+    old = tmp_path / "old.yaml"
+    new = tmp_path / "new.yaml"
 
     async def story(w: World, seen: Seen) -> None:
         old.write_text("---\n".join(map(config_map, "abc")))
@@ -255,7 +257,8 @@ def test_an_emptied_file_keeps_its_objects_and_its_record(tmp_path: Path) -> Non
 
 
 def test_files_are_read_again_before_a_deletion(tmp_path: Path) -> None:
-    old, new = tmp_path / "old.yaml", tmp_path / "new.yaml"
+    old = tmp_path / "old.yaml"
+    new = tmp_path / "new.yaml"
 
     async def story(_: World, seen: Seen) -> None:
         old.write_text("---\n".join(map(config_map, "ab")))
@@ -271,7 +274,8 @@ def test_files_are_read_again_before_a_deletion(tmp_path: Path) -> None:
 
 
 def test_namespaces_volumes_and_other_data_holders_are_never_pruned(tmp_path: Path) -> None:
-    size, modes = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"]}
+    size = {"storage": "1Gi"}
+    modes = {"accessModes": ["ReadWriteOnce"]}
     specs = {
         NAMESPACE: {},
         PERSISTENT_VOLUME: {**modes, "capacity": size, "hostPath": {"path": "/data"}},

@@ -28,7 +28,8 @@ from wherry.controllers.node.zones import (
     eviction_rate,
 )
 
-FRESH, STALE = NodeHeartbeat(("", ""), NOW - 10), NodeHeartbeat(("", ""), NOW - 51)
+FRESH = NodeHeartbeat(("", ""), NOW - 10)
+STALE = NodeHeartbeat(("", ""), NOW - 51)
 
 
 def ready(status: str, reason: str = "KubeletReady") -> Json:
@@ -221,7 +222,8 @@ class Ears:
         self.node = node(ready("True"))
         self.lease = view(Lease, {"metadata": meta("n1", namespace="kube-node-lease")})
         self.caches: Any = self
-        self.current, self.failure = True, ""
+        self.current = True
+        self.failure = ""
         self.now_s = 1000.0
         self.reachable = True
 
@@ -316,7 +318,8 @@ def test_lease_is_read_live_before_marking_a_node_unreachable() -> None:
 def test_zone_eviction_rate_depends_on_its_share_of_unready_nodes(
     not_ready: int, nodes: int, state: ZoneState, rate: float
 ) -> None:
-    zone, well = ZoneNodeCounts(nodes, nodes - not_ready), ZoneNodeCounts(1, 1)
+    zone = ZoneNodeCounts(nodes, nodes - not_ready)
+    well = ZoneNodeCounts(1, 1)
     assert classify_zone(zone, 0.55) is state
     assert eviction_rate(("", "a"), {("", "a"): zone, ("", "b"): well}, EvictionRates()) == rate
     if not zone.ready and nodes:

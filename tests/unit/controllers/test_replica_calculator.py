@@ -184,7 +184,8 @@ def test_usage_samples_cover_the_whole_pod_or_one_container() -> None:
         time = {"timestamp": format_time(NOW), "window": "1m30s"}
         return {"metadata": {"name": name}, "containers": containers, **time}
 
-    web, log = {"cpu": "1500001n", "memory": "1Ki"}, {"cpu": "1m"}
+    web = {"cpu": "1500001n", "memory": "1Ki"}
+    log = {"cpu": "1m"}
     found = [
         view(PodMetrics, each)
         for each in (

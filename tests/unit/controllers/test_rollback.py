@@ -59,7 +59,8 @@ class Shop:
         while True:
             await asyncio.sleep(5)
             for pod in await self.w.objects(POD):
-                meta, now = pod["metadata"], self.w.clock.now()
+                meta = pod["metadata"]
+                now = self.w.clock.now()
                 if (
                     pod["status"].get("conditions")
                     or now < parse_time(meta["creationTimestamp"]) + 5

@@ -68,7 +68,8 @@ class Case:
     rest: dict[str, Any] = field(default_factory=dict)
 
 
-PODS, PERCENT = policy("Pods", 3), policy("Percent", 100)
+PODS = policy("Pods", 3)
+PERCENT = policy("Percent", 100)
 CASES = [
     Case("up", 6, 4, 6),
     Case("at most twice as many at once", 30, 10, 20, "ScaleUpLimit"),

@@ -291,7 +291,8 @@ def claim(ordinal: int, *owners: Json, **fields: Any) -> dict[str, ObjectMeta]:
     return {name: view(ObjectMeta, meta(name, ownerReferences=[*owners], **fields))}
 
 
-SET, POD_1 = owner("StatefulSet", "web"), {**owner("Pod", "web-1"), "apiVersion": "v1"}
+SET = owner("StatefulSet", "web")
+POD_1 = {**owner("Pod", "web-1"), "apiVersion": "v1"}
 
 
 @pytest.mark.parametrize(
@@ -321,7 +322,8 @@ def test_claims_get_the_owner_that_the_retention_policy_asks_for(
 
 def test_blocked_scale_down_does_not_give_pvcs_to_the_surplus_pods() -> None:
     policy = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
-    sts, unready = stateful_set(1, **WITH_DATA, **policy), new(0, ready=False)
+    sts = stateful_set(1, **WITH_DATA, **policy)
+    unready = new(0, ready=False)
     for surplus in (new(1), new(1, **GOING)):
         assert brief(decide(sts, unready, surplus, claims=claim(0) | claim(1)).actions) == []
     begun = claim(0) | claim(1, POD_1)
@@ -349,7 +351,8 @@ def test_pod_is_not_created_while_its_pvc_is_about_to_be_deleted() -> None:
 
 def test_a_pod_is_not_made_on_the_claim_of_a_deleted_set_of_the_same_name() -> None:
     """The garbage collector deletes that claim, and the pod would write to it until it ends."""
-    sts, former = stateful_set(1, **WITH_DATA), {**SET, "uid": "uid-former"}
+    sts = stateful_set(1, **WITH_DATA)
+    former = {**SET, "uid": "uid-former"}
     other = {"apiVersion": "v1", "kind": "ConfigMap", "name": "c", "uid": "uid-c"}
     made = ("create", "Pod", "web-0")
     assert made not in brief(decide(sts, claims=claim(0, former)).actions)
@@ -375,7 +378,8 @@ def test_other_owner_references_of_a_pvc_are_preserved() -> None:
 
 @pytest.mark.parametrize(("spec", "count"), [({}, 1), (PARALLEL, 501)])
 def test_reconcile_cost_does_not_grow_with_spec_replicas(spec: Json, count: int) -> None:
-    pods, sts = (old(0), old(10**9, phase="Failed")), stateful_set(2**31 - 1, **spec, **WITH_DATA)
+    pods = (old(0), old(10**9, phase="Failed"))
+    sts = stateful_set(2**31 - 1, **spec, **WITH_DATA)
     actions = decide(sts, *pods).actions
     assert sum(isinstance(each, Create) and each.kind == POD for each in actions) == count
     assert [each.name for each in actions if isinstance(each, Delete)] == (

@@ -36,7 +36,8 @@ def changed(obj: dict, changes: dict) -> dict:
     return obj
 
 
-IMAGE, ARGS = "spec.containers.0.image", "spec.containers.0.args"
+IMAGE = "spec.containers.0.image"
+ARGS = "spec.containers.0.args"
 MERGES = {
     "other fields": ({IMAGE: "a:2"}, {"spec.replicas": 5, "status.replicas": 5}, []),
     "the same container": ({IMAGE: "a:2"}, {ARGS: ["y"]}, []),

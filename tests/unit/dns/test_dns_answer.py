@@ -294,7 +294,8 @@ def test_clusterset_names_resolve_only_while_derived_services_exist() -> None:
         found = answer(split_labels(text), wanted, zone, DOMAIN)
         return found and ([each.data for each in found.records] or found.rcode)
 
-    zone, web = Zone(ZONE.records()), "web.ns.svc.clusterset.local"
+    zone = Zone(ZONE.records())
+    web = "web.ns.svc.clusterset.local"
     assert ask(web) is None
     zone.put(derived(derived_name("web"), "web"))
     assert ask(web) == [IPv4Address("10.96.0.9")]

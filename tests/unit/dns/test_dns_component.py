@@ -164,7 +164,8 @@ def test_clients_get_the_addresses_in_another_order_each_time() -> None:
 def test_saved_records_are_served_while_all_masters_are_down() -> None:
     async def main() -> None:
         clock = VirtualClock()
-        api, state = FakeApi(clock), MemoryFile()
+        api = FakeApi(clock)
+        state = MemoryFile()
         await add_service(api)
         first = component(api, state)
         async with running(first):
@@ -193,7 +194,8 @@ def test_a_file_that_could_not_be_written_is_written_later(caplog) -> None:
             super().save(data)
 
     async def main() -> None:
-        api, state = FakeApi(VirtualClock()), Full()
+        api = FakeApi(VirtualClock())
+        state = Full()
         await add_service(api)
         async with running(component(api, state)):
             await asyncio.sleep(60)
@@ -213,7 +215,8 @@ def test_the_file_is_written_once_for_many_changes() -> None:
             super().save(data)
 
     async def main() -> None:
-        api, state = FakeApi(VirtualClock()), Counted()
+        api = FakeApi(VirtualClock())
+        state = Counted()
         dns = component(api, state)
         async with running(dns):
             for number in range(100):
@@ -228,7 +231,8 @@ def test_the_file_is_written_once_for_many_changes() -> None:
 
 def test_external_names_are_forwarded_and_failures_return_error_codes() -> None:
     async def main() -> None:
-        api, upstream = FakeApi(VirtualClock()), OneAddress()
+        api = FakeApi(VirtualClock())
+        upstream = OneAddress()
         dns = component(api, MemoryFile(), upstream)
         async with running(dns):
             await eventually(lambda: dns.not_ready_reason() is None)
@@ -246,7 +250,8 @@ def test_external_names_are_forwarded_and_failures_return_error_codes() -> None:
 
 def test_cnames_are_followed_locally_and_upstream_with_a_limit() -> None:
     async def main() -> None:
-        api, upstream = FakeApi(VirtualClock()), OneAddress()
+        api = FakeApi(VirtualClock())
+        upstream = OneAddress()
         await add_service(api)
         for name, target in (
             ("inside", WEB),
@@ -334,11 +339,13 @@ def test_upstream_answer_is_cached_for_its_ttl(name, ttl_s, kind, rcode) -> None
 
 def test_expired_answers_serve_for_an_hour_while_the_upstream_is_down() -> None:
     async def main() -> None:
-        clock, upstream = VirtualClock(), OneAddress()
+        clock = VirtualClock()
+        upstream = OneAddress()
         dns = component(FakeApi(clock), MemoryFile(), upstream)
         async with running(dns):
             await ask(dns, "example.org")
-            upstream.dead, upstream.takes_s = True, 8.0
+            upstream.dead = True
+            upstream.takes_s = 8.0
             for waited_s in (1, 0):
                 await asyncio.sleep(60)
                 began_s = clock.monotonic()
@@ -389,8 +396,10 @@ def test_the_config_map_chooses_servers_and_rewrites_names_also_without_masters(
         assert (str(record.rname), str(record.rdata)) == ("shop.old.", "10.96.0.5")
 
     async def main() -> None:
-        api, upstream = FakeApi(VirtualClock()), OneAddress()
-        state, settings = MemoryFile(), MemoryFile()
+        api = FakeApi(VirtualClock())
+        upstream = OneAddress()
+        state = MemoryFile()
+        settings = MemoryFile()
         await add_service(api)
         async with running(dns := component(api, state, upstream, settings)):
             await ask(dns, "a.corp")
@@ -463,8 +472,10 @@ def test_names_get_addresses_from_both_config_maps_also_without_masters() -> Non
         assert await addresses(dns, "sso.ns.svc.cluster.local") == {f"{WEB}.", "10.96.0.5"}
 
     async def main() -> None:
-        api, upstream = FakeApi(VirtualClock()), OneAddress()
-        rights, files = Rights(api, "system:kube-dns", set()), [MemoryFile() for _ in range(3)]
+        api = FakeApi(VirtualClock())
+        upstream = OneAddress()
+        rights = Rights(api, "system:kube-dns", set())
+        files = [MemoryFile() for _ in range(3)]
         await add_service(api)
         await add_service(api, "nas", type="ExternalName", externalName="nas.home.example")
         await add_service(api, "sso", type="ExternalName", externalName="login.example")

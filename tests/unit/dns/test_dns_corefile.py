@@ -135,7 +135,8 @@ def test_unsupported_corefile_directives_produce_a_warning(key: str, text: str, 
 
 @given(st.lists(st.sampled_from([*(SERVERS + OVERRIDES).split(), '""', *"\n" * 30]), max_size=12))
 def test_only_unbalanced_braces_make_a_corefile_invalid(words: list[str]) -> None:
-    text, refusal = " ".join(words), ""
+    text = " ".join(words)
+    refusal = ""
     try:
         outcome("a.example", RecordType.A, {"a.server": text, "a.override": text})
     except ValueError as error:

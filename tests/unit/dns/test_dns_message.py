@@ -249,12 +249,14 @@ def test_next_upstream_is_asked_after_a_server_failure(rcodes, returned, asked) 
 
 @pytest.mark.parametrize("name", ["web.ns.svc.cluster.local", "web.ns.svc.cluster.LOCAL"])
 def test_names_beyond_the_reach_of_a_pointer_are_intact_after_rotation(name: str) -> None:
-    pods, address = [(f"web-{n}", *NAME) for n in range(350)], IPv4Address("10.0.0.1")
+    pods = [(f"web-{n}", *NAME) for n in range(350)]
+    address = IPv4Address("10.0.0.1")
     found = DnsAnswer(
         records=tuple(ResourceRecord(NAME, RecordType.SRV, 5, Srv(1, 80, pod)) for pod in pods),
         additional=tuple(ResourceRecord(pod, RecordType.A, 5, address) for pod in 2 * pods),
     )
-    message, cache = bytes(DNSRecord.question(name, "SRV").pack()), PreparedReplies(NAME[-2:])
+    message = bytes(DNSRecord.question(name, "SRV").pack())
+    cache = PreparedReplies(NAME[-2:])
     asked = query(message, tcp=True)
     cache.put(message, asked, encode_reply(asked, found))
     parsed = DNSRecord.parse(cache.get(message).reply_to(message))
@@ -264,7 +266,8 @@ def test_names_beyond_the_reach_of_a_pointer_are_intact_after_rotation(name: str
 
 
 def test_prepared_replies_are_bounded_in_bytes() -> None:
-    cache, asked = PreparedReplies(NAME[-2:]), query(packed())
+    cache = PreparedReplies(NAME[-2:])
+    asked = query(packed())
     reply = encode_reply(asked, addresses(3000))
     messages = [packed(udp_len=512 + n) for n in range(MAX_BYTES // reply.size_bytes + 2)]
     for message in messages:

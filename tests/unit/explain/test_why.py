@@ -98,7 +98,8 @@ def why(
 
 
 def test_failed_pull_mentions_the_same_image_under_another_name_on_the_node() -> None:
-    loaded, asking = node("a"), pod(on="a", status=waiting("ErrImagePull", "no such host"))
+    loaded = node("a")
+    asking = pod(on="a", status=waiting("ErrImagePull", "no such host"))
     loaded["status"]["images"] = [{"names": ["localhost/shop:1"]}]
     asking["spec"]["containers"][0] |= {"name": "c", "image": "shop:1"}
     assert "; or use localhost/shop:1, which node a has" in why(POD, "p", asking, loaded)

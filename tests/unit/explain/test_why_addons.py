@@ -11,8 +11,10 @@ from wherry.explain.dispatch import explain_with_evidence
 from wherry.explain.packet import connection_trace
 from wherry.explain.problem_scan import run_survey
 
-NAME, DERIVED = "web.shop.svc.clusterset.local", derived_name("web")
-CLIENT, WEB = o.running("client", "10.244.1.5", "a"), o.running("web", "10.244.2.7", "b", 8080)
+NAME = "web.shop.svc.clusterset.local"
+DERIVED = derived_name("web")
+CLIENT = o.running("client", "10.244.1.5", "a")
+WEB = o.running("web", "10.244.2.7", "b", 8080)
 RBAC = {"apiVersion": "rbac.authorization.k8s.io/v1"}
 ON = made("ClusterRole", "wherry:multicluster") | RBAC
 

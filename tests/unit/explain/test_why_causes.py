@@ -290,7 +290,8 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
 @pytest.mark.parametrize("name", CASES)
 def test_each_broken_object_gets_the_expected_state_reason_and_cause(name: str) -> None:
     objects, verdict, said = CASES[name]
-    kind, meta = BY_NAME[objects[0]["kind"]], objects[0]["metadata"]
+    kind = BY_NAME[objects[0]["kind"]]
+    meta = objects[0]["metadata"]
     answer = explain_with_evidence(kind, meta["name"], "shop", o.reader(*objects))
     assert f"{answer.state} {answer.reason}" == verdict
     assert said in format_text(answer)
@@ -435,7 +436,9 @@ class Counting:
     """A `Reader` that counts the requests for each kind."""
 
     def __init__(self, reader: MemoryReader) -> None:
-        self._reader, self.now, self.requests = reader, reader.now, Counter[str]()
+        self._reader = reader
+        self.now = reader.now
+        self.requests = Counter[str]()
 
     def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
         self.requests[kind.kind] += 1

@@ -57,7 +57,9 @@ class Observed:
 
     def __init__(self, objects: Sequence[Json], answers: Mapping[str, Any]) -> None:
         memory = o.memory(*o.NETWORK, *objects)
-        self.get, self.list, self.now = memory.get, memory.list, memory.now
+        self.get = memory.get
+        self.list = memory.list
+        self.now = memory.now
         self._answers = answers
         self.requests: list[str] = []
 
@@ -641,7 +643,8 @@ def test_connect_option_uses_the_result_of_a_real_connection(outcome: str, summa
 
 
 def certificate(days_left: float) -> bytes:
-    key, name = ed25519.Ed25519PrivateKey.generate(), x509.Name([])
+    key = ed25519.Ed25519PrivateKey.generate()
+    name = x509.Name([])
     begin, end = (datetime.fromtimestamp(NOW + (days_left - d) * 86_400, UTC) for d in (90, 0))
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, begin, end)
     return builder.sign(key, None).public_bytes(Encoding.PEM)

@@ -45,7 +45,8 @@ def deleted(obj: Json, finalizer: str) -> Json:
 
 WEB = o.running("web", "10.244.2.7", "a", 8080)
 CRASHING = o.stuck(WEB, {"waiting": {"reason": "CrashLoopBackOff"}})
-NODE, CORDONED = m.node("a"), m.node("a", unschedulable=True)
+NODE = m.node("a")
+CORDONED = m.node("a", unschedulable=True)
 RETRY = thing(c("Ready", "Unknown", "Progressing", age_s=5))
 TRIES = [m.event(RETRY, "CheckFailed", "no answer", age_s=age_s) for age_s in (20, 1500)]
 FULL = postgres(c("Ready", "False"), phase="Not enough disk space", phaseReason="enlarge it")
@@ -122,7 +123,8 @@ STATUSES: dict[str, tuple[Json, str, str]] = {
 
 @pytest.mark.parametrize(("obj", "state", "says"), STATUSES.values(), ids=STATUSES)
 def test_status_is_ranked_and_quoted(obj: Json, state: str, says: str) -> None:
-    answer, listed = m.why([obj]), run_survey(m.cluster([obj])).problems
+    answer = m.why([obj])
+    listed = run_survey(m.cluster([obj])).problems
     assert answer.state == state, answer.cause
     assert says in answer.cause
     assert [each.answer.cause for each in listed] == ([answer.cause] if says else [])
@@ -176,7 +178,8 @@ CASES: dict[str, tuple[list[Json], str, str, str]] = {
 def test_links_decide_cause_and_advice(
     objects: list[Json], state: str, says: str, never: str
 ) -> None:
-    answer, survey = m.why(objects), run_survey(m.cluster(objects))
+    answer = m.why(objects)
+    survey = run_survey(m.cluster(objects))
     text = format_text(answer)
     assert answer.state == state, text
     assert says in text
@@ -282,7 +285,9 @@ def test_following_all_links_takes_linear_work() -> None:
         objects = [
             m.custom("Thing", f"t{n}", {"next": f"t{n + 1}", "hub": "t0"}) for n in range(size)
         ]
-        reader, kind, calls = m.cluster(objects), m.kind_of(objects[0]), []
+        reader = m.cluster(objects)
+        kind = m.kind_of(objects[0])
+        calls = []
         run_survey(reader)
         sys.setprofile(lambda *_: calls.append(None))
         try:

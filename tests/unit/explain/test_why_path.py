@@ -21,7 +21,8 @@ Json = dict[str, Any]
 CLIENT = o.running("client", "10.244.1.5", "a")
 WEB = o.running("web", "10.244.2.7", "b", 8080)
 SERVED = [WEB, *o.served("web", WEB)]
-FROM, TO = Ref(POD, "client", "shop"), Ref(SERVICE, "web", "shop")
+FROM = Ref(POD, "client", "shop")
+TO = Ref(SERVICE, "web", "shop")
 
 
 def follow(
@@ -292,7 +293,8 @@ def test_blocked_connection_ends_at_the_expected_stage_and_reason(name: str) -> 
 
 
 def test_ipv6_connection_is_traced() -> None:
-    client, web = o.running("client", "fd00::5", "a"), o.running("web", "fd00::7", "a", 8080)
+    client = o.running("client", "fd00::5", "a")
+    web = o.running("web", "fd00::7", "a", 8080)
     found = follow(client, web, *o.served("web", web, clusterIP="fd01::80"), ALL_PODS)
     assert found.state == "fine"
     assert "translates [fd01::80]:80 to [fd00::7]:8080" in format_path(found)

@@ -47,8 +47,11 @@ class Server:
         name = "wherry.io/ingress" if controller == WHERRY else "k8s.io/ingress-nginx"
         edge = made("IngressClass", "edge", {"controller": name})
         memory = o.memory(*o.NETWORK, APP, *o.served("app", APP), proxy, ingress, edge, *more)
-        self.get, self.list, self.now = memory.get, memory.list, memory.now
-        self._log, self._version = log, "v1.36.0+wherry" if controller == WHERRY else "v1.34.3"
+        self.get = memory.get
+        self.list = memory.list
+        self.now = memory.now
+        self._log = log
+        self._version = "v1.36.0+wherry" if controller == WHERRY else "v1.34.3"
 
     def request(self, _method, path):
         if path == "/version":

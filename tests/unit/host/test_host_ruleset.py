@@ -56,7 +56,8 @@ def test_jump_rules_are_inserted_once_and_duplicates_removed() -> None:
 
 
 def test_stale_jumps_are_deleted_before_their_chain() -> None:
-    chain, foreign = Chain("filter", "INPUT"), '-m comment --comment "to K-OLD" -j ACCEPT'
+    chain = Chain("filter", "INPUT")
+    foreign = '-m comment --comment "to K-OLD" -j ACCEPT'
     actual = {Chain("filter", "K-OLD"): ["-j ACCEPT"], chain: ["-p udp -j K-OLD", foreign]}
     inputs = diff(RuleSet({}), actual, owned=("K",))
     assert [text.splitlines()[1:-1] for text in inputs] == [

@@ -166,7 +166,8 @@ def test_an_upgraded_client_that_sends_too_fast_is_not_read_from() -> None:
         assert [*read_from, wire.reading] == [True, False, True]
         assert taken == [400_000]
 
-    gate, taken = asyncio.Event(), list[int]()
+    gate = asyncio.Event()
+    taken = list[int]()
 
     async def handler(request: Request) -> Reply:
         async def run(tunnel: Tunnel) -> None:

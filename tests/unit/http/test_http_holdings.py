@@ -48,7 +48,8 @@ def test_slowest_clients_are_disconnected_when_over_the_memory_limit(
 
 def test_slow_client_is_checked_once_per_tick_and_dropped_on_the_next() -> None:
     holdings = BufferBudget(100)
-    first, second = Client(holdings, 5.0), Client(holdings, 5.0)
+    first = Client(holdings, 5.0)
+    second = Client(holdings, 5.0)
     holdings.record_usage(first, 80, 5.0)
     holdings.record_usage(second, 60, 5.0)
     holdings.record_usage(second, 65, 5.0)

@@ -15,7 +15,9 @@ from wherry.kinds.pod.columns import PodState, pod_state
 from wherry.kinds.scale import SCALE_VIEW
 
 NOW = 1_800_000_000.0
-MINUTE, HOUR, DAY = 60, 3600, 86400
+MINUTE = 60
+HOUR = 3600
+DAY = 86400
 
 
 def ago(seconds: float) -> str:

@@ -48,7 +48,8 @@ def test_zero_values_are_omitted_or_written_as_in_go(kind, sent, stored):
 
 def test_zero_value_table_matches_the_schema():
     for name, definition in get_schema().definitions.types.items():
-        zeros, fields = get_zero_table().for_type(name), definition.get("properties", {})
+        zeros = get_zero_table().for_type(name)
+        fields = definition.get("properties", {})
         assert {*zeros.omitted, *zeros.written} <= fields.keys()
         if name.startswith("io.k8s.") and "metadata" in fields:
             assert "metadata" in zeros.written, f"{name}: run scripts/schema with the version"
@@ -95,7 +96,8 @@ def test_unrounded_quantity_from_an_earlier_release_is_not_a_change(kind):
     async def story(w):
         spec = {"selector": SELECTOR, "template": with_cpu("100u")}
         if kind == kinds.JOB:
-            spec["manualSelector"], spec["template"]["spec"]["restartPolicy"] = True, "Never"
+            spec["manualSelector"] = True
+            spec["template"]["spec"]["restartPolicy"] = "Never"
         spec = spec["template"]["spec"] if kind == kinds.POD else spec
         new = await w.create(kind, "default", name="a", spec=spec)
         assert orjson.dumps(new).count(b'"1m"') == 2
@@ -142,7 +144,8 @@ def replica_set(name, revision, pod_template):
 
 
 def test_template_matches_an_equivalent_replica_set_preferring_exact_form():
-    old, new = replica_set("a", 1, old_template()), replica_set("b", 2, template())
+    old = replica_set("a", 1, old_template())
+    new = replica_set("b", 2, template())
     other = replica_set("c", 3, template("nginx:2"))
 
     def found(pod_template, *sets):

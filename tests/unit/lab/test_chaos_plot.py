@@ -9,7 +9,8 @@ def test_unused_probes_and_the_warm_up_are_left_out(tmp_path):
     seconds = [
         Second(at, http_ok=9, http_failed=0, dns_ok=0, dns_failed=1) for at in range(100, 140)
     ]
-    moments, reports = [Moment(130, Kind.FAULT, "cut")], [Report("node-1", seconds)]
+    moments = [Moment(130, Kind.FAULT, "cut")]
+    reports = [Report("node-1", seconds)]
     moments.append(Moment(100, Kind.ELECTION, "master-1 leads"))
     figure = draw(tmp_path / "a.svg", "cut", (100, 140), moments, reports, [126.0], warm_up_s=25)
     _, labels = figure.axes[2].get_legend_handles_labels()

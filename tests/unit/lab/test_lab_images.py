@@ -27,7 +27,8 @@ def package(*members: tuple[str, str, bytes]) -> bytes:
                 info.size = len(content)
                 tar.addfile(info, io.BytesIO(content))
             else:
-                info.type, info.linkname = kinds[kind], content.decode()
+                info.type = kinds[kind]
+                info.linkname = content.decode()
                 tar.addfile(info)
     return output.getvalue()
 

@@ -98,7 +98,8 @@ def file(master: Path, tmp_path: Path) -> Path:
 
 
 def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master, tmp_path):
-    file, new = write(tmp_path / "b.tar", "an older one, readable by all"), tmp_path / "new"
+    file = write(tmp_path / "b.tar", "an older one, readable by all")
+    new = tmp_path / "new"
     said = run("backup", file, "--data-dir", master)
     assert "all keys" in said
     assert "no volumes" in said
@@ -106,7 +107,8 @@ def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master,
     assert b"a user's data" not in file.read_bytes()
     said = run("restore", file, "--data-dir", new, "--name", "n", "--address", "127.0.0.3")
     assert "Keep m2 stopped" in said
-    before, after = tree(master), tree(new)
+    before = tree(master)
+    after = tree(new)
     same = [name for name in before if name.startswith(("pki", "manifests", "agent/pod"))]
     for name in (*same, "tokens.csv", "join.token", "admin.kubeconfig"):
         assert after[name] == before[name]
@@ -119,7 +121,8 @@ def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master,
 
 
 def test_restore_never_reuses_a_revision():
-    year_s, now_s = 365 * 86_400, 1_800_000_000
+    year_s = 365 * 86_400
+    now_s = 1_800_000_000
     assert first_revision(7, now_s + year_s) > 7 + 10_000 * year_s, "an old backup"
     assert first_revision(7, now_s + 60) > first_revision(7, now_s) + 10_000 * 60, "restored twice"
     assert first_revision(10**16, 0) > 10**16, "the clock is behind"
@@ -150,7 +153,9 @@ def test_a_backup_does_not_hold_the_store_in_memory(master, tmp_path, file):
 
 @pytest.mark.parametrize("same_machine", [False, True])
 def test_files_referenced_by_flags_are_backed_up_and_restored(master, tmp_path, same_machine):
-    etc, new, file = tmp_path / "etc", tmp_path / "new", tmp_path / "b.tar"
+    etc = tmp_path / "etc"
+    new = tmp_path / "new"
+    file = tmp_path / "b.tar"
     keys = write(etc / "keys.yaml", "kind: EncryptionConfiguration")
     write(etc / "api.yaml", f"encryption-provider-config: {keys}\n")
     write(etc / "admission.yaml", "plugins: [{name: PodSecurity, path: levels.yaml}]")
@@ -196,7 +201,8 @@ def test_backup_works_on_an_older_data_dir_without_recorded_flags(master, tmp_pa
     (master / LAST_START).unlink()
     write(master / "machine.yaml", "role: [master]\ningress: true\nkubelet-arg: max-pods=9\n")
     append(master, [encode_command(Txn(NOBODY, (), (PutOp(b"/s", b"k8s:enc:aesgcm:v1:k:x"),)))])
-    file, keys = tmp_path / "b.tar", write(tmp_path / "keys", "kind: EncryptionConfiguration")
+    file = tmp_path / "b.tar"
+    keys = write(tmp_path / "keys", "kind: EncryptionConfiguration")
     assert "no key for them" in run("backup", file, "--data-dir", master)
     assert "no key for them" not in run("backup", file, "--data-dir", master, "--include", keys)
     keys.unlink()
@@ -269,7 +275,8 @@ def test_full_disk_keeps_the_older_backup_and_leaves_no_partial_file(master, fil
 
 
 def test_a_restore_that_fails_leaves_no_new_cluster_and_harms_no_old_one(master, file, tmp_path):
-    new, before = tmp_path / "new", tree(master)
+    new = tmp_path / "new"
+    before = tree(master)
     for directory in (new, master):
         with pytest.raises(ConfigError, match="run 'wherry restore' again"):
             with_files_up_to(1000, "restore", file, "--data-dir", directory)
@@ -313,8 +320,10 @@ def with_member(name: str, kind: bytes = tarfile.REGTYPE) -> Callable[[bytes], b
 
     def change(data: bytes) -> bytes:
         info = tarfile.TarInfo(name)
-        info.type, info.linkname = kind, "" if kind == tarfile.REGTYPE else "../outside"
-        body, trailer = data[:-2048] + info.tobuf(), data[-2048:]
+        info.type = kind
+        info.linkname = "" if kind == tarfile.REGTYPE else "../outside"
+        body = data[:-2048] + info.tobuf()
+        trailer = data[-2048:]
         return body + trailer[:512] + hashlib.sha256(body).hexdigest().encode() + trailer[576:]
 
     return change

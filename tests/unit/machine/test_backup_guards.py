@@ -89,7 +89,8 @@ def test_key_rotated_by_an_earlier_release_is_restored_only_with_force(
     write_pin(
         pin_file(master / "store.sock"), read_wal_meta(ReadOnlyDirectory(master / "store")).cluster
     )
-    key, new = master / "pki/sa.key", create_signing_key()
+    key = master / "pki/sa.key"
+    new = create_signing_key()
     key.write_bytes(new)
     with pytest.raises(ConfigError, match="from before 'wherry rotate service-account'"):
         restore(file, master)

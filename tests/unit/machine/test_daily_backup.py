@@ -23,7 +23,8 @@ from wherry.machine.status import report
 from wherry.machine.status.report import DailyBackup, SavedFile
 from wherry.machine.status.rows import Severity
 
-NOW, HOUR = 1_800_000_000, 3600
+NOW = 1_800_000_000
+HOUR = 3600
 WANTED = DesiredInstallation(
     settings=None, data_dir=paths.DATA, address="10.0.0.1", master=True, node=None
 )

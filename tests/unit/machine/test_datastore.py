@@ -44,7 +44,8 @@ def test_invalid_datastore_flags_are_rejected_without_leaking_secrets(flags, sai
     assert "secret" not in str(refused.value)
 
 
-UP, DOWN = EtcdMemberStatus("a:1", "e1", members=2), EtcdMemberStatus("b:1", failure="refused")
+UP = EtcdMemberStatus("a:1", "e1", members=2)
+DOWN = EtcdMemberStatus("b:1", failure="refused")
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,8 @@ from wherry.machine.settings.flags import build_settings
 from wherry.machine.settings.machine_config import machine_of
 from wherry.machine.shared.inherited_settings import SHARED, collect_handover_files, parse_handover
 
-OLD, NEW = "docker.io/library/haproxy:2.6", "docker.io/library/haproxy:3.0"
+OLD = "docker.io/library/haproxy:2.6"
+NEW = "docker.io/library/haproxy:3.0"
 WITH_IMAGE = [
     name for name, folder in addons.installed_addons().items() if (folder / "image").exists()
 ]

@@ -13,7 +13,9 @@ from wherry.store.tools.old_cluster import describe_running_quorum
 
 VOTERS = tuple(MemberInfo(n, f"m{n}", f"10.0.0.{n}:2380") for n in (1, 2, 3))
 LEARNER = MemberInfo(0xAB, "m1", "10.0.0.1:2380", learner=True)
-SILENT, FOREIGN, REFUSED = ProbeFailure.SILENT, ProbeFailure.OTHER_AUTHORITY, ProbeFailure.REFUSED
+SILENT = ProbeFailure.SILENT
+FOREIGN = ProbeFailure.OTHER_AUTHORITY
+REFUSED = ProbeFailure.REFUSED
 
 
 def store(

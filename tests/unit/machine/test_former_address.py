@@ -10,11 +10,9 @@ from wherry.machine.pki_layout import ClusterHost
 from wherry.pki.certificates import certificate_hosts
 
 NOW_S = 1.8e9
-OLD, NEW, OTHER = (
-    ClusterHost("m", "10.0.0.1"),
-    ClusterHost("m", "10.0.0.2"),
-    ClusterHost("m2", "10.0.0.9"),
-)
+OLD = ClusterHost("m", "10.0.0.1")
+NEW = ClusterHost("m", "10.0.0.2")
+OTHER = ClusterHost("m2", "10.0.0.9")
 
 
 def served(directory: Path, *masters: ClusterHost, sans: tuple[str, ...] = ()) -> set[str]:

@@ -121,7 +121,8 @@ def test_damaged_leaf_certificates_are_reissued_but_not_the_ca(
 
 def test_single_master_renews_certificates_while_running(tmp_path: Path) -> None:
     made = cluster(tmp_path, ONE)
-    pki, kubeconfig = tmp_path / "pki", tmp_path / "admin.kubeconfig"
+    pki = tmp_path / "pki"
+    kubeconfig = tmp_path / "admin.kubeconfig"
 
     async def main() -> None:
         clock = VirtualClock()

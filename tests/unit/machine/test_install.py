@@ -110,7 +110,8 @@ def paths_of(steps, kind) -> set[Path]:
 
 def after(steps) -> Installed:
     """The machine after an installation, as far as its files go."""
-    record, files = steps[0].record, {}
+    record = steps[0].record
+    files = {}
     for step in steps:
         if isinstance(step, do.WriteFile):
             files[step.path] = digest(step.text.encode())
@@ -360,7 +361,9 @@ def test_only_our_chains_are_removed(podman) -> None:
             lines += [f":CNI-DN-{name} -", f"-A CNI-HOSTPORT-DNAT {comment} -j CNI-DN-{name}"]
         return "\n".join([*lines, "COMMIT", ""])
 
-    actual, expected, others = FakeIptables(), FakeIptables(), ["podman"] * podman
+    actual = FakeIptables()
+    expected = FakeIptables()
+    others = ["podman"] * podman
     actual.take(saved := table("wherry", *others, overlay=True))
     expected.take(table(*others))
     for text in leftover_netfilter_rules.iptables_removal_input(parse_save(saved)):

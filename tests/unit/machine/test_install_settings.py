@@ -232,7 +232,8 @@ def test_the_example_firewall_and_the_load_balancer_know_every_port():
 
 
 def test_no_load_balancer_gets_an_add_ons_port(tmp_path):
-    host, mesh = ClusterHost("m", "198.51.100.2"), addons.find_addons(["mesh"])
+    host = ClusterHost("m", "198.51.100.2")
+    mesh = addons.find_addons(["mesh"])
     machine = MachineConfig(
         host, tmp_path, PORTS, frozenset({"master"}), masters=(host,), addons=mesh
     )
@@ -247,7 +248,8 @@ def test_invalid_port_numbers_are_rejected(text):
 
 
 def test_purge_removes_wherry_files_and_lists_remaining_user_files(tmp_path):
-    data, certs = tmp_path / "data", tmp_path / "certs.d"
+    data = tmp_path / "data"
+    certs = tmp_path / "certs.d"
     ours = ["logs/store.log", "logs/addon-mesh.log.1", "snapshots/m-20270115T030000Z-48.snap"]
     ours += ["history/history.db", "files/etc/wherry/encryption.yaml", "pki/ca.key", "lock"]
     restored = ["files/srv/audit.yaml", "policy.yaml"]

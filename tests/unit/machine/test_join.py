@@ -59,7 +59,8 @@ def files(directory: Path) -> dict[str, bytes]:
 
 
 def check_joined(cluster: JoinCluster, directory: Path, host: ClusterHost = N1) -> None:
-    pki, ca = directory / "pki", cluster.ca.certificate
+    pki = directory / "pki"
+    ca = cluster.ca.certificate
     assert (pki / "ca.crt").read_bytes() == ca
     for name, subject in node_certificate_subjects(host.name, host.address).items():
         certificate, key = (pki / f"{name}.{end}" for end in ("crt", "key"))

@@ -24,7 +24,8 @@ from wherry.store.members.membership import MemberInfo
 
 KEY = bytes(range(32))
 FLAGS = {"service-cidr": "10.96.0.0/12", "ports-from": 21000}
-M1, M2 = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "127.0.0.1")
+M1 = ClusterHost("m1", "10.0.0.1")
+M2 = ClusterHost("m2", "127.0.0.1")
 ONE = MemberInfo(1, "m1", "10.0.0.1:21003")
 ROLES = ("master",)
 
@@ -102,7 +103,8 @@ def check_joined(cluster: JoinCluster, directory: Path) -> None:
 
 def test_a_machine_gets_all_that_a_master_needs(tmp_path: Path) -> None:
     async def main() -> None:
-        cluster, stores = JoinCluster(VirtualClock()), Stores()
+        cluster = JoinCluster(VirtualClock())
+        stores = Stores()
         join = joining(cluster, tmp_path, master_token(cluster), stores=stores)
         assert not join.is_already_joined(ROLES, "", "")
         await join.run(ROLES, "m2", M2.address)
@@ -140,7 +142,8 @@ def test_join_interrupted_at_any_file_is_completed_by_the_next_run(tmp_path: Pat
 @pytest.mark.parametrize("minutes", [-4, 4])
 def test_join_tolerates_minutes_of_clock_skew(tmp_path: Path, minutes: int) -> None:
     async def main() -> None:
-        cluster, clock = JoinCluster(VirtualClock()), VirtualClock()
+        cluster = JoinCluster(VirtualClock())
+        clock = VirtualClock()
         clock.skew_s = minutes * 60.0
         join = joining(cluster, tmp_path, master_token(cluster), clock=clock)
         await join.run(ROLES, "m2", M2.address)
@@ -195,7 +198,8 @@ def test_non_master_tokens_cannot_join_a_master(tmp_path: Path) -> None:
 
 def test_the_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
-        cluster, other = JoinCluster(VirtualClock()), JoinCluster(VirtualClock())
+        cluster = JoinCluster(VirtualClock())
+        other = JoinCluster(VirtualClock())
         await joining(cluster, tmp_path, master_token(cluster)).run(ROLES, "m2", M2.address)
         with pytest.raises(ConfigError, match=r"another cluster.*move \S+/pki aside"):
             await joining(other, tmp_path, master_token(other)).run(ROLES, "m2", M2.address)
@@ -206,7 +210,8 @@ def test_the_directory_of_another_cluster_is_left_alone(tmp_path: Path) -> None:
 
 def test_a_store_of_another_cluster_id_has_to_be_moved_aside(tmp_path: Path) -> None:
     async def main() -> None:
-        cluster, pin = JoinCluster(VirtualClock()), tmp_path / "store.sock.cluster"
+        cluster = JoinCluster(VirtualClock())
+        pin = tmp_path / "store.sock.cluster"
         write_member(tmp_path / "store")
         pin.write_text("c\n")
         join = joining(cluster, tmp_path, master_token(cluster, b"d\n"))

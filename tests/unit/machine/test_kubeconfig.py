@@ -43,7 +43,8 @@ def test_foreign_kubeconfig_entries_keep_their_original_text() -> None:
 
 @pytest.mark.parametrize(("directory", "namespace"), [("/a", "shop"), ("/another", None)])
 def test_merge_keeps_the_namespace_of_the_same_clusters_context(directory, namespace) -> None:
-    config, admin = Kubeconfig(OTHERS), Kubeconfig("")
+    config = Kubeconfig(OTHERS)
+    admin = Kubeconfig("")
     update_admin_access(admin, ACCESS)
     merge_context(config, "dev", admin, "/a")
     config.set_entry("contexts", "dev", {**config.get("contexts", "dev"), "namespace": "shop"})

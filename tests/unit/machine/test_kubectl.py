@@ -45,7 +45,8 @@ def kubectl_actions(facts: MachineFacts, wanted: DesiredInstallation = WANTED) -
 
 
 def installed_by(plan: list[steps.Step]) -> Installed:
-    record, files = plan[0].record, {}
+    record = plan[0].record
+    files = {}
     for step in plan:
         write = step.launcher if isinstance(step, steps.InstallKubectl) else step
         if isinstance(write, steps.WriteFile):

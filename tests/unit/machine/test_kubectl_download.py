@@ -44,7 +44,8 @@ class Registry(BaseHTTPRequestHandler):
 
     def do_GET(self):
         path = self.path.partition("?")[0]
-        name, token = path.rpartition("/")[2], self.headers["Authorization"]
+        name = path.rpartition("/")[2]
+        token = self.headers["Authorization"]
         if path == "/token":
             self.answer(200, b'{"token": "anonymous"}')
         elif path.startswith("/storage/"):
@@ -97,7 +98,8 @@ def test_https_mirror_is_trusted_only_by_the_settings_of_hosts_toml(registry, tm
         connection, address = accept()
         return context.wrap_socket(connection, server_side=True), address
 
-    registry.get_request, registry.files = accept_with_tls, image_files()
+    registry.get_request = accept_with_tls
+    registry.files = image_files()
     registry.url = registry.url.replace("http:", "https:")
 
     def download(settings):

@@ -10,8 +10,10 @@ from support.lives.search import Life, shrink
 from wherry.machine.step_back.consequences import Consequence, PlanEffect, PlanTopic, StepBackPlan
 from wherry.machine.step_back.plan_format import format_plan
 
-SECRET, BOB = Fact(Kind.SECRET, "s1"), Fact(Kind.USER_TOKEN, "bob-1")
-ADMIN, FENCE = Fact(Kind.CERTIFICATE, "c1"), Fact(Kind.FENCE, "blog")
+SECRET = Fact(Kind.SECRET, "s1")
+BOB = Fact(Kind.USER_TOKEN, "bob-1")
+ADMIN = Fact(Kind.CERTIFICATE, "c1")
+FENCE = Fact(Kind.FENCE, "blog")
 SAVED = {BOB: "accepted", ADMIN: "accepted", KEY: "old"}
 
 

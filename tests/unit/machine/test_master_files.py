@@ -6,7 +6,8 @@ from wherry.api.errors import ConfigError
 from wherry.machine.join.master_files import CLUSTER, REQUIRED, decrypt_files, encrypt_files
 
 FILES = {name: name.encode() for name in (*REQUIRED, CLUSTER)}
-KEY, NONCE = bytes(range(32)), bytes(12)
+KEY = bytes(range(32))
+NONCE = bytes(12)
 
 
 def test_sealed_master_files_are_decrypted_by_their_token() -> None:

@@ -195,11 +195,13 @@ def member(
 
 def test_master_joins_as_learner_is_promoted_and_sees_new_members() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE), list[Sequence[ClusterHost]]()
+        cluster = Cluster(ONE)
+        told = list[Sequence[ClusterHost]]()
         cluster.refusals = [UNHEALTHY, None, NOT_IN_SYNC, NOT_IN_SYNC]
         task = asyncio.ensure_future(member(cluster, told).run())
         await asyncio.sleep(60)
-        add, promote = AddMember("m2", "10.0.0.2:2380", learner=True), PromoteMember(2)
+        add = AddMember("m2", "10.0.0.2:2380", learner=True)
+        promote = PromoteMember(2)
         assert cluster.asked == [add, add, promote, promote, promote]
         assert told == [(M1, M2)]
         cluster.away = True
@@ -216,7 +218,8 @@ def test_master_joins_as_learner_is_promoted_and_sees_new_members() -> None:
 
 def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
     async def main() -> None:
-        cluster, ready = Cluster(ONE), asyncio.Event()
+        cluster = Cluster(ONE)
+        ready = asyncio.Event()
         own = StoreMembership(
             M2,
             2380,
@@ -227,10 +230,8 @@ def test_a_learner_votes_only_when_its_processes_are_ready() -> None:
             rng=Random(1),
             ready=ready.wait,
         )
-        task, voter = (
-            asyncio.ensure_future(own.run()),
-            asyncio.ensure_future(own.wait_until_listed()),
-        )
+        task = asyncio.ensure_future(own.run())
+        voter = asyncio.ensure_future(own.wait_until_listed())
         await asyncio.sleep(600)
         assert (cluster.shown, voter.done()) == ([ONE, LEARNER], False)
         ready.set()
@@ -262,7 +263,8 @@ def test_join_blocked_by_another_learner_names_that_learner() -> None:
 
 def test_rolled_back_lone_member_does_not_make_a_peer_exit_as_removed() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
+        cluster = Cluster(ONE, TWO)
+        told = list[Sequence[ClusterHost]]()
         cluster.shown = [ONE]  # m1 was rolled back, and the store of m2 is still starting
         task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
         await asyncio.sleep(15)
@@ -275,7 +277,8 @@ def test_rolled_back_lone_member_does_not_make_a_peer_exit_as_removed() -> None:
 
 def test_removed_master_exits_but_not_on_a_transient_absence() -> None:
     async def main() -> None:
-        cluster, told = Cluster(ONE, TWO), list[Sequence[ClusterHost]]()
+        cluster = Cluster(ONE, TWO)
+        told = list[Sequence[ClusterHost]]()
         task = asyncio.ensure_future(member(cluster, told, new_disk=False).run())
         await asyncio.sleep(10)
         cluster.shown = [ONE]
@@ -297,7 +300,8 @@ def test_master_with_a_new_address_needs_its_peer_address_updated(
     others: tuple[MemberInfo, ...],
 ) -> None:
     async def main() -> None:
-        cluster, told = Cluster(*others, MemberInfo(2, "m2", "10.9.9.9:2380")), []
+        cluster = Cluster(*others, MemberInfo(2, "m2", "10.9.9.9:2380"))
+        told = []
         own = member(cluster, told, new_disk=False)
         task = asyncio.ensure_future(own.run())
         await asyncio.sleep(60)

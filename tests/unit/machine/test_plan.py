@@ -14,7 +14,8 @@ from wherry.machine.process_plan import (
     required_listen_ports,
 )
 
-ONE, TWO = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "10.0.0.2")
+ONE = ClusterHost("m1", "10.0.0.1")
+TWO = ClusterHost("m2", "10.0.0.2")
 MASTER = MachineConfig(
     host=ONE,
     directory=Path("/d"),
@@ -148,7 +149,8 @@ def test_disabled_component_drops_its_process_and_adjusts_flags(
     assert [p.name for p in plan_processes(machine)] == [
         p.name for p in plan_processes(BOTH) if p.name != part
     ]
-    before, after = set(flags(BOTH, process)), set(flags(machine, process))
+    before = set(flags(BOTH, process))
+    after = set(flags(machine, process))
     assert (after - before, before - after) == (gained, lost)
 
 

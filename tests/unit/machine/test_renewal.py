@@ -138,7 +138,8 @@ def test_a_certificate_for_another_key_is_not_installed(tmp_path: Path) -> None:
 
 def test_a_clock_that_is_far_ahead_does_not_flood_the_masters(tmp_path: Path) -> None:
     async def main() -> None:
-        cluster, ahead = JoinCluster(VirtualClock(), most_s=DAY_S), VirtualClock()
+        cluster = JoinCluster(VirtualClock(), most_s=DAY_S)
+        ahead = VirtualClock()
         joined(cluster, tmp_path)
         ahead.skew_s = 0.95 * DAY_S
         api = Client(cluster, lambda: WHO)
@@ -167,7 +168,8 @@ def test_certificate_due_during_another_renewal_is_renewed_without_backoff(tmp_p
                     cluster.clock.skew_s = 0.91 * DAY_S
 
         pairs = Slow(tmp_path)
-        old, renewing = pairs.read(first), renewal(cluster, pairs)
+        old = pairs.read(first)
+        renewing = renewal(cluster, pairs)
         renewing._chances = dict.fromkeys(SUBJECTS, 1.0) | {last: 0.0}
         cluster.clock.skew_s = 0.8 * DAY_S
         task = asyncio.ensure_future(renewing.run())

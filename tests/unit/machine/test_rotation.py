@@ -208,7 +208,8 @@ def test_new_join_token_replaces_old_join_tokens_and_keeps_user_tokens(delimiter
         'aaaaaa.aaaaaaaaaaaaaaaa,system:bootstrap:aaaaaa,2,"system:bootstrappers"',
         '"bbbbbb.bbbbbbbbbbbbbbbb",renamed,3,"system:bootstrappers"',
     ]
-    ca, tokens = create_ca("ca", now_s=NOW).certificate, "\r\n".join(rows).replace(",", delimiter)
+    ca = create_ca("ca", now_s=NOW).certificate
+    tokens = "\r\n".join(rows).replace(",", delimiter)
     new = token_files.replace_join_token(
         tokens, f"bbbbbb.{'b' * 16}.hash\n", ca, f"cccccc.{'c' * 16}"
     )
@@ -220,7 +221,8 @@ def test_new_join_token_replaces_old_join_tokens_and_keeps_user_tokens(delimiter
 def test_master_starts_after_a_crash_between_writing_ca_key_and_certificate(
     machine: MachineConfig,
 ) -> None:
-    new, pairs = create_ca("wherry-ca", now_s=NOW), KeyPairFiles(machine.pki_directory)
+    new = create_ca("wherry-ca", now_s=NOW)
+    pairs = KeyPairFiles(machine.pki_directory)
     pairs.path("ca", "crt.next").write_bytes(new.certificate + pairs.read("ca"))
     pairs.path("ca", "key").write_bytes(new.key)
     asyncio.run(prepare_machine(machine, "m1", SystemClock()))
@@ -246,7 +248,8 @@ def test_flag_pointing_to_a_custom_credential_file_blocks_rotation(
 
 
 def test_only_the_recipient_can_decrypt_the_new_credential() -> None:
-    own, other = create_private_key(), create_private_key()
+    own = create_private_key()
+    other = create_private_key()
     sealed = seal(b"the new key", x25519_public_key(own))
     assert b"the new key" not in sealed
     assert unseal(sealed, own) == b"the new key"
@@ -254,7 +257,8 @@ def test_only_the_recipient_can_decrypt_the_new_credential() -> None:
 
 
 def test_only_rotation_state_signed_by_the_ca_is_accepted() -> None:
-    ours, theirs = create_ca("wherry-ca", now_s=NOW), create_ca("wherry-ca", now_s=NOW)
+    ours = create_ca("wherry-ca", now_s=NOW)
+    theirs = create_ca("wherry-ca", now_s=NOW)
     signed = sign(TRUST, ours.key)
     assert verify_and_decode(signed, RotationState, theirs.certificate + ours.certificate) == TRUST
     for forged in (sign(TRUST, theirs.key), signed.replace(b"trust", b"retire"), b"", b"x y"):
@@ -278,12 +282,12 @@ def test_a_master_waits_for_its_turn_and_follows_no_forged_state(machine: Machin
         restarted.append(name)
 
     async def main() -> None:
-        store, pairs = MemoryStore(SystemClock()), KeyPairFiles(machine.pki_directory)
-        master, records = (
-            MasterRotation(machine, store, restart, SystemClock(), resigned),
-            RotationRecords(store, pairs),
-        )
-        old, new = pairs.read("ca"), create_credential(RotatedCredential.CA, machine.directory, NOW)
+        store = MemoryStore(SystemClock())
+        pairs = KeyPairFiles(machine.pki_directory)
+        master = MasterRotation(machine, store, restart, SystemClock(), resigned)
+        records = RotationRecords(store, pairs)
+        old = pairs.read("ca")
+        new = create_credential(RotatedCredential.CA, machine.directory, NOW)
 
         async def tell(signed: bytes) -> MasterReport | None:
             await store.txn((), [Put(STATE, signed)])

@@ -38,11 +38,15 @@ from wherry.pki.certificates import public_key_of
 from wherry.store import retired_keys
 from wherry.store.memory import MemoryStore
 
-HOST, CLOCK = ClusterHost("m1", "127.0.0.1"), SystemClock()
-ARG, KEY = "kube-apiserver-arg", RotatedCredential.SERVICE_ACCOUNT
+HOST = ClusterHost("m1", "127.0.0.1")
+CLOCK = SystemClock()
+ARG = "kube-apiserver-arg"
+KEY = RotatedCredential.SERVICE_ACCOUNT
 ISSUERS = ["service-account-issuer=new", "service-account-issuer=old"]
-TRUSTS, SIGNS = "service-account-key-file=other.key", "service-account-signing-key-file=pki/rsa.key"
-RSA, OTHER = key_pem(private_key("tokens", "RSA2048")), key_pem(private_key("other"))
+TRUSTS = "service-account-key-file=other.key"
+SIGNS = "service-account-signing-key-file=pki/rsa.key"
+RSA = key_pem(private_key("tokens", "RSA2048"))
+OTHER = key_pem(private_key("other"))
 
 
 @pytest.fixture
@@ -90,7 +94,8 @@ def test_tokens_in_secrets_are_signed_with_the_api_servers_key(master):
 def test_token_settings_are_compared_unless_a_release_does_not_record_them(
     master, arguments, remedy
 ):
-    changed, plain = OwnSettings(master(*arguments)).read(), OwnSettings(master()).read()
+    changed = OwnSettings(master(*arguments)).read()
+    plain = OwnSettings(master()).read()
     (found,) = differences(changed, plain)
     assert remedy in found
     assert not differences(changed, msgspec.structs.replace(plain, tokens=None))

@@ -21,7 +21,10 @@ from wherry.machine.status.report import (
 )
 from wherry.machine.status.rows import Severity
 
-NOW, HOUR, DAY, MIB = 1_800_000_000, 3600, 86_400, 1 << 20
+NOW = 1_800_000_000
+HOUR = 3600
+DAY = 86_400
+MIB = 1 << 20
 WELL = StatusFacts(
     directory="/d",
     now_s=NOW,

@@ -37,7 +37,8 @@ from wherry.machine.step_back.store_state import edit_store
 
 BLOG = {"namespaces/blog": stored()}
 FENCED = {"namespaces/blog": stored(labels={"wherry.io/fenced": "true"})}
-BINDING, TOKEN = "rolebindings/blog/wherry-user-bob", "secrets/wherry-users/bob"
+BINDING = "rolebindings/blog/wherry-user-bob"
+TOKEN = "secrets/wherry-users/bob"
 JOIN = "secrets/kube-system/bootstrap-token-abcdef"
 
 
@@ -52,7 +53,8 @@ def lines_of(plan):
 
 
 def plan_restore(saved, present, *, keeps_keys=False):
-    now, then = store_of(present), store_of(saved)
+    now = store_of(present)
+    then = store_of(saved)
     edits = revocations(now, then, keeps_keys=keeps_keys)
     result = ClusterState(store=edit_store(then, edits, {}, EncryptionPolicy())[0])
     return plan_step_back(

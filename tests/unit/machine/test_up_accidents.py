@@ -36,7 +36,8 @@ from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0
 DAY_S = 86_400.0
-M1, M2 = ClusterHost("m1", "10.0.0.1"), ClusterHost("m2", "10.0.0.2")
+M1 = ClusterHost("m1", "10.0.0.1")
+M2 = ClusterHost("m2", "10.0.0.2")
 
 
 def master(directory: Path) -> MachineConfig:
@@ -66,7 +67,8 @@ def test_master_reissues_certificates_within_a_minute_of_a_clock_jump(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, days: float, words: str
 ) -> None:
     async def main() -> None:
-        clock, cluster = VirtualClock(), ClusterInitOptions(tmp_path, (M1,), ())
+        clock = VirtualClock()
+        cluster = ClusterInitOptions(tmp_path, (M1,), ())
         initialise_cluster(cluster, now_s=clock.now())
         keeping = asyncio.ensure_future(keep_certificates_issued(cluster, clock))
         await asyncio.sleep(100)
@@ -137,7 +139,8 @@ def test_other_file_errors_abort_the_start_with_a_config_error(tmp_path: Path) -
 
 
 def test_a_list_that_could_not_be_written_is_written_later(tmp_path: Path) -> None:
-    lists, path = RetriedWrite(), tmp_path / "later/list"
+    lists = RetriedWrite()
+    path = tmp_path / "later/list"
     lists.try_write(path.touch)
     path.parent.mkdir()
     lists.retry()

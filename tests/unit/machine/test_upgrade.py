@@ -133,7 +133,8 @@ def test_a_rollback_needs_an_earlier_copy(installed: Installed) -> None:
 
 
 def test_a_rollback_keeps_the_snapshot_from_before_the_upgrade() -> None:
-    given, installed = ["install", "--rollback", "--timeout=9"], running(NEW, OLD)
+    given = ["install", "--rollback", "--timeout=9"]
+    installed = running(NEW, OLD)
     command = [*upgrade.wherry_command_in(OLD), "install", "--timeout=9"]
     assert upgrade.rollback_command(installed, OLD, given) == command
     installed = replace(installed, releases={OLD: InstalledRelease("0.2.0")})
@@ -162,7 +163,8 @@ def test_only_a_newly_crash_looping_process_fails_the_start(
     name, keeps_ending, failed_before, strict, verdict
 ) -> None:
     readiness = ReadinessTracker([name] if failed_before else [], strict=strict)
-    answers, problems = {"store": None, name: "no answer"}, [name] if keeps_ending else []
+    answers = {"store": None, name: "no answer"}
+    problems = [name] if keeps_ending else []
     assert not readiness.evaluate_poll(answers, problems, 0).failed
     assert readiness.evaluate_poll(answers, problems, 3600) == verdict
 

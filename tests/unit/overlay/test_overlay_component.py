@@ -179,7 +179,8 @@ def test_a_subnet_that_the_api_server_refuses_is_skipped() -> None:
             return await super().create(kind, body, *args, **kwargs)
 
     async def main() -> None:
-        clock, host = VirtualClock(), Host(1)
+        clock = VirtualClock()
+        host = Host(1)
         api = Refusing(clock)
         await api.create(kinds.NETWORK_CONFIG, json.dumps(CONFIG).encode())
         async with running(host.overlay(api, clock)):
@@ -240,7 +241,8 @@ def test_network_unavailable_is_cleared_once_the_host_is_set_up() -> None:
 def test_a_refused_route_is_reported_and_retried_while_pods_start() -> None:
     async def main() -> None:
         api, clock = await configured()
-        old, new = Host(1), Host(2)
+        old = Host(1)
+        new = Host(2)
         async with running(old.overlay(api, clock)):
             await eventually(old.files.cni.load)
         async with running(new.overlay(api, clock)):
@@ -348,7 +350,8 @@ def test_lease_is_renewed_hourly_and_after_a_master_outage() -> None:
 def test_host_restores_saved_routes_when_booting_with_all_masters_down() -> None:
     async def main() -> None:
         api, clock = await configured()
-        one, two = Host(1), Host(2)
+        one = Host(1)
+        two = Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             before = (one.kernel.tables[4], one.files.cni.load())
@@ -371,7 +374,8 @@ def test_host_restores_saved_routes_when_booting_with_all_masters_down() -> None
 def test_drift_is_repaired_and_failures_are_retried() -> None:
     async def main() -> None:
         api, clock = await configured()
-        one, two = Host(1), Host(2)
+        one = Host(1)
+        two = Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await eventually(lambda: len(one.routes) == 1)
             wanted = one.kernel.tables[4]
@@ -390,7 +394,8 @@ def test_drift_is_repaired_and_failures_are_retried() -> None:
 def test_a_change_of_backend_moves_every_route() -> None:
     async def main() -> None:
         api, clock = await configured()
-        one, two = Host(1), Host(2)
+        one = Host(1)
+        two = Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await eventually(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             patch = {"Backend": {"Type": "host-gw"}}
@@ -428,7 +433,8 @@ def test_host_is_programmed_even_if_the_state_file_cannot_be_saved() -> None:
 
     async def main() -> None:
         api, clock = await configured()
-        one, two = Host(1), Host(2)
+        one = Host(1)
+        two = Host(2)
         disk = Full()
         one.files = replace(one.files, state=disk)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
@@ -480,8 +486,10 @@ def events(api: FakeApi) -> list[tuple[str, int]]:
 def test_persistent_path_fault_and_its_recovery_each_emit_one_event() -> None:
     async def main() -> None:
         api, clock = await configured()
-        one, two = Host(1), Host(2)
-        one.packets.mtu, two.packets.mtu = 1400, 0
+        one = Host(1)
+        two = Host(2)
+        one.packets.mtu = 1400
+        two.packets.mtu = 0
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await eventually(lambda: bool(two.packets.pinged))
             two.packets.mtu = 1500  # its peer was only starting
@@ -564,7 +572,8 @@ def test_chained_cni_entries_stay_while_ours_are_repaired(written: str, kept: st
 def test_masquerading_and_forward_rules_can_be_left_to_the_host() -> None:
     async def main() -> None:
         api, clock = await configured()
-        host, options = Host(1), HostOptions(masquerade=False, forward_rules=False)
+        host = Host(1)
+        options = HostOptions(masquerade=False, forward_rules=False)
         async with running(host.overlay(api, clock, options=options)):
             await eventually(lambda: b"IPMASQ=false" in (host.files.subnet_env.load() or b""))
         assert [r for c, r in host.iptables.chains.items() if "FLANNEL" in c.name] == [[], []]
@@ -576,7 +585,8 @@ def test_wireguard_peers_follow_the_leases_and_the_key_outlives_the_process() ->
     async def main() -> None:
         api, clock = await configured(EnableIPv6=True, IPv6Network="fd00::/56")
         await add_node(api, "node-2")
-        one, two = Host(1), Host(2)
+        one = Host(1)
+        two = Host(2)
         async with running(one.overlay(api, clock)):
             await asyncio.sleep(5)
             async with running(two.overlay(api, clock)):

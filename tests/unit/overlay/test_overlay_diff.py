@@ -70,7 +70,8 @@ class Case:
     want: tuple[Op, ...]
 
 
-OLD, NEW = entries(2), entries(2, mac=0xFF)
+OLD = entries(2)
+NEW = entries(2, mac=0xFF)
 
 CASES = [
     Case("nothing to do", (lease(1),), (lease(1),), ()),

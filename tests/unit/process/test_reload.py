@@ -42,7 +42,8 @@ def shown_by(context: ssl.SSLContext) -> str:
 
 def test_renewed_files_are_used(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     files = TlsFiles(tmp_path / "c.crt", tmp_path / "c.key", tmp_path / "ca.crt")
-    first, second = pair("first"), pair("second")
+    first = pair("first")
+    second = pair("second")
     files.ca.write_bytes(CA.certificate)
     files.cert.write_bytes(first.certificate)
     files.key.write_bytes(first.key)
@@ -67,7 +68,8 @@ def test_agent_tls_context_is_reloaded_only_when_key_and_certificate_match(tmp_p
     context_for_agents = AgentTls(files)
     with pytest.raises(ConfigError):
         context_for_agents()
-    first, second = pair("first"), pair("second")
+    first = pair("first")
+    second = pair("second")
     files.ca.write_bytes(CA.certificate)
     files.cert.write_bytes(first.certificate)
     files.key.write_bytes(first.key)

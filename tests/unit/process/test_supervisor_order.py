@@ -19,7 +19,8 @@ def test_shutdown_stops_clients_then_the_api_server_then_the_store() -> None:
 
 
 def asked(until_s: float) -> int:
-    count, now_s = 0, 0.0
+    count = 0
+    now_s = 0.0
     while now_s < until_s:
         now_s += probe_delay_s(now_s)
         count += 1

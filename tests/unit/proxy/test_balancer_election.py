@@ -23,7 +23,8 @@ class Segment:
         """Return the one announcer of each address, which is the one that a client has cached."""
         for _ in range(round(seconds / 0.05)):
             self.now += 0.05
-            heard, self._sent = self._sent, []
+            heard = self._sent
+            self._sent = []
             for number, node in enumerate(self.nodes):
                 sent = node.step([] if number == cut else heard, self.now)
                 self._sent += [] if number == cut else sent

@@ -26,7 +26,8 @@ def ended_at(story, conntrack=None):
         for number, (name, master) in enumerate(MASTERS.items())
     }
     conntrack.connections = [*flows.values(), OTHER_SERVICE]
-    ready, ended = {}, {}
+    ready = {}
+    ended = {}
 
     async def probe(server):
         return ready.get(server)

@@ -97,7 +97,8 @@ def test_extra_service_cidrs_are_tracked_and_survive_a_master_outage() -> None:
 
     async def main() -> None:
         api, clock = await web()
-        node, rebooted = Node(), Node()
+        node = Node()
+        rebooted = Node()
         more = {"metadata": {"name": "more"}, "spec": {"cidrs": ["10.112.0.0/24", "fd00::/112"]}}
         async with running(proxy := node.proxy(api, clock)):
             await proxy.synced.wait()
@@ -149,7 +150,8 @@ def test_without_masters_rules_return_after_a_reboot_and_after_a_flush() -> None
         node = Node()
         async with running(first := node.proxy(api, clock)):
             await first.synced.wait()
-        before, empty = node.iptables.chains, DeadApi(clock)
+        before = node.iptables.chains
+        empty = DeadApi(clock)
         async with running(orphan := node.proxy(empty, clock)):
             for within_s in (4, 31):
                 node.iptables.chains = FakeIptables().chains
@@ -217,7 +219,8 @@ def test_nothing_is_touched_before_services_and_endpoints_are_both_known() -> No
 
     async def main() -> None:
         clock = VirtualClock()
-        api, node = SlowSlices(clock), Node()
+        api = SlowSlices(clock)
+        node = Node()
         await add_service(api, "web", "10.96.0.5")
         proxy = node.proxy(api, clock)
         async with running(proxy):
@@ -279,7 +282,8 @@ def test_chains_of_others_are_left_alone() -> None:
 def test_conntrack_entries_follow_endpoint_changes(protocol: str) -> None:
     async def main() -> None:
         clock = VirtualClock()
-        api, node = FakeApi(clock), Node()
+        api = FakeApi(clock)
+        node = Node()
         await add_service(api, "dns", "10.96.0.53", protocol.upper())
         raw = slice_of("dns", "10.244.1.2", protocol=protocol.upper())
         await api.create(kinds.ENDPOINT_SLICE, raw, "default")
@@ -330,7 +334,8 @@ def test_cluster_dns_foreign_services_and_unsupported_sctp_get_no_rules(
 def test_an_unreadable_address_in_a_status_is_not_announced() -> None:
     async def main() -> None:
         api, clock = await web()
-        ips, given = ["192.0.2.08", "192.0.2.9"], []
+        ips = ["192.0.2.08", "192.0.2.9"]
+        given = []
         ours = {"type": CONDITION, "status": "True", "reason": POOL_ADDRESS}
         status = {
             "conditions": [{**ours, "message": message_for(ips)}],

@@ -65,7 +65,8 @@ def test_sampled_resyncs_repair_drift_in_any_chain(
 
 
 def test_other_components_do_not_read_the_chains_of_services(iptables: FakeIptables) -> None:
-    own, jump = Chain("nat", "OWN"), Jump(Chain("nat", "OUTPUT"), "-j OWN")
+    own = Chain("nat", "OWN")
+    jump = Jump(Chain("nat", "OUTPUT"), "-j OWN")
     for rule in ("-j RETURN", "-j ACCEPT"):
         run(ensure_chains(iptables, RuleSet({own: (rule,)}, (jump,)), owned=("OWN",)))
         assert iptables.chains[own] == [rule]

@@ -295,7 +295,8 @@ def test_each_protocol_of_one_address_has_its_own_endpoints() -> None:
 
 def test_conntrack_entries_to_a_removed_address_are_stale() -> None:
     former = [msgspec.structs.replace(DNS, balancer_ips=("192.0.2.1",))]
-    lost, kept = flow("192.0.2.1", 53, "10.244.1.2"), flow("10.96.0.53", 53, "10.244.1.2")
+    lost = flow("192.0.2.1", 53, "10.244.1.2")
+    kept = flow("10.96.0.53", 53, "10.244.1.2")
     flows = [lost, kept, flow("192.0.2.1", 8472, "192.0.2.1", 8472)]
     found = stale_flows(flows, [DNS], former=former, local_addresses=LOCAL, service_cidrs=[CIDR])
     assert found == [lost]

@@ -25,7 +25,9 @@ NODE = "192.0.2.1"
 LOCAL = frozenset({NODE, "10.244.1.0", "10.244.1.1"})
 PODS = IPv4Network("10.244.0.0/16")
 FACTS = RuleSettings(cluster_cidr=str(PODS))
-POD, OTHER_NODE, OUTSIDE = "10.244.7.7", "192.0.2.2", "203.0.113.5"
+POD = "10.244.7.7"
+OTHER_NODE = "192.0.2.2"
+OUTSIDE = "203.0.113.5"
 A, B, C = (ServiceBackend(f"10.244.{n}.5", 8080) for n in (1, 2, 3))
 
 

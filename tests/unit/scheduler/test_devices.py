@@ -88,7 +88,8 @@ def test_cel_selectors_choose_matching_devices(text: str, expected: str) -> None
 
 def test_successive_claims_allocate_from_the_remaining_devices() -> None:
     assert allocated(THREE, MOST, MOST, MOST) == ["ab", "c", NO_DEVICES]
-    every, watcher = wants(allocationMode="All"), wants(allocationMode="All", adminAccess=True)
+    every = wants(allocationMode="All")
+    watcher = wants(allocationMode="All", adminAccess=True)
     assert allocated(THREE, wants(), every, watcher, wants()) == ["a", NO_DEVICES, "abc", "b"]
     assert allocated(THREE, wants(capacity={"requests": {"memory": "9Gi"}})) == ["c"]
 

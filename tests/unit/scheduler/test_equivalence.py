@@ -19,7 +19,8 @@ from wherry.scheduler.framework import SetScorePlugin
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.views import Node, Pod
 
-ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
+ZONE = "topology.kubernetes.io/zone"
+HOST = "kubernetes.io/hostname"
 
 
 def random_node(chance: Random, name: str) -> Node:

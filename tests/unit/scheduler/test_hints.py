@@ -41,7 +41,8 @@ def test_node_event_requeues_only_as_many_pods_as_fit() -> None:
 
 
 def test_high_priority_pods_are_requeued_first_and_small_ones_fill_the_rest() -> None:
-    low, small = [pod("low", cpu="3")], [pod(f"s{n}", cpu="500m") for n in range(9)]
+    low = [pod("low", cpu="3")]
+    small = [pod(f"s{n}", cpu="500m") for n in range(9)]
     high = [pod("high", cpu="3", priority=9)]
     assert woken([low, small, high]) == ["high", "s0", "s1"]
 

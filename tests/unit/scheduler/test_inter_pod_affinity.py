@@ -14,11 +14,13 @@ from wherry.scheduler.plugins.inter_pod_affinity import (
     InterPodAffinity,
 )
 
-HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
+HOST = "kubernetes.io/hostname"
+ZONE = "topology.kubernetes.io/zone"
 PLUGIN = InterPodAffinity()
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-STORE, WEB = {"app": "store"}, {"app": "web"}
+STORE = {"app": "store"}
+WEB = {"app": "web"}
 
 
 def term(labels: dict[str, str] | None, key: str = HOST, **more: Any) -> dict[str, Any]:

@@ -27,7 +27,10 @@ from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.plugins.taint_toleration import TaintToleration
 from wherry.scheduler.plugins.volume_binding import VolumeBinding
 
-FIT, TAINTS, AFFINITY, PORTS = NodeResourcesFit(), TaintToleration(), NodeAffinity(), NodePorts()
+FIT = NodeResourcesFit()
+TAINTS = TaintToleration()
+AFFINITY = NodeAffinity()
+PORTS = NodePorts()
 
 
 def reasons(plugin: FilterPlugin, info: PodInfo, bound: list[PodInfo], **fields: Any) -> list[str]:
@@ -286,7 +289,8 @@ def test_the_emptier_node_scores_higher() -> None:
 
 def test_most_allocated_and_requested_to_capacity_ratio_score_nodes() -> None:
     nodes: dict[str, dict[str, Any]] = {"a": {}, "b": {}}
-    want, bound = pod("p", cpu="1", memory="2Gi"), [pod("q", cpu="1", memory="2Gi")]
+    want = pod("p", cpu="1", memory="2Gi")
+    bound = [pod("q", cpu="1", memory="2Gi")]
     packed = scores(NodeResourcesFit(strategy=most_allocated), want, nodes, a=bound)
     assert packed == {"a": 50, "b": 25}
     line = requested_to_capacity_ratio([(0, 0), (50, 10), (100, 0)])

@@ -9,7 +9,8 @@ from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.pod_topology_spread import NO_LABEL, SKEWED, PodTopologySpread
 
-HOST, ZONE = "kubernetes.io/hostname", "zone"
+HOST = "kubernetes.io/hostname"
+ZONE = "zone"
 PLUGIN = PodTopologySpread()
 APP = {"app": "web"}
 ZONES = {"a1": "a", "a2": "a", "b1": "b", "b2": "b"}

@@ -257,7 +257,8 @@ def test_the_explanation_agrees_with_the_decision() -> None:
             )
             for name in "abcd"[: rng.randrange(5)]
         ]
-        cpu, selector = rng.choice(["", "1500m", "3"]), rng.choice([{}, {"disk": "ssd"}])
+        cpu = rng.choice(["", "1500m", "3"])
+        selector = rng.choice([{}, {"disk": "ssd"}])
         info = pod("p", cpu=cpu, nodeSelector=selector)
         cache = cluster(given)
         verdicts = node_verdicts(info, cache, DEFAULT_PROFILE)

@@ -532,7 +532,8 @@ def test_pod_pending_for_a_node_is_retried_when_its_affinity_target_appears() ->
 @pytest.mark.parametrize("kind", [POD, kinds.NAMESPACE, NODE], ids=lambda kind: kind.kind)
 def test_anti_affinity_block_lifts_on_label_change_or_node_deletion(kind: Kind) -> None:
     async def story(cluster: Cluster) -> None:
-        labels, api = {"app": "x"}, cluster.api
+        labels = {"app": "x"}
+        api = cluster.api
         await cluster.create(kinds.NAMESPACE, {"metadata": {"name": "default", "labels": labels}})
         await cluster.add_nodes("small", cpu="1", labels={"zone": "a"})
         await cluster.add_nodes("large", labels={"zone": "a"})

@@ -34,7 +34,8 @@ def test_queue_orders_by_priority_then_age() -> None:
 def test_back_off_doubles_up_to_ten_seconds() -> None:
     queue = SchedulingQueue()
     queue.add(pod("a"))
-    now_s, waits = 0.0, []
+    now_s = 0.0
+    waits = []
     for _ in range(6):
         queue.retry(taken(queue, now_s))
         due = queue.next_due()
@@ -109,7 +110,9 @@ steps = st.lists(
 
 @given(steps)
 def test_no_pod_is_lost(story: list[tuple[str, str]]) -> None:
-    queue, now_s, waiting = SchedulingQueue(), 0.0, set[str]()
+    queue = SchedulingQueue()
+    now_s = 0.0
+    waiting = set[str]()
     for what, name in story:
         uid = f"pod-{name}"
         if what == "add":

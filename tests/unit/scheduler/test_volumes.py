@@ -136,7 +136,8 @@ def test_pv_is_reserved_for_only_one_pvc() -> None:
 
 
 def test_the_user_of_a_read_write_once_pod_claim_can_be_preempted() -> None:
-    holder, urgent = pod("holder", volumes=mounts("c")), pod("p", volumes=mounts("c"), priority=9)
+    holder = pod("holder", volumes=mounts("c"))
+    urgent = pod("p", volumes=mounts("c"), priority=9)
     cache = cluster(NODES, {"n1": [pod("a")], "n2": [pod("b"), holder]})
     fill(cache, bound(accessModes=["ReadWriteOncePod"]), volume("v"))
     no = schedule(urgent, cache, DEFAULT_PROFILE)

@@ -167,7 +167,8 @@ def edited(file, edits):
             case ("name", key, name):
                 file["volumes"][key] = {"name": name}
             case ("node", node, paths):
-                file["node"], file["paths"] = node, paths if node else ()
+                file["node"] = node
+                file["paths"] = paths if node else ()
     return file
 
 
@@ -218,7 +219,8 @@ def test_a_mount_that_was_not_edited_keeps_its_storage(first, rounds):
             for target, entry in entries.items():
                 if draft["mounts"].get(name, {}).get(target) == entry:
                     assert storage_of(stack, name, target) == storage_of(running, name, target)
-        file, running = draft, stack
+        file = draft
+        running = stack
         claims |= {*named(stack, "PersistentVolumeClaim")}
 
 

@@ -22,7 +22,8 @@ def crashed(count, code=1):
 
 def observed(workload, container, of_pod=(), **status):
     """Return the workload and its one pod, as the cluster would show them."""
-    ready, template = int(container.get("ready", 0)), workload.object["spec"]["template"]
+    ready = int(container.get("ready", 0))
+    template = workload.object["spec"]["template"]
     ended = int(container.get("state", {}).get("terminated", {}).get("exitCode") == 0)
     counts = {"observedGeneration": 1, "replicas": 1, "updatedReplicas": 1}
     counts |= {"availableReplicas": ready, "ready": ready, "succeeded": ended}
@@ -36,7 +37,8 @@ def observed(workload, container, of_pod=(), **status):
 
 def outcome(services, story, *, balancer=None, events=(), conditions=None, **status):
     """Look once a second; return the second of the end, and "ok" or the reason."""
-    stack, wait = stack_of(services), DeployWaiter()
+    stack = stack_of(services)
+    wait = DeployWaiter()
     published = [it for it in stack.objects.values() if it["spec"].get("type") == "LoadBalancer"]
     for now in range(400):
         pairs = [observed(it, story(it.name, now), **status) for it in stack.workloads]

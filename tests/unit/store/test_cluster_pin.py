@@ -164,9 +164,11 @@ class Admits:
 
 def test_a_member_without_a_log_chooses_between_the_old_and_the_recovered_cluster() -> None:
     async def main() -> None:
-        streams, rng = SimStreams(Random(1)), Random(2)
+        streams = SimStreams(Random(1))
+        rng = Random(2)
         peers = {name: f"{name}:2380" for name in ("m1", "m2", "m3")}
-        old, recovered = Welcome("old", 0, b""), Welcome("recovered", 7, b"")
+        old = Welcome("old", 0, b"")
+        recovered = Welcome("recovered", 7, b"")
         for name, welcome in (("m2", old), ("m3", recovered)):
             await streams.host(name).listen(peers[name], partial(Admits, welcome))
         network = streams.host("m1")

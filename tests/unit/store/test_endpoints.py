@@ -13,7 +13,8 @@ LOCAL = "unix:///run/store.sock"
 
 def test_store_added_later_is_used_when_the_local_one_fails(tmp_path: Path) -> None:
     async def main() -> None:
-        loop, others = asyncio.get_running_loop(), tmp_path / "stores"
+        loop = asyncio.get_running_loop()
+        others = tmp_path / "stores"
         others.write_bytes(b"")
         endpoints = StoreEndpoints([LOCAL, f"file://{others}"], SocketNetwork())
         others.write_bytes(format_endpoints(["10.0.0.2:2381"]))

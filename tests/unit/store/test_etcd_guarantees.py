@@ -430,7 +430,8 @@ def test_the_header_of_a_write_names_its_own_revision_though_others_follow(role:
         await member.lease.LeaseGrant(pb.LeaseGrantRequest(ID=LEASE, TTL=600), Call())
         campaign = election_pb2.CampaignRequest(name=b"/e", lease=LEASE)
         key = (await member.election.Campaign(campaign, Call())).leader
-        told, expected = {}, {}
+        told = {}
+        expected = {}
         for name, (write, revisions) in WRITES.items():
             expected[name] = await member.put() + revisions
             answer, _ = await asyncio.gather(write(member, key), member.put())
@@ -474,7 +475,8 @@ def test_a_renewal_names_a_revision_at_which_the_lease_existed() -> None:
 
 
 async def restart_follower(cluster: Cluster) -> Member:
-    world, name = cluster.world, cluster.follower.name
+    world = cluster.world
+    name = cluster.follower.name
     cluster.follower.task.cancel()
     await world.kill(name)
     world.start(name)

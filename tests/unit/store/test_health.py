@@ -23,7 +23,8 @@ def handover_time(leader_s, followers_s, *, pause_s=0.0, silent=(), reached=True
 
     `leader_s` has the time of each of the leader's fsyncs, and `followers_s` one for each follower.
     """
-    health, quorum = DiskHealth(election_s, 0.0), (len(followers_s) + 1) // 2 + 1
+    health = DiskHealth(election_s, 0.0)
+    quorum = (len(followers_s) + 1) // 2 + 1
     names = "bcde"[: len(followers_s)]
     reaches = set(names) if reached else ()
     began = 0.0
@@ -90,7 +91,8 @@ def test_leader_hands_over_when_its_link_is_much_slower(
     probes_s, bytes_ahead, trial_s, seems_slow, successor
 ):
     """The follower c never answers, which does not matter: b and the leader are a quorum."""
-    health, now = LinkHealth(0.5), 2.0 * len(probes_s)
+    health = LinkHealth(0.5)
+    now = 2.0 * len(probes_s)
     for number, took_s in enumerate(probes_s):
         health.record_probe(bytes_ahead, 2 * number)
         if 2 * number + took_s <= now:

@@ -384,7 +384,8 @@ def test_wiped_member_takes_a_new_id_only_once_it_is_committed() -> None:
         split(world, wiped)
         world.start(wiped.name)
         await asyncio.sleep(0.01)
-        term, raft = node(leader).term, core(wiped)
+        term = node(leader).term
+        raft = core(wiped)
         before = raft.configuration
         active = ReplicationProgress({one.id for one in before.members}, {}, 1)
         own = number(before, wiped.name)

@@ -113,7 +113,8 @@ def test_one_transaction_is_one_revision_and_sees_its_own_writes() -> None:
     assert isinstance(got, Transacted)
     assert got.revision == 3
     results = txn_result(got).results
-    before, after = results[1], results[3]
+    before = results[1]
+    after = results[3]
     assert isinstance(before, RangeResult)
     assert isinstance(after, RangeResult)
     assert [kv.key for kv in before.kvs] == [b"a", b"b", b"c"]
@@ -296,7 +297,9 @@ class Model:
     def run(self, ops: Sequence[Op]) -> None:
         if any(isinstance(op, Put) and op.lease and op.lease not in self.leases for op in ops):
             return
-        state, events, revision = dict(self.revisions[self.now]), [], self.now + 1
+        state = dict(self.revisions[self.now])
+        events = []
+        revision = self.now + 1
         for op in ops:
             if isinstance(op, Put):
                 prev = state.get(op.key)
@@ -315,13 +318,16 @@ class Model:
                     gone = KeyValue(kv.key, b"", 0, revision, 0)
                     events.append(Event(gone, kv, deleted=True))
         if events:
-            self.now, self.revisions[revision], self.events[revision] = revision, state, events
+            self.now = revision
+            self.revisions[revision] = state
+            self.events[revision] = events
 
 
 @settings(max_examples=sized(37, release=150))
 @given(st.lists(step, max_size=25))
 def test_the_state_machine_agrees_with_the_naive_model(steps: list[tuple[object, ...]]) -> None:
-    state, model = MvccState(), Model()
+    state = MvccState()
+    model = Model()
     for one in steps:
         state = advance(state, model, one)
     check(state, model)

@@ -24,7 +24,9 @@ async def filled(sizes):
 @given(st.lists(st.tuples(KEYS, st.booleans()), max_size=40), KEYS, KEYS | st.just(b"\0"))
 def test_range_count_is_correct_at_every_past_revision(changes, key, end):
     async def main():
-        store, states, live = await filled([]), {}, set()
+        store = await filled([])
+        states = {}
+        live = set()
         for each, put in changes:
             done = await store.txn([], [Put(each, b"v") if put else DeleteRange(each)])
             live = live | {each} if put else live - {each}
@@ -78,7 +80,8 @@ def test_a_compaction_between_answers_repeats_the_read_unless_it_names_a_revisio
 @pytest.mark.parametrize("refusal", [TooLargeError, UnavailableError])
 def test_pages_shrink_when_large_values_follow_small_ones(refusal):
     async def main():
-        store, refused = await filled([10] * 50 + [1_000_000] * 40), []
+        store = await filled([10] * 50 + [1_000_000] * 40)
+        refused = []
 
         async def like_etcd(request):
             page = await store.range(request)

@@ -79,7 +79,8 @@ def test_resent_shorter_append_does_not_truncate_the_log() -> None:
         await eventually(lambda: follower.machine.log == list(range(1, 9)))
         wal: Any = node(follower)._wal
         held = list(wal.entries)
-        first, shorter = held[0], held[1:4]
+        first = held[0]
+        shorter = held[1:4]
         term = node(leader).term
         again = msg.Append(term, 0, held[-1][1], first[1], first[2], shorter)
         node(follower).receive(leader.name, again)
@@ -155,7 +156,8 @@ def test_acknowledgement_from_an_older_term_is_ignored() -> None:
         node(leader).propose(b"00000002", got.append)
         await asyncio.sleep(0.05)
         raft: Any = node(leader)._core
-        term, last = node(leader).term, raft.last_index
+        term = node(leader).term
+        last = raft.last_index
         before = raft.commit_index
         for member in others(world, leader):
             stale = msg.Ack(term - 1, 99, last + 1, success=True, reset=False)

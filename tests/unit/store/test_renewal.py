@@ -54,7 +54,8 @@ def shown(server: ssl.SSLContext, client: ssl.SSLContext) -> tuple[str, str]:
 
 
 def sides(server: ssl.SSLContext, client: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     there = server.wrap_bio(to_server, to_client, server_side=True)
     here = client.wrap_bio(to_client, to_server, server_hostname="localhost")
     waiting = [here, there]
@@ -96,7 +97,8 @@ def test_both_sides_show_the_renewed_certificate(files: TlsFiles) -> None:
 def test_new_ca_is_trusted_alongside_the_old_one(files: TlsFiles) -> None:
     """As it is changed in a cluster: both, then new certificates, one member after the other."""
     other = create_ca("another", now_s=NOW_S)
-    context, client = server_context(files), client_context(files)
+    context = server_context(files)
+    client = client_context(files)
     network = SocketNetwork(context, client)
     grpc = CertificateReloader(files)
 
@@ -131,10 +133,13 @@ class Ends:
 def test_removed_ca_is_no_longer_trusted(files: TlsFiles) -> None:
     other = create_ca("another", now_s=NOW_S)
     renew(files.ca, CA.certificate + other.certificate)
-    server, old_client = server_context(files), client_context(files)
+    server = server_context(files)
+    old_client = client_context(files)
     trust = PeerTrust(files.ca, SystemClock())
     network = SocketNetwork(server, old_client, trust)
-    old, new, outsider = Ends(), Ends(), client_context(files)
+    old = Ends()
+    new = Ends()
+    outsider = client_context(files)
 
     async def main() -> None:
         renewing = asyncio.ensure_future(reload_certificates_forever(files, network))

@@ -98,7 +98,8 @@ async def serving() -> tuple[StoreServer, "asyncio.Task[None]"]:
 def test_a_slow_watcher_is_cancelled_with_a_revision_and_keeps_little_memory() -> None:
     async def main() -> None:
         server, task = await serving()
-        slow, quick = Wire(reads=False), Wire(reads=True)
+        slow = Wire(reads=False)
+        quick = Wire(reads=True)
         watch(server, slow)
         watch(server, quick)
         for number in range(4000):

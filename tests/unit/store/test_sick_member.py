@@ -30,7 +30,8 @@ async def started(names=NAMES):
 
 async def write_times_s(client, seconds):
     """Write one value after another for `seconds`; a write that fails raises."""
-    clock, times_s = asyncio.get_running_loop().time, []
+    clock = asyncio.get_running_loop().time
+    times_s = []
     end = clock() + seconds
     while (began := clock()) < end:
         await client.txn([], [Put(b"/key", b"")])
@@ -90,7 +91,8 @@ def test_leader_stays_if_all_disks_slow_down_alike(steps_s):
 def test_leader_whose_link_slows_down_step_by_step_hands_over():
     async def main():
         world, leader, follower, _ = await started()
-        client, link = world.client(follower), SlowLink(100e6)
+        client = world.client(follower)
+        link = SlowLink(100e6)
         world.streams.uplinks[leader] = link
         for link.delay_s in (0.1, 0.3, 0.9):
             times_s = await write_times_s(client, 15)
@@ -138,7 +140,9 @@ def test_write_that_takes_longer_than_an_attempt_is_acknowledged_and_logged_once
 def test_follower_that_is_far_behind_is_not_ready_and_its_watchers_move(size):
     async def main():
         world, leader, behind, _ = await started()
-        replica, writer, seen = world.replicas[behind], world.client(leader), []
+        replica = world.replicas[behind]
+        writer = world.client(leader)
+        seen = []
 
         async def watch():
             async for batch in world.client(behind).watch(b"/big", revision=replica.state.revision):
@@ -200,7 +204,8 @@ def test_ping_commits_what_a_follower_has_while_the_next_entry_is_under_way():
         world, leader, follower, other = await started()
         await world.kill(other)
         world.streams.uplinks[leader] = SlowTowards(follower, 1e6, delay_s=0.05)
-        client, node = world.client(follower), world.replicas[leader].node
+        client = world.client(follower)
+        node = world.replicas[leader].node
         await client.txn([], [Put(b"/session", b"")])
         writer = world.client(leader)
         await writer.txn([], [Put(b"/session", b"")])
@@ -222,7 +227,8 @@ def test_client_that_was_refused_during_an_election_does_not_wait_for_the_sick_m
     async def main():
         world, leader, sick, _ = await started()
         client = world.client(leader, endpoints=[SOCKET, f"{sick}:2381"])
-        replica, clock = world.replicas[leader], asyncio.get_running_loop().time
+        replica = world.replicas[leader]
+        clock = asyncio.get_running_loop().time
 
         def refuse_once(_command, reply):
             del replica.propose

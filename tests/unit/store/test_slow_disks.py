@@ -119,11 +119,13 @@ def test_power_loss_at_each_point_of_a_background_write_loses_nothing(victim, po
 
     async def main():
         world, *pair, other = await three(segment_bytes=100, snapshot_count=10)
-        leader, lost = pair[0], pair[victim]
+        leader = pair[0]
+        lost = pair[victim]
         lost.disk.slow_s = 0.026
         assert await write(leader, 2)
         world.network.partition({each.name for each in pair}, {other.name})
-        lost.disk.crash_after, acknowledged = point, [2]
+        lost.disk.crash_after = point
+        acknowledged = [2]
         while leader.node and await write(leader, acknowledged[-1] + 1, within_s=0.06):
             acknowledged.append(acknowledged[-1] + 1)
         await eventually(lambda: lost.node is None)

@@ -76,7 +76,8 @@ def test_member_catches_up_over_a_slow_link_without_copies(snapshot_count, caplo
     async def main():
         world, leader, away, _ = await started(snapshot_count=snapshot_count)
         await world.kill(away)
-        client, rng = world.client(leader), Random(2)
+        client = world.client(leader)
+        rng = Random(2)
         for number in range(100):
             await client.txn([], [Put(b"/%d" % number, rng.randbytes(18_000))])
         await world.replicas[leader].transfer_leadership()  # the next one must ask what it has

@@ -128,7 +128,8 @@ def test_quorum_of_an_outdated_configuration_cannot_lose_committed_writes() -> N
         await learn(world, "b")
         await promote(world, "b")
         await learn(world, "c")
-        behind, other = world.members["b"], world.members["c"]
+        behind = world.members["b"]
+        other = world.members["c"]
         await eventually(lambda: len(node(behind).configuration.voters) == 2)
         world.network.partition({"b"}, {"a", "c"})
         got = await promote(world, "c")

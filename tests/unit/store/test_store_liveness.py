@@ -66,7 +66,9 @@ def test_ready_member_has_a_deadline_even_if_it_is_sick(kind, not_ready_at, ende
 
 def test_process_waits_for_its_cpu_and_its_disk_while_others_go_on():
     async def main():
-        loop, process, times = asyncio.get_running_loop(), Process(), {}
+        loop = asyncio.get_running_loop()
+        process = Process()
+        times = {}
 
         def note(what):
             times[what] = loop.time()

@@ -26,7 +26,8 @@ def needs(*kinds: str, clients: int = 1, for_s: float = 0.0) -> Minimiser:
 def test_minimiser_keeps_only_the_faults_needed_to_fail() -> None:
     plan = Plan(1, clients=5, faults=Plan(3).schedule())
     kinds = [fault.kind for fault in plan.schedule()]
-    first, last = kinds[len(kinds) // 3], kinds[-1]
+    first = kinds[len(kinds) // 3]
+    last = kinds[-1]
     minimiser = needs(first, last, clients=2, for_s=0.01)
     least = minimiser.run(plan)
     assert [fault.kind for fault in least.faults or ()] == [first, last]

@@ -39,7 +39,8 @@ from wherry.store.rpc.client import StoreClient
 
 MB = 1 << 20
 QUOTA = Quota(100 * MB)
-ONE, THREE = ("m1",), ("m1", "m2", "m3")
+ONE = ("m1",)
+THREE = ("m1", "m2", "m3")
 NONE = SpaceShortage()
 NEAR = SpaceShortage(near_quota=True)
 OVER = SpaceShortage(near_quota=True, over_quota=True)
@@ -183,7 +184,8 @@ def test_above_the_quota_writes_are_refused_until_the_data_has_shrunk(
 def test_retry_of_an_applied_command_is_not_rejected_for_space() -> None:
     async def main() -> None:
         world, leader = await started(ONE)
-        replica, answers = world.replicas[leader], asyncio.Queue[Outcome | NoResult]()
+        replica = world.replicas[leader]
+        answers = asyncio.Queue[Outcome | NoResult]()
         replica.quota = Quota(1000)
         replica.propose(encode_command(Register()), answers.put_nowait)
         session = await answers.get()
@@ -202,7 +204,8 @@ def test_retry_of_an_applied_command_is_not_rejected_for_space() -> None:
 def test_a_member_alone_refuses_writes_and_snapshots_while_its_disk_is_full() -> None:
     async def main() -> None:
         world, leader = await started(ONE)
-        replica, client = world.replicas[leader], world.client(leader)
+        replica = world.replicas[leader]
+        client = world.client(leader)
         replica.free_bytes = lambda: 0
         await eventually(lambda: replica.shortage.refuses_writes)
         assert await fill(client, "disk") == 0
@@ -276,7 +279,8 @@ def test_leases_are_renewed_when_the_disk_fills_near_the_end_of_a_segment(
     async def main():
         world = StoreWorld(ONE, Random(1), segment_bytes=64_000, snapshot_count=10_000)
         world.start_all()
-        replica, client = world.replicas["m1"], world.client("m1")
+        replica = world.replicas["m1"]
+        client = world.client("m1")
         replica.free_bytes = lambda: 64_000 + replica.state.size_bytes * 3 // 2 + above_reserve
         for _ in range(writes_before):
             await client.txn([], [Put(b"/a", bytes(500))])
@@ -343,7 +347,8 @@ def test_filling_a_store_writes_a_bounded_multiple_of_it_in_snapshots() -> None:
     async def main() -> None:
         world = World(ONE, Random(1))
         world.start_all()
-        client, written = world.client("m1"), dict[str, int]()
+        client = world.client("m1")
+        written = dict[str, int]()
         for number in range(300):
             await client.txn([], [Put(b"/%d" % number, bytes(1000))])
             await asyncio.sleep(0.01)
@@ -362,7 +367,9 @@ def test_snapshots_that_follow_each_other_leave_time_to_free_old_revisions() -> 
     async def main() -> None:
         world = World(ONE, Random(1), compaction=CompactionPolicy(interval_s=0.5, retain=10))
         world.start_all()
-        client, sizes, taken = world.client("m1"), [], set()
+        client = world.client("m1")
+        sizes = []
+        taken = set()
         world.disks["m1"].slow_s = 0.2  # the next snapshot is due before this one is written
         for number in range(1500):
             await client.txn([], [Put(b"/%d" % (number % 10), bytes(1000))])

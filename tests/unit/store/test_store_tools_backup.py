@@ -35,7 +35,8 @@ def test_snapshot_stream_is_consistent_despite_concurrent_writes() -> None:
     async def main() -> None:
         world = await filled()
         replica = world.replicas["a"]
-        before, revision = replica.state.digest(), replica.state.revision
+        before = replica.state.digest()
+        revision = replica.state.revision
         client = world.client("a")
         data = b""
         async with contextlib.aclosing(snapshot_bytes(replica)) as pieces:

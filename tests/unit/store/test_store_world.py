@@ -262,7 +262,8 @@ def test_a_rolled_back_member_is_reported_until_it_has_caught_up(replaced_since:
         await eventually(whole)
         leader = world.leader() or ""
         name = next(one for one in world.names if one != leader)
-        client, copy = world.client(leader), world.disks[name].copy()
+        client = world.client(leader)
+        copy = world.disks[name].copy()
         if replaced_since:
             await world.kill(name)
             world.disks[name].wipe()

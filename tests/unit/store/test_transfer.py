@@ -103,10 +103,12 @@ def test_a_member_that_was_away_gets_a_snapshot_of_several_pieces() -> None:
         leader = world.leader() or ""
         away = next(name for name in world.names if name != leader)
         await world.kill(away)
-        client, rng = world.client(leader), Random(2)
+        client = world.client(leader)
+        rng = Random(2)
         for number in range(40):
             await client.txn([], [Put(b"/%d" % number, rng.randbytes(PIECE_BYTES // 16))])
-        member, state = world.start(away), world.replicas[leader].state
+        member = world.start(away)
+        state = world.replicas[leader].state
         await eventually(
             lambda: member.ready and member.state.revision == state.revision, within_s=3
         )

@@ -22,7 +22,8 @@ from wherry.system.file_tree import (
 
 def copy(source: Path, target: Path) -> TreeTotals:
     target.mkdir()
-    reader, writer = TreeReader(source), TreeWriter(target)
+    reader = TreeReader(source)
+    writer = TreeWriter(target)
     with contextlib.closing(writer):
         for batch in reader.batches():
             writer.write(batch)
@@ -37,8 +38,10 @@ def digest(top: Path) -> int:
 
 
 def test_a_copy_keeps_everything_but_sockets(tmp_path, monkeypatch):
-    source, target = varied(tmp_path / "a"), tmp_path / "b"
-    wanted, descriptors = described(source), len(list(Path("/proc/self/fd").iterdir()))
+    source = varied(tmp_path / "a")
+    target = tmp_path / "b"
+    wanted = described(source)
+    descriptors = len(list(Path("/proc/self/fd").iterdir()))
     monkeypatch.chdir(source)
     with socket.socket(socket.AF_UNIX) as unix:
         unix.bind("socket")
@@ -104,7 +107,8 @@ def test_no_stream_writes_outside_its_folder(tmp_path, entries):
 
 
 def test_a_directory_that_a_pod_turns_into_a_link_is_not_followed(tmp_path):
-    top, secret = tmp_path / "volume", tmp_path / "secret"
+    top = tmp_path / "volume"
+    secret = tmp_path / "secret"
     for directory in (top / "a", top / "b", secret):
         directory.mkdir(parents=True)
         (directory / "file").write_bytes(directory.name.encode() * 1_000_000)

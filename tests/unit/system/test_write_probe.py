@@ -13,7 +13,8 @@ def write_calls() -> int:
 
 
 def test_a_healthy_directory_is_written_once_in_a_period(tmp_path: Path) -> None:
-    probe, before = WriteProbe(tmp_path, period=6), write_calls()
+    probe = WriteProbe(tmp_path, period=6)
+    before = write_calls()
     for _ in range(13):
         probe.check()
     assert write_calls() - before == 3

@@ -79,7 +79,8 @@ def test_directory_has_a_kubectl_which_runs_that_of_the_path(tmp_path: Path, mon
 
 
 def test_user_envtest_assets_are_kept_and_stale_wherry_ones_replaced(tmp_path: Path) -> None:
-    ours, kubectl = tmp_path / "envtest" / "new", tmp_path / "kubectl"
+    ours = tmp_path / "envtest" / "new"
+    kubectl = tmp_path / "kubectl"
     kubectl.touch(0o755)
     theirs = envtest_variables(ours, {"KUBEBUILDER_ASSETS": "/assets", "PATH": str(tmp_path)})
     assert set(theirs) == {"TEST_ASSET_ETCD", "TEST_ASSET_KUBE_APISERVER"}

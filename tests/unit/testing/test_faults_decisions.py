@@ -69,7 +69,8 @@ def schedule_with(*rules):
 
 def hits(rule, calls, user="operator"):
     """Return which of the calls get the fault; the others succeed."""
-    schedule, found = schedule_with(rule), []
+    schedule = schedule_with(rule)
+    found = []
     for index, call in enumerate(calls):
         if schedule.consume_matching_rule(user, call):
             found.append(index)
@@ -115,7 +116,8 @@ def test_a_read_is_never_older_than_its_client_allows(asked, served):
 
 
 def test_a_sweep_records_the_operators_writes_without_events_and_renewals():
-    schedule, taken = schedule_with(), ApiCall("create", LEASE.resource, "default", "lock")
+    schedule = schedule_with()
+    taken = ApiCall("create", LEASE.resource, "default", "lock")
     schedule.record_success("admin", STATUS)
     for call in (taken, LEASE, ApiCall("create", "events"), ApiCall("list", "secrets"), CREATE):
         schedule.record_success("operator", call)
@@ -144,7 +146,8 @@ def test_a_plan_counts_writes_and_avoids_random_names():
 
 
 def test_a_plan_fails_a_read_once_after_each_write_of_the_test():
-    read, tests = ApiCall("list", "secrets"), replace(CREATE, by_test=True)
+    read = ApiCall("list", "secrets")
+    tests = replace(CREATE, by_test=True)
     idle = replace(STATUS, change=WriteEffect.NONE)
     run = RunOutcome(calls=(tests, read, read, idle, tests, read, read))
     faults = plan_faults([run, run], list(Effect))
@@ -180,13 +183,15 @@ def test_random_values_that_agree_in_clean_runs_must_agree(first, second, actual
 @pytest.mark.parametrize(("effect", "alarms"), [(Effect.CRASH, 1), (Effect.LATE_WATCH, 0)])
 def test_job_run_twice_is_tolerated_only_under_stale_read_faults(effect, alarms):
     deletion = ApiCall("delete", "jobs.batch", "default", "migrate", change=WriteEffect.DELETED)
-    once, twice = RunOutcome(calls=(deletion,)), RunOutcome(calls=(deletion, deletion))
+    once = RunOutcome(calls=(deletion,))
+    twice = RunOutcome(calls=(deletion, deletion))
     assert len(find_regressions([once, once], twice, effect)) == alarms
     assert find_regressions([once, twice], twice, effect) == []
 
 
 def test_changed_timestamp_counts_as_an_update_unless_ignored():
-    (_, old), (_, new) = dated(UIDS[0], 1), dated(UIDS[0], 2)
+    (_, old) = dated(UIDS[0], 1)
+    (_, new) = dated(UIDS[0], 2)
     assert classify_change("configmaps", old, new, []) is WriteEffect.UPDATED
     assert classify_change("configmaps", old, new, ["configmaps data.at"]) is WriteEffect.NONE
     assert classify_change("configmaps", old, None, []) is WriteEffect.DELETED

@@ -14,7 +14,8 @@ def run(main):
 
 def days_of_a_daily_timer(move):
     async def main(loop):
-        days, began = [], loop.now()
+        days = []
+        began = loop.now()
 
         def tick():
             days.append(round((loop.now() - began) / DAY_S))

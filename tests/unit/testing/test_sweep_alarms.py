@@ -48,7 +48,8 @@ def test_writes_that_trigger_a_rollout_are_detected(resource, new, rolls):
 
 @pytest.mark.parametrize(("effect", "is_alarm"), [(Effect.CRASH, True), (Effect.STALE_READ, False)])
 def test_needless_rollout_is_an_alarm_unless_the_operator_read_stale_data(effect, is_alarm):
-    once, twice = RunOutcome(calls=(ROLL,)), RunOutcome(calls=(ROLL, ROLL))
+    once = RunOutcome(calls=(ROLL,))
+    twice = RunOutcome(calls=(ROLL, ROLL))
     said = (find_regressions if is_alarm else find_warnings)([once, once], twice, effect)
     assert ["replaced the pods of statefulsets.apps default/db twice" in line for line in said] == [
         True

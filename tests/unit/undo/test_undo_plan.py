@@ -199,7 +199,8 @@ def test_objects_created_since_are_named_and_kept_in_an_undo_of_their_namespace(
 
 
 def test_what_the_undo_cannot_reach_is_named():
-    crd, other = ref(k.CUSTOM_RESOURCE_DEFINITION), ref(k.NAMESPACE, "other")
+    crd = ref(k.CUSTOM_RESOURCE_DEFINITION)
+    other = ref(k.NAMESPACE, "other")
     plan = make_plan(
         state(deleted_too={other: "COMMAND"}, unreadable={crd: "ERROR"}, closed=[SHOP])
     )

@@ -128,7 +128,8 @@ def test_older_spec_of_a_custom_resource_may_delete_the_pvcs_created_since():
     owners = owned_by(DB, "u1")
     old = pvcs("old", owners=owners)
     storage = old | pvcs("new", owners=owners, created=THEN)
-    one, two = obj(DB, spec={"instances": 1}), obj(DB, spec={"instances": 2})
+    one = obj(DB, spec={"instances": 1})
+    two = obj(DB, spec={"instances": 2})
 
     assert warning(DB, two, one, storage) == (
         "its operator may delete persistentvolumeclaim/new, created since, with the data"

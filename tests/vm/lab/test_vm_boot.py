@@ -32,7 +32,9 @@ def test_a_machine_boots(layout: Layout, attempt: int) -> None:
 
 
 def test_a_machine_whose_kernel_panics_is_booted_anew(layout: Layout) -> None:
-    machine, said, boots = bringup.machine(layout, MASTER), [], []
+    machine = bringup.machine(layout, MASTER)
+    said = []
+    boots = []
 
     def crash_once(one: Machine) -> None:
         boots.append(one.boot_id())

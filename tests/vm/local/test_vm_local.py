@@ -55,7 +55,8 @@ def test_non_root_user_can_create_and_delete_a_one_node_cluster(machine: Machine
     def wait(word: str, *command: str) -> None:
         until(lambda: word in ann(*command), " ".join(command), timeout_s=1200, interval_s=20)
 
-    local, patient = (bare.INSTALLER, "local"), f"--timeout={PROVISION_S}"
+    local = (bare.INSTALLER, "local")
+    patient = f"--timeout={PROVISION_S}"
     assert ann("docker", "info", "--format={{.CgroupVersion}}") == "2\n"
     assert ann("docker", "load", "--input=/opt/node.tar")
     assert ann("docker", "load", "--input=/opt/busybox.tar")

@@ -34,7 +34,8 @@ def test_docker_and_the_owners_containerd_are_left_alone(layout: Layout) -> None
         """
         return machine.run("sh", "-ec", same)
 
-    docker_before, before = docker(), traces.snapshot(machine)
+    docker_before = docker()
+    before = traces.snapshot(machine)
     on = join(layout, machine)
     checks.pods_run_on_every_node(on)
     # Docker sets the policy of forwarded packets to DROP; those of pods must still pass.

@@ -70,10 +70,8 @@ def find_unrenewed(certificates: Iterable[bytes], renewed_secrets: Collection[st
     """Return `namespace/name` of the Certificates whose Secret the add-on does not renew."""
     found = []
     for each in map(msgspec.json.decode, certificates):
-        namespace, secret = (
-            each["metadata"].get("namespace"),
-            each.get("spec", {}).get("secretName"),
-        )
+        namespace = each["metadata"].get("namespace")
+        secret = each.get("spec", {}).get("secretName")
         if f"{namespace}/{secret}" not in renewed_secrets:
             found.append(f"{namespace}/{each['metadata']['name']}")
     return sorted(found)

@@ -106,7 +106,9 @@ class Controller:
     sources = indices = ()
 
     def __init__(self, api: Api, clock: Clock, rng: Random, *, settle_s: float = 10.0) -> None:
-        self._api, self._clock, self._settle_s = api, clock, settle_s
+        self._api = api
+        self._clock = clock
+        self._settle_s = settle_s
         self._driver = Driver(self, api, clock=clock, rng=rng, most_delay_s=_PERIOD_S)
         self._answered_since: dict[tuple[str, ...], float] = {}
         self._warned_at: dict[tuple[str, str], float] = {}
@@ -157,7 +159,8 @@ class Controller:
         }
         old = {key: msgspec.convert(it.status, CertificateStatus) for key, it in records.items()}
         stand_back = self._installed_cert_manager()
-        ingresses, gateways = self._ingresses.values(), self._gateways.values()
+        ingresses = self._ingresses.values()
+        gateways = self._gateways.values()
         routes = [route for informer in self._routes for route in informer.values()]
         fenced = hosts_by_fenced_namespace(self._namespaces.values(), ingresses, routes)
         wanted, warnings = (
@@ -249,7 +252,8 @@ class Controller:
         It is not among the add-on's manifests, because those would overwrite cert-manager's.
         """
         document, _ = decode((files(__package__) / "definition.yaml").read_bytes())
-        kind, name = kinds.CUSTOM_RESOURCE_DEFINITION, document["metadata"]["name"]
+        kind = kinds.CUSTOM_RESOURCE_DEFINITION
+        name = document["metadata"]["name"]
         with suppress(NotFoundError):
             actual = msgspec.json.decode(await self._api.get(kind, name))
             fields = actual["metadata"].get("managedFields", ())
@@ -331,7 +335,8 @@ class Controller:
         }
         text = "".join(f"{host} {account}\n" for host, account in sorted(accounts.items())).encode()
         secret = self._challenges.get(f"{_SYSTEM}/{CHALLENGES}") or Secret()
-        actual, since = secret.data.get(CHALLENGES_KEY, b""), self._answered_since
+        actual = secret.data.get(CHALLENGES_KEY, b"")
+        since = self._answered_since
         answered = (tuple(line.split()) for line in actual.decode(errors="replace").splitlines())
         self._answered_since = {each: since.get(each, self._clock.monotonic()) for each in answered}
         data = {
@@ -355,7 +360,8 @@ class Controller:
         return {"ownerReferences": [owner | {"uid": role.uid}]}
 
     def _is_challenge_served(self, order: AcmeOrder) -> bool:
-        now_s, account = self._clock.monotonic(), order.issuer.account.thumbprint
+        now_s = self._clock.monotonic()
+        account = order.issuer.account.thumbprint
         since = [self._answered_since.get((host, account)) for host in order.wish.hosts]
         settled = all(each is not None and now_s - each >= self._settle_s for each in since)
         return settled or bool(order.solver.provider)

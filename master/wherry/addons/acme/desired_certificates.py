@@ -98,7 +98,8 @@ def collect_desired_certificates(
     are left out.
     """
     found: dict[str, DesiredCertificate] = {}
-    warnings, counts = [], Counter[str]()
+    warnings = []
+    counts = Counter[str]()
     owners: list[tuple[Kind, Ingress | Gateway]] = [(INGRESS, each) for each in ingresses]
     owners += [(GATEWAY, each) for each in gateways]
     owners.sort(key=lambda it: (it[1].metadata.creation_timestamp or "", it[1].metadata.key))

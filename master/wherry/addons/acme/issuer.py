@@ -151,7 +151,8 @@ def parse(issuer: ClusterIssuer, secrets: Secrets) -> Issuer:
     Raises:
         ValueError: the ClusterIssuer cannot be used; the message says why.
     """
-    acme, notes = _convert_to_view(issuer.spec, _Spec).acme, issuer.metadata.annotations
+    acme = _convert_to_view(issuer.spec, _Spec).acme
+    notes = issuer.metadata.annotations
     if not re.fullmatch(r"https://[-\w.:\[\]]+(/[!-~]*)?", acme.server):
         raise ValueError("spec.acme.server is not an https:// URL")
     if acme.email and not re.fullmatch(r"[-\w.+=']+@[-\w.]+", acme.email):
@@ -205,7 +206,8 @@ def _parse_webhook_solver(selector: _Selector, webhook: Json, secrets: Secrets) 
     if webhook.get("groupName") != "acme.wherry.io" or not isinstance(config, dict):
         raise ValueError("dns01.webhook needs the groupName acme.wherry.io, and config.secretName")
     _reject_unsupported_fields("dns01.webhook.config", config, ["secretName"])
-    provider, name = str(webhook.get("solverName")), str(config.get("secretName"))
+    provider = str(webhook.get("solverName"))
+    name = str(config.get("secretName"))
     if provider in ("exec", "manual"):
         raise ValueError(
             f"lego's provider {provider} runs a program or needs manual input, and is not allowed"

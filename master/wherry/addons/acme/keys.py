@@ -77,8 +77,10 @@ def parse_account(pem: bytes) -> AccountKey | None:
         numbers = key.public_key().public_numbers()
         jwk = {"e": _base64url_integer(numbers.e), "kty": "RSA", "n": _base64url_integer(numbers.n)}
     elif isinstance(key, ec.EllipticCurvePrivateKey) and key.key_size in (256, 384):
-        point, bits = key.public_key().public_numbers(), key.key_size
-        x, y = _base64url_integer(point.x, bits), _base64url_integer(point.y, bits)
+        point = key.public_key().public_numbers()
+        bits = key.key_size
+        x = _base64url_integer(point.x, bits)
+        y = _base64url_integer(point.y, bits)
         jwk = {"crv": f"P-{bits}", "kty": "EC", "x": x, "y": y}
     else:
         return None

@@ -67,7 +67,8 @@ async def obtain_certificate(order: AcmeOrder) -> dict[str, bytes]:
         RegistrationError: an account without an email address could not be registered.
     """
     acme = order.issuer.acme
-    user, authorities = acme.email or _NO_EMAIL, system_ca_bundle() + acme.ca_bundle
+    user = acme.email or _NO_EMAIL
+    authorities = system_ca_bundle() + acme.ca_bundle
     if not acme.email:
         await asyncio.to_thread(register_account, acme.server, order.issuer.account, authorities)
     home = f"{HOME}/accounts/{urlsplit(acme.server).netloc.replace(':', '_')}/{user}"

@@ -97,7 +97,8 @@ def decide_order(
 
     `wish` is the wanted certificate, and `old` the current status of its ManagedCertificate.
     """
-    now_s, secret = world.now_s, world.secrets.get(key, Secret())
+    now_s = world.now_s
+    secret = world.secrets.get(key, Secret())
     leaf = parse_leaf(secret.data.get("tls.crt", b""), secret.data.get("tls.key", b""))
     if leaf and not leaf.hosts.issuperset(wish.hosts):
         leaf = None
@@ -130,7 +131,8 @@ def decide_order(
             ],
         }
 
-    order, last = _build_order(key, wish, old, world), old.last_order
+    order = _build_order(key, wish, old, world)
+    last = old.last_order
     if not isinstance(order, AcmeOrder):
         return OrderDecision(build_status(*order))
     if key in world.running:
@@ -152,7 +154,8 @@ def decide_order(
 
 def choose_orders(ready: Iterable[str], running: Collection[str], slots: int) -> list[str]:
     """Return the Secrets whose orders start: a free slot goes to the namespace with the fewest."""
-    counts, rank = Counter(key.partition("/")[0] for key in running), {}
+    counts = Counter(key.partition("/")[0] for key in running)
+    rank = {}
     for key in ready:
         namespace = key.partition("/")[0]
         rank[key] = counts[namespace]
@@ -206,7 +209,8 @@ def _is_certificate_current(
 
     A certificate that cert-manager obtained from the same issuer counts too.
     """
-    notes, server = secret.metadata.annotations, order.issuer.acme.server
+    notes = secret.metadata.annotations
+    server = order.issuer.acme.server
     return (
         leaf is not None
         and now_s < leaf.renewal_time_s
@@ -242,7 +246,8 @@ def failing_certificate_line(records: Mapping[str, ManagedCertificate], now_s: f
     """
     found = []
     for key, record in records.items():
-        status, failed = record.status, find(record.status.conditions, "Failed")
+        status = record.status
+        failed = find(record.status.conditions, "Failed")
         why = failed.message if failed and failed.status == "True" else ""
         state = "is missing"
         if status.not_after and status.renewal_time:

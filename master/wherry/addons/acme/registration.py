@@ -31,7 +31,8 @@ def register_account(server: str, account: AccountKey, authorities: bytes) -> No
         RegistrationError: the server is not reached, or refuses.
     """
     try:
-        opener, tls = OpenerDirector(), verifying_context(authorities)
+        opener = OpenerDirector()
+        tls = verifying_context(authorities)
         for handler in (ProxyHandler(), HTTPSHandler(context=tls), UnknownHandler()):
             opener.add_handler(handler)
         refusal = _request_account(opener, server, account)

@@ -170,7 +170,9 @@ def expired_snapshot_ids(
     with files are counted apart from all others and from those of the future, and none of those can
     push one out. An incomplete run goes as soon as a complete one is newer. A set stays as a whole.
     """
-    found, groups, complete = group_into_runs(snapshots, now), defaultdict(list), set()
+    found = group_into_runs(snapshots, now)
+    groups = defaultdict(list)
+    complete = set()
     for run in reversed(found):
         if run.record is not None:
             complete.add(run.uid)

@@ -40,7 +40,8 @@ async def create_or_mark_claim(
     Raises:
         TaskError: it can get no volume to which the task may write; nothing was changed.
     """
-    api, origin = work.api, origin_of(run, name)
+    api = work.api
+    origin = origin_of(run, name)
     listed = map(Decoder(PersistentVolume), (await api.list(PERSISTENT_VOLUME)).items)
     volumes = {each.metadata.name: each for each in listed}
     classes = [*map(Decoder(StorageClass), (await api.list(STORAGE_CLASS)).items)]

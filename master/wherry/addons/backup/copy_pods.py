@@ -99,8 +99,10 @@ def render_pod(
     The volume's user can replace a directory by a link while the pod works in it. So the step that
     moves files gets nothing of the repository, and only the step that saves may write to a share.
     """
-    spec, what = template["spec"], step.variables["STEP"]
-    saving, reading = what == "save", what in ("save", "look")
+    spec = template["spec"]
+    what = step.variables["STEP"]
+    saving = what == "save"
+    reading = what in ("save", "look")
     if what in ("swap", "look"):
         restic = Restic({})
     (container,) = spec["containers"]
@@ -159,7 +161,8 @@ class BackupPodRunner:
     def delete_orphaned_pods(self) -> Iterator[Delete]:
         """Delete the backup pods that no task waits for; on a dead node, without a grace period."""
         for pod in self._all_backup_pods():
-            meta, alive = pod.metadata, is_node_usable(self._nodes.get(pod.spec.node_name))
+            meta = pod.metadata
+            alive = is_node_usable(self._nodes.get(pod.spec.node_name))
             if meta.name not in self._awaited and not (alive and meta.deleting):
                 yield Delete(POD, NAMESPACE, meta.name, meta.uid, None if alive else 0)
 

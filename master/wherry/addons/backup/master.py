@@ -185,8 +185,11 @@ class Controller:
     def __init__(
         self, api: Api, clock: Clock, rng: Random, master: MasterContext, report: BackupHealth
     ) -> None:
-        self._api, self._clock, self._rng = api, clock, rng
-        self._master, self._report = master, report
+        self._api = api
+        self._clock = clock
+        self._rng = rng
+        self._master = master
+        self._report = report
         self._state = _single_object_informer(api, rng, kinds.CONFIG_MAP, backup.STATE)
         self._claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
         self._volumes = Informer(api, kinds.PERSISTENT_VOLUME, PersistentVolume, rng=rng)
@@ -247,7 +250,8 @@ class Controller:
         """Create, start and cancel tasks and jobs, and update the claims' annotations."""
         if not env.current:  # a task that has just ended would begin again
             return Result(again_s=_PAUSE_S)
-        world, now = self._cluster_snapshot(), env.now
+        world = self._cluster_snapshot()
+        now = env.now
         unfinished = {task.metadata.uid: task for task in world.tasks.values() if not task.ended}
         job = next((name for name in periodic_jobs.JOBS if name in env.running), "")
         blocked = periodic_jobs.BLOCKS.get(job, ())
@@ -275,10 +279,8 @@ class Controller:
         return Result(actions, 1 if unfinished else _PERIOD_S, _PAUSE_S, independent=True)
 
     def _has_repository_changed(self) -> bool:
-        before, self._repository = (
-            self._repository,
-            self._report.open_repository(VOLUMES_SECRET).repository,
-        )
+        before = self._repository
+        self._repository = self._report.open_repository(VOLUMES_SECRET).repository
         return before != self._repository
 
     def _nightly_actions(
@@ -300,7 +302,8 @@ class Controller:
 
     async def _run_task(self, task: BackupTask) -> Result:
         """Run a BackupTask, and return its final status. Without an API server it begins again."""
-        meta, status = task.metadata, {"phase": "Failed"}
+        meta = task.metadata
+        status = {"phase": "Failed"}
         after: list[Action] = []
         warnings: list[str] = []
         try:
@@ -350,7 +353,9 @@ class Controller:
     async def _back_up_everything(self, work: TaskAttempt) -> str:
         if work.namespace != NAMESPACE:
             raise TaskError(f"only a task in {NAMESPACE} saves everything: name a PVC")
-        keys, failed, world = [], [], self._cluster_snapshot()
+        keys = []
+        failed = []
+        world = self._cluster_snapshot()
         # A task may start before the next is created, so the queue's order is not enough.
         claims = sorted(world.claims_to_back_up(), key=lambda c: bool(overruled_budgets(world, c)))
         for claim in world.one_of_each_set(claims):
@@ -392,7 +397,8 @@ class Controller:
     async def _run_job(self, job: periodic_jobs.Job) -> tuple[str, Apply]:
         """Run a job; return its error or "", and its record for the add-on's ConfigMap."""
         async with self._job_lock:
-            begun, failure = self._clock.now(), ""
+            begun = self._clock.now()
+            failure = ""
             try:
                 volumes, masters = map(
                     self._report.open_repository, (VOLUMES_SECRET, MASTERS_SECRET)

@@ -61,7 +61,8 @@ def _count_absent_replicas(world: BackupClusterView, budget: DisruptionBudget) -
 
 def why_stop_must_wait(world: BackupClusterView, claim: PersistentVolumeClaim) -> str:
     """Return why the pods of `claim` may not be stopped now, with a remedy; "" if they may."""
-    namespace, groups = claim.metadata.namespace, replica_groups(world, claim)
+    namespace = claim.metadata.namespace
+    groups = replica_groups(world, claim)
     if not (serving := [pod for pod in pods_to_stop(world, claim) if pod.ready]):
         return ""
     own = {claim.metadata.name, *world.companion_claims(claim)}

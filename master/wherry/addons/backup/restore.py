@@ -122,7 +122,8 @@ async def _choose_backup(
     if the claim has been deleted. A volume that was restored since its last backup, and has to be
     filled, gets the same snapshot again.
     """
-    spec, volume = work.task.spec, work.world().bound_volume(claim) if claim else None
+    spec = work.task.spec
+    volume = work.world().bound_volume(claim) if claim else None
     again = volume.metadata.annotations.get(backup.RESTORED) if volume and spec.if_missing else ""
     if chosen := spec.snapshot or again:
         for run in await work.list_runs():
@@ -143,10 +144,8 @@ async def _companion_runs(
     """Return by claim the runs to restore together with `run`; warn if they are not asked for."""
     spec = work.task.spec
     own = snapshot is run.files and run.tag_value("claim") == spec.claim
-    names, now = (
-        run.companion_claims if own else [],
-        work.world().companion_claims(claim) if claim else [],
-    )
+    names = run.companion_claims if own else []
+    now = work.world().companion_claims(claim) if claim else []
     if not spec.whole_set:
         if names or now:
             work.warnings.append(
@@ -229,7 +228,8 @@ async def _restore_copies(work: TaskAttempt, copies: Sequence["_VolumeRestore"])
     in_place = [] if work.task.spec.if_missing else [each for each in copies if not each.home]
     async with work.hold_claims([each.claim.name for each in (*moving, *in_place)], "a restore"):
         for each in moving:  # if this process dies, the others follow the first
-            hold, first = work.holds[each.claim.name], moving[0].volume.metadata.name
+            hold = work.holds[each.claim.name]
+            first = moving[0].volume.metadata.name
             await work.retry_while_hold_busy(partial(hold.prepare, each.node, each.new_path, first))
         if in_place:
             left = all(work.world().node_with_files(each.volume) != each.node for each in in_place)
@@ -262,7 +262,8 @@ async def _give_empty_directory(work: TaskAttempt, claim: PersistentVolumeClaim 
             "--empty is for a local-path PVC that has only dumps; to start any other without "
             f"its files, set the annotation {backup.ALLOW_EMPTY}=true"
         )
-    meta, node = claim.metadata, choose_node(work.world(), volume, work.task.spec.node)
+    meta = claim.metadata
+    node = choose_node(work.world(), volume, work.task.spec.node)
     copy = _VolumeRestore(work, meta, volume, node, None)
     await work.annotate(
         PERSISTENT_VOLUME_CLAIM, meta, {backup.EMPTIED: format_time(work.clock.now())}
@@ -300,7 +301,9 @@ class _VolumeRestore:
     kept: str | None = ""
 
     def __post_init__(self) -> None:
-        work, meta, spec = self.work, self.volume.metadata, self.volume.spec
+        work = self.work
+        meta = self.volume.metadata
+        spec = self.volume.spec
         self.path = source.path if (source := spec.local or spec.host_path) else ""
         self.home = local_path.owner(meta.annotations)
         """The node of a local-path volume; "" for any other."""
@@ -342,7 +345,8 @@ class _VolumeRestore:
             )
 
     async def move_into_place(self) -> None:
-        work, notes = self.work, {}
+        work = self.work
+        notes = {}
         if self.new_path:
             await work.holds[self.claim.name].switch()
             self.kept = "" if self.is_new else f"{self.path} on node {self.home}"
@@ -366,7 +370,9 @@ class _VolumeRestore:
     async def _run_script_step(
         self, path: str, step: str, name: str, staged: str = ""
     ) -> ScriptReport:
-        work, claim, source = self.work, self.claim, self.source or ResticSnapshot("", "")
+        work = self.work
+        claim = self.claim
+        source = self.source or ResticSnapshot("", "")
         await work.report_progress(f"fetching the files of PVC {claim.name} to node {self.node}")
         outcome = await work.run_copy_pod(
             claim.uid,

@@ -61,7 +61,8 @@ def choose_volume(
     Raises:
         TaskError: the PVC would get no volume, or one that may be another application's.
     """
-    meta, fitting = claim.metadata, candidates(claim, volumes.values())
+    meta = claim.metadata
+    fitting = candidates(claim, volumes.values())
     if claim.spec.volume_name:
         return _require_bindable(claim, claim.spec.volume_name, volumes)
     if any(each.names(meta) for each in fitting):
@@ -88,13 +89,15 @@ def _require_bindable(
     claim: PersistentVolumeClaim, name: str, volumes: Mapping[str, PersistentVolume]
 ) -> str:
     """Return `name` if that volume can be bound to the PVC now; otherwise raise `TaskError`."""
-    meta, volume = claim.metadata, volumes.get(name)
+    meta = claim.metadata
+    volume = volumes.get(name)
     remedy = "create the PVC with another volume"
     if volume is None:
         cause = "does not exist, but its files may"
         remedy = f"create that PersistentVolume again, or {remedy}"
     elif volume.claim_key == meta.key and not volume.names(meta):
-        cause, remedy = "is Released, and may have newer files", "remove its spec.claimRef.uid"
+        cause = "is Released, and may have newer files"
+        remedy = "remove its spec.claimRef.uid"
     elif volume.claim_key not in ("", meta.key):
         cause = "belongs to another PVC now"
     elif why := mismatch(volume, claim):

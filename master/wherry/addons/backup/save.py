@@ -49,7 +49,8 @@ def claim_manifest(claim: dict[str, Any]) -> dict[str, Any]:
 
     A `volumeName` stays unless the binder wrote it.
     """
-    meta, spec = claim["metadata"], claim["spec"]
+    meta = claim["metadata"]
+    spec = claim["spec"]
     annotations = {
         key: value
         for key, value in meta.get("annotations", {}).items()
@@ -134,12 +135,11 @@ async def back_up_claim(work: TaskAttempt) -> str:
 
 async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
     raw = await work.api.get(PERSISTENT_VOLUME_CLAIM, name, work.namespace)
-    claim, world = msgspec.json.decode(raw, type=PersistentVolumeClaim), work.world()
-    meta, volume, dumping = (
-        claim.metadata,
-        world.bound_volume(claim),
-        world.pods_with_dump_command(claim),
-    )
+    claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
+    world = work.world()
+    meta = claim.metadata
+    volume = world.bound_volume(claim)
+    dumping = world.pods_with_dump_command(claim)
     await work.release_earlier_hold(meta)
     copy = "stopped" if backup.is_true(meta.annotations, backup.STOP) else "live"
     if not (world.backs_up_files(claim) or dumping):
@@ -182,7 +182,9 @@ async def _back_up_parts(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> No
 
 async def _annotate_after_backup(work: TaskAttempt, part: _ClaimBackup) -> None:
     """Annotate a claim and its volume after a complete backup, and warn of what looks wrong."""
-    meta, report, only_dumps = part.meta, part.report, part.copy == "dump"
+    meta = part.meta
+    report = part.report
+    only_dumps = part.copy == "dump"
     pods = work.world().users.get(meta.key, ())
     in_use = any(pod.active for pod in pods)
     exposed = part.copy == "live" and not any(COMMAND in pod.metadata.annotations for pod in pods)
@@ -259,7 +261,8 @@ def _has_lost_data(part: _ClaimBackup) -> bool:
     itself. Other programs rewrite their only file, so a file must also have been created or
     removed, and the dump have shrunk by half.
     """
-    report, notes = part.report, part.volume.metadata.annotations if part.volume else {}
+    report = part.report
+    notes = part.volume.metadata.annotations if part.volume else {}
     if report.state == "empty":
         return part.must_have_files
     seen = backup.number_of(notes.get(backup.SEEN))
@@ -331,7 +334,8 @@ async def _copy_with_pods_stopped(work: TaskAttempt, parts: Sequence[_ClaimBacku
 
 
 async def _wait_for_other_replicas(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
-    until, reported = work.clock.monotonic() + _TURN_S, ""
+    until = work.clock.monotonic() + _TURN_S
+    reported = ""
     while why := replica_turns.why_stop_must_wait(work.world(), claim):
         if work.clock.monotonic() > until:
             raise TaskError(f"its pods were not stopped, because {why}")
@@ -342,7 +346,8 @@ async def _wait_for_other_replicas(work: TaskAttempt, claim: PersistentVolumeCla
 
 async def _announce_stop(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
     """Note the stop on the PVC, for its replicas' backups, and warn of budgets that it overrules."""
-    world, meta = work.world(), claim.metadata
+    world = work.world()
+    meta = claim.metadata
     for budget in replica_turns.overruled_budgets(world, claim):
         message = (
             f"the backup of PVC {meta.key} stops its pod although PodDisruptionBudget {budget} "
@@ -384,7 +389,8 @@ async def _run_script_step(
 ) -> ScriptReport:
     """Run the script on a claim's directory; raise `TaskError` unless it ends well."""
     volume = part.volume or PersistentVolume()
-    source, node = volume.spec.local or volume.spec.host_path, work.world().node_with_files(volume)
+    source = volume.spec.local or volume.spec.host_path
+    node = work.world().node_with_files(volume)
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")
     verb = "copying" if variables["STEP"] == "save" else "looking at"

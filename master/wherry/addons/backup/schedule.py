@@ -114,7 +114,8 @@ def verification_tasks(world: BackupClusterView, night: float, now: float) -> It
 
     A night takes only its share of the claims, so that the downloads spread over the month.
     """
-    due, tonight = [], 0
+    due = []
+    tonight = 0
     claims = [each for each in world.claims_to_back_up() if last_backup_time(each.metadata, now)]
     for claim in claims:
         meta = claim.metadata
@@ -206,7 +207,8 @@ def annotation_patch(kind: Kind, meta: ObjectMeta, notes: Mapping[str, str | Non
 def housekeeping_actions(world: BackupClusterView, now: float) -> Iterator[Patch | Delete]:
     """Yield updates of PVCs' and PVs' backup annotations, and deletions of old BackupTasks."""
     for claim in world.claims.values():
-        meta, volume = claim.metadata, world.bound_volume(claim)
+        meta = claim.metadata
+        volume = world.bound_volume(claim)
         if volume is None:
             continue
         wanted = {
@@ -234,7 +236,8 @@ def housekeeping_actions(world: BackupClusterView, now: float) -> Iterator[Patch
         if backup.EMPTIED in meta.annotations and backup.SEEN in volume.metadata.annotations:
             # The owner knows that all files are new; that must not be found a second time.
             yield annotation_patch(PERSISTENT_VOLUME, volume.metadata, {backup.SEEN: None})
-        notes, node = volume.metadata.annotations, world.node_with_files(volume)
+        notes = volume.metadata.annotations
+        node = world.node_with_files(volume)
         unpinned = not local_path.owner(notes) and not why_not_backed_up(volume)
         if unpinned and node and node != notes.get(backup.USED_ON):
             yield annotation_patch(PERSISTENT_VOLUME, volume.metadata, {backup.USED_ON: node})

@@ -70,7 +70,8 @@ class TaskAttempt:
 
     async def report_progress(self, message: str) -> None:
         """Write a progress message into the task's status."""
-        meta, status = self.task.metadata, {"phase": "Running", "message": message}
+        meta = self.task.metadata
+        status = {"phase": "Running", "message": message}
         patch = orjson.dumps({"metadata": {"uid": meta.uid}, "status": status})
         await self.api.patch(BACKUP_TASK, meta.name, patch, meta.namespace, subresource="status")
 

@@ -30,8 +30,11 @@ def schedule_tasks(
     taken: Counter[tuple[str, str]] = Counter()
     busy: set[tuple[str, str, str]] = set()
     for task in _tasks_in_fair_order(world, running):
-        action, namespace = task.spec.action, task.metadata.namespace
-        needs, places, why = _exclusive_claims(world, task), AT_ONCE[action], ""
+        action = task.spec.action
+        namespace = task.metadata.namespace
+        needs = _exclusive_claims(world, task)
+        places = AT_ONCE[action]
+        why = ""
         replicas = _stopped_groups(world, task)
         takes_place = bool(task.spec.claim) or action == "List"
         if task.metadata.uid not in running:
@@ -81,7 +84,8 @@ def _tasks_in_fair_order(world: BackupClusterView, running: Collection[str]) -> 
 
 def _exclusive_claims(world: BackupClusterView, task: BackupTask) -> set[tuple[str, str, str]]:
     """Return what a task needs for itself, as (namespace, claim, use)."""
-    namespace, names = task.metadata.namespace, [task.spec.claim]
+    namespace = task.metadata.namespace
+    names = [task.spec.claim]
     if task.spec.action in ("List", "Verify"):
         return {(namespace, task.spec.claim, task.spec.action)}
     if claim := world.claims.get(f"{namespace}/{task.spec.claim}"):

@@ -45,8 +45,10 @@ async def verify_backup(work: TaskAttempt) -> str:
 async def _restore_and_check(
     work: TaskAttempt, claim: PersistentVolumeClaim, run: BackupRun
 ) -> str:
-    world, meta = work.world(), claim.metadata
-    volume, node = world.bound_volume(claim), ""
+    world = work.world()
+    meta = claim.metadata
+    volume = world.bound_volume(claim)
+    node = ""
     with contextlib.suppress(TaskError):
         node = choose_node(world, None, world.node_with_files(volume) if volume else "")
     node = node or choose_node(world, None, "")
@@ -76,6 +78,7 @@ async def _restore_and_check(
         work.warn_of_attributes(meta.name, outcome.report)
         if outcome.report.state == "read":
             how = f"read and checked, but not written: node {node} has too little free space"
-    files, size = backup.number_of(run.tag_value("files")), backup.number_of(run.tag_value("bytes"))
+    files = backup.number_of(run.tag_value("files"))
+    size = backup.number_of(run.tag_value("bytes"))
     count = "" if files is None or size is None else f" ({files} file(s), {format_size(size)})"
     return f"the backup of {format_time(run.at)} of PVC {meta.name}{count} is intact: {how}"

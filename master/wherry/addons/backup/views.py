@@ -172,7 +172,8 @@ class BackupClusterView:
         A set is formed by the claims that ask for a stop and share a pod, also through a third.
         While no pod names a claim, its annotation tells which those were.
         """
-        namespace, unread = claim.metadata.namespace, [claim]
+        namespace = claim.metadata.namespace
+        unread = [claim]
         found: set[str] = set()
         while unread:
             meta = (one := unread.pop()).metadata

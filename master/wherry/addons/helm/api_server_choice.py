@@ -107,7 +107,8 @@ def is_server_outage_error(error: str, server: str) -> bool:
 
 
 async def _wait_until_server_lost(api: RestApi) -> None:
-    failures, failure = 0, ""
+    failures = 0
+    failure = ""
     while failures < _FAILURE_THRESHOLD:
         await asyncio.sleep(_PERIOD_S)
         failure = await _probe_readyz(api)

@@ -66,7 +66,8 @@ class Helm:
             HelmError: helm has failed.
             BlockedError: helm could not be started.
         """
-        out, err = self._jail.out, self._jail.err
+        out = self._jail.out
+        err = self._jail.err
         if any("\0" in argument for argument in arguments):
             raise BlockedError("InvalidSpec", "a field of the spec has a NUL character")
         try:

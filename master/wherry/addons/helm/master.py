@@ -63,7 +63,9 @@ class Controller:
     indices = ()
 
     def __init__(self, api: Api, clock: Clock, events: EventRecorder) -> None:
-        self._api, self._clock, self._events = api, clock, events
+        self._api = api
+        self._clock = clock
+        self._events = events
         self._places = asyncio.Semaphore(WORKERS)
         self._shares = WeakValueDictionary[str, asyncio.Semaphore]()
         self._failing: set[str] = set()
@@ -83,7 +85,8 @@ class Controller:
                 if key not in self._failing:
                     yield key
             elif chart.metadata.namespace == meta.namespace:
-                config, spec = caches[HELM_CHART_CONFIG].get(key), chart.spec
+                config = caches[HELM_CHART_CONFIG].get(key)
+                spec = chart.spec
                 names = inputs.secret_names(chart, config.spec if config else HelmChartConfigSpec())
                 if meta.name in (*names, spec.auth_secret.name, spec.docker_registry_secret.name):
                     yield key
@@ -96,7 +99,8 @@ class Controller:
         share = self._shares.setdefault(key.split("/")[0], asyncio.Semaphore(NAMESPACE_WORKERS))
         async with share, self._places:
             try:
-                chart, again_s = await read_helm_chart(self._api, *key.split("/")), None
+                chart = await read_helm_chart(self._api, *key.split("/"))
+                again_s = None
                 if chart is not None:
                     again_s = await ChartReconciliation(
                         self._api, self._clock, self._events, chart

@@ -93,7 +93,8 @@ class ReleaseOperations:
         return await asyncio.to_thread(release_records.parse_crds, await self.helm.run(*arguments))
 
     async def _download_chart(self) -> str:
-        spec, required = self.account.chart.spec, self.account.read_required_data
+        spec = self.account.chart.spec
+        required = self.account.read_required_data
         authorities = await required(CONFIG_MAP, spec.repo_ca_config_map.name, "repoCAConfigMap")
         download = inputs.plan_chart_download(
             spec,

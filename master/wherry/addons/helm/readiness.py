@@ -57,7 +57,8 @@ def is_still_running(kind: Kind, obj: Object | None) -> bool:
 
 
 def _deployment_problem(obj: Object) -> str:
-    status, wanted = _get_status(obj), obj["spec"].get("replicas", 1)
+    status = _get_status(obj)
+    wanted = obj["spec"].get("replicas", 1)
     return _replica_count_problem(
         wanted,
         updated=status.get("updatedReplicas", 0),
@@ -67,12 +68,14 @@ def _deployment_problem(obj: Object) -> str:
 
 
 def _stateful_set_problem(obj: Object) -> str:
-    status, wanted = _get_status(obj), obj["spec"].get("replicas", 1)
+    status = _get_status(obj)
+    wanted = obj["spec"].get("replicas", 1)
     strategy = obj["spec"].get("updateStrategy", {})
     held_back = strategy.get("rollingUpdate", {}).get("partition", 0)
     if strategy.get("type") == "OnDelete":
         held_back = wanted
-    updated, ready = status.get("updatedReplicas", 0) + held_back, status.get("readyReplicas", 0)
+    updated = status.get("updatedReplicas", 0) + held_back
+    ready = status.get("readyReplicas", 0)
     total = status.get("replicas", 0)
     text = _replica_count_problem(wanted, updated=updated, available=ready, total=total)
     if updated < wanted and ready < total:
@@ -91,8 +94,10 @@ def _daemon_set_problem(obj: Object) -> str:
 
 
 def _replica_set_problem(obj: Object) -> str:
-    status, wanted = _get_status(obj), obj["spec"].get("replicas", 1)
-    available, total = status.get("availableReplicas", 0), status.get("replicas", 0)
+    status = _get_status(obj)
+    wanted = obj["spec"].get("replicas", 1)
+    available = status.get("availableReplicas", 0)
+    total = status.get("replicas", 0)
     return _replica_count_problem(wanted, updated=wanted, available=available, total=total)
 
 

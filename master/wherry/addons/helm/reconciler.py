@@ -113,7 +113,8 @@ class ChartReconciliation:
             history = [record.revision for record in records]
             if history:
                 await self._check_owner(history[-1].owner)
-            status, good = self._status, last_deployed_revision(history)
+            status = self._status
+            good = last_deployed_revision(history)
             if status.attempted_digest != given.digest:
                 status = HelmChartStatus(attempted_revision=status.attempted_revision)
             status = replace(
@@ -196,7 +197,8 @@ class ChartReconciliation:
         await self._add_finalizer()
         done = HelmChartStatus(revision=status.revision, attempted_digest=status.attempted_digest)
         problems, after_s = await self._check_readiness(account, record)
-        reason, message = "Deployed", f"revision {status.revision} is deployed"
+        reason = "Deployed"
+        message = f"revision {status.revision} is deployed"
         if problems:
             late_s = record.revision.changed_s + inputs.timeout_s(self._chart.spec)
             reason = "Progressing" if self._clock.now() < late_s else "NotReady"
@@ -287,7 +289,8 @@ class ChartReconciliation:
                 await self._record_failure(error, step)
 
     async def _record_failure(self, error: HelmError, step: ReleaseStep) -> None:
-        status, text = self._status, str(error)
+        status = self._status
+        text = str(error)
         if step is ReleaseStep.ROLLBACK:
             status = replace(status, rollback_error=text)
         elif "conflict with" in text or "conflicts with" in text:
@@ -379,7 +382,8 @@ class ChartReconciliation:
 
         `error` is the message of Failed; it defaults to the last error in `status`.
         """
-        status, now = status or self._status, self._clock.now()
+        status = status or self._status
+        now = self._clock.now()
         error = status.error if error is None else error
         rows = (("Ready", reason == "Deployed", message), ("Failed", bool(error), error))
         new = [

@@ -86,7 +86,8 @@ class ReleaseRecord:
     def revision(self) -> ReleaseRevision:
         """Return the Helm revision's number, status and digest, read from the labels."""
         meta = self.stored.metadata
-        labels, modified = meta.labels, meta.labels.get("modifiedAt", "")
+        labels = meta.labels
+        modified = meta.labels.get("modifiedAt", "")
         created_s = parse_time(meta.creation_timestamp) if meta.creation_timestamp else 0.0
         return ReleaseRevision(
             int(labels["version"]),
@@ -188,14 +189,16 @@ class ReleaseRecord:
 
     def _grow_pvcs_in_document(self, document: str, sizes: Mapping[tuple[str, str], str]) -> str:
         claim = kinds.PERSISTENT_VOLUME_CLAIM.kind
-        objects, changed = _parse_objects(document) if claim in document else [], False
+        objects = _parse_objects(document) if claim in document else []
+        changed = False
         for obj in objects:
             member = self._object_identity(obj)
             if member.kind == claim and (size := sizes.get((member.namespace, member.name))):
                 with contextlib.suppress(InvalidQuantityError, KeyError, TypeError):
                     requests = obj["spec"]["resources"]["requests"]
                     if parse_quantity(str(requests["storage"])) < parse_quantity(size):
-                        requests["storage"], changed = size, True
+                        requests["storage"] = size
+                        changed = True
         if not changed:
             return document
         # Without a comment before the brace, helm would read the rest of the manifest as JSON.

@@ -70,7 +70,8 @@ class ServiceAccountClient:
     async def list_release_records(self) -> list[ReleaseRecord]:
         """Return the Secrets or ConfigMaps with the Helm release's revisions, oldest first."""
         kind = kinds.CONFIG_MAP if self.chart.spec.driver == "configmap" else kinds.SECRET
-        labels, token = f"owner=helm,name={self.chart.metadata.name}", ""
+        labels = f"owner=helm,name={self.chart.metadata.name}"
+        token = ""
         found: list[DataObject] = []
         while True:
             page = await self.api.list(

@@ -78,7 +78,8 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
     If an access restriction is invalid or unsupported, the Ingress answers 503, or gets no requests
     if it is a canary.
     """
-    take, foreign = AnnotationReader(meta.annotations), parse_foreign(meta.annotations)
+    take = AnnotationReader(meta.annotations)
+    foreign = parse_foreign(meta.annotations)
     regex = take.parse_boolean("use-regex") or bool(take.left.get("rewrite-target"))
     canary = _parse_canary(take) if take.parse_boolean("canary") else None
     ssl_redirect = take.parse_boolean(
@@ -92,7 +93,8 @@ def parse_options(meta: ObjectMeta, host: str, cluster: IngressClusterView) -> A
         )
         refusals = foreign.refusals + _unsupported_annotations(take.left)
     except ValueError as error:
-        action, refusals = RoutingAction(), [str(error)]
+        action = RoutingAction()
+        refusals = [str(error)]
     if refusals:
         why = ("InvalidAnnotation", f"{'; '.join(refusals)}; the Ingress is not served")
         canary = canary and Canary(0, None, None)
@@ -122,7 +124,8 @@ def parse_protections(
     Raises:
         ValueError: one is invalid or not supported, so the route must be closed.
     """
-    take, foreign = AnnotationReader(meta.annotations), parse_foreign(meta.annotations)
+    take = AnnotationReader(meta.annotations)
+    foreign = parse_foreign(meta.annotations)
     action = _apply_access_control(take, RoutingAction(), meta.namespace, host, cluster)
     if refusals := foreign.refusals + _unsupported_annotations(take.left):
         raise ValueError("; ".join(refusals))
@@ -202,7 +205,8 @@ def _apply_redirects(take: AnnotationReader, action: RoutingAction) -> RoutingAc
             f"{kind}-redirect", input_validation.validate_redirect_target, ""
         ):
             code = take(f"{kind}-redirect-code", _parse_redirect_code, usual)
-            rewrite, redirect = None, Redirect(code=code, location=location)
+            rewrite = None
+            redirect = Redirect(code=code, location=location)
     return replace(action, rewrite=rewrite, redirect=redirect)
 
 

@@ -87,9 +87,11 @@ def _resolve_auth_server(
         raise ValueError("it needs a scheme and a host without variables other than $host")
     if "$" in found[2] and host[:1] in ("", "*"):
         raise ValueError("$host needs rules with a host that is not a wildcard")
-    authority, tls = nginx_variables.VARIABLE.sub(lambda _: host, found[2]), found[1] == "https"
+    authority = nginx_variables.VARIABLE.sub(lambda _: host, found[2])
+    tls = found[1] == "https"
     parts = urlsplit(f"//{authority}")
-    name, port = parts.hostname or "", parts.port or (HTTPS if tls else HTTP)
+    name = parts.hostname or ""
+    port = parts.port or (HTTPS if tls else HTTP)
     to = cluster.resolve_host_backend(namespace, name, port).apply_to_action(RoutingAction(tls=tls))
     return authority, found[3] if found[3][:1] in ("/", "$") else f"/{found[3]}", to
 

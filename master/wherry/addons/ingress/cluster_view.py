@@ -161,10 +161,12 @@ class IngressClusterView:
             ValueError: the host is forbidden, or is a Service that is missing or lacks the port.
         """
         host = external_hosts.validate_host(host)
-        fenced, is_address = self.is_fenced(namespace), external_hosts.is_ip_address(host)
+        fenced = self.is_fenced(namespace)
+        is_address = external_hosts.is_ip_address(host)
         found = re.fullmatch(r"([^.]+)(?:\.([^.]+)(\.svc(?:\..+)?)?)?", host)
         if found and not is_address:
-            name, of = found[1], found[2] or namespace
+            name = found[1]
+            of = found[2] or namespace
             if f"{of}/{name}" in self.services or found[3] in (".svc", ".svc.cluster.local"):
                 service = Reference(name=name, namespace=of)
                 if fenced and not self.permits_reference(INGRESS, namespace, SERVICE, service):

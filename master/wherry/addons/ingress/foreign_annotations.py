@@ -28,7 +28,8 @@ _TO_HTTPS: Final = re.compile(
     r"(force-)?ssl-(temporary-)?redirect|redirect-to-https|redirect-entry-point|router\.tls"
 )
 _ENTRY_POINTS: Final = re.compile(r"(router\.|frontend-)?entry-?points", re.IGNORECASE)
-_PLAIN, _SECURE = {"web", "http"}, {"websecure", "https"}
+_PLAIN = {"web", "http"}
+_SECURE = {"websecure", "https"}
 _MATCHERS: Final[dict[str, PathType]] = {"Path": "exact", "PathRegexp": "regex-prefix"}
 
 
@@ -52,10 +53,12 @@ def parse_foreign(annotations: Mapping[str, str]) -> ForeignAnnotations:
     """Parse an Ingress's annotations for controllers other than today's ingress-nginx."""
     found = ForeignAnnotations()
     for key, text in sorted(annotations.items()):
-        named, value = _FOREIGN.fullmatch(key), text.strip()
+        named = _FOREIGN.fullmatch(key)
+        value = text.strip()
         if named is None or key.startswith(PREFIX):
             continue
-        name, off = named[1], input_validation.is_off(value)
+        name = named[1]
+        off = input_validation.is_off(value)
         if annotations.get(PREFIX + name, "").strip() == value != "":
             continue  # charts write one setting for several controllers
         if _TO_HTTPS.fullmatch(name):

@@ -97,7 +97,8 @@ def enforce_namespace_fences(
 ) -> None:
     """Remove the rules and certificates that fenced namespaces may not have, and say why."""
     for each in ingresses:
-        spec, namespace = each.ingress.spec, each.ingress.metadata.namespace
+        spec = each.ingress.spec
+        namespace = each.ingress.metadata.namespace
         used = {*(rule.match.host for rule in each.rules), *(c.host for c in each.certificates)}
         refused = {
             host: why for host in sorted(used) if (why := hosts.why_host_denied(namespace, host))
@@ -111,7 +112,8 @@ def enforce_namespace_fences(
         each.warnings[:0] = [("Fenced", why) for why in refused.values()]
     for route in routes:
         for rule, index in list(route.rules.items()):
-            namespace, host = route.route.metadata.namespace, rule.match.host
+            namespace = route.route.metadata.namespace
+            host = rule.match.host
             if why := hosts.why_host_denied(namespace, host) or hosts.why_listener_host_denied(
                 route, host
             ):
@@ -192,7 +194,8 @@ def certificates_by_precedence(
     implied: list[Certificate] = []  # for names that only the certificate has, and no object
     for gateway in gateways:
         for listener in (each for each in gateway.listeners if each.can_serve):
-            host, found = listener.spec.hostname, listener.certificates
+            host = listener.spec.hostname
+            found = listener.certificates
             lists.append((gateway.gateway.metadata, [one for one in found if one.host == host]))
             implied += (one for one in found if one.host != host)
     defaults = [one for _, found in lists for one in found if not one.host]

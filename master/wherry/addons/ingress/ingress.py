@@ -140,7 +140,8 @@ def _over_budget_text(budget: NamespaceBudget) -> str:
 def _translate_ingress(
     ingress: Ingress, ports: Mapping[int, int], cluster: IngressClusterView, budget: NamespaceBudget
 ) -> TranslatedIngress:
-    result, size = TranslatedIngress(ingress, ports), 0
+    result = TranslatedIngress(ingress, ports)
+    size = 0
     options: dict[str, AnnotationOptions] = {}
     secured = set(_add_certificates(result, cluster, budget))
     for place, kind, backend in _ingress_paths(ingress):
@@ -197,7 +198,8 @@ def _add_certificates(
     result: TranslatedIngress, cluster: IngressClusterView, budget: NamespaceBudget
 ) -> list[str]:
     """Add an Ingress's usable `spec.tls` certificates to `result`; return all its TLS hosts."""
-    spec, namespace = result.ingress.spec, result.ingress.metadata.namespace
+    spec = result.ingress.spec
+    namespace = result.ingress.metadata.namespace
     secured = []
     for tls in spec.tls:
         hosts = tls.hosts or [rule.host for rule in spec.rules] or [""]
@@ -253,7 +255,8 @@ def _rules_for_path(
     secured: set[str],
     cluster: IngressClusterView,
 ) -> Iterator[Rule]:
-    action, routes = options.action, []
+    action = options.action
+    routes = []
     try:
         input_validation.validate_host(place.host)
     except ValueError as error:
@@ -265,7 +268,8 @@ def _rules_for_path(
         result.warnings.append(("InvalidRule", str(error)))
         if not action.restricts_access:
             return
-        match, action = _subtree_match(place.host, path_regex.literal_prefix(place.path)), _CLOSED
+        match = _subtree_match(place.host, path_regex.literal_prefix(place.path))
+        action = _CLOSED
     if options.ssl_redirect and place.host and _is_tls_host(place.host, secured):
         action = replace(action, https_only=True)
     # As `no-auth-locations` of ingress-nginx. A rewrite would lead to another path of the backend.

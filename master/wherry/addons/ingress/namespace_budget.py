@@ -50,7 +50,8 @@ class NamespaceBudget:
         self._rules += len(rules)
         self._rule_bytes += size
         for rule in rules:
-            match, action = rule.match, rule.action
+            match = rule.match
+            action = rule.action
             self._field_matches.update((rule.owner, f) for f in (*match.headers, *match.query))
             if (rule.owner, action) not in self._backends:
                 self._backends.add((rule.owner, action))

@@ -43,7 +43,9 @@ def validate_regex(text: str) -> str:
     Raises:
         ValueError: it is invalid, too large, or outside the subset.
     """
-    source, at, names = text.encode().decode("latin-1"), 0, set[str]()
+    source = text.encode().decode("latin-1")
+    at = 0
+    names = set[str]()
     units = [0]  # of each open group
     last = 0  # units of what a quantifier would repeat
     while at < len(source):

@@ -104,7 +104,8 @@ class StatusPublisher:
             for key, at in self._warned_at.items()
             if key in self._warnings and now - at < _REPEAT_S
         }
-        due, counts = [], Counter[str]()
+        due = []
+        counts = Counter[str]()
         for key, event in self._warnings.items():
             namespace = event.ref.get("namespace", "")
             if key not in self._warned_at and counts[namespace] < _NAMESPACE_BURST:
@@ -127,7 +128,8 @@ async def _is_owner_cached(deletion: Delete, env: Environment) -> bool:
     named, _, key = service.metadata.annotations.get(OWNER_ANNOTATION, "").partition("/")
     kind = INGRESS_CLASS if named == INGRESS_CLASS.kind else gateway.GATEWAY
     namespace, name = split_key(key)
-    live, cached = await env.fetch(kind, name, namespace), env.caches[kind].get(key)
+    live = await env.fetch(kind, name, namespace)
+    cached = env.caches[kind].get(key)
     return live is None or (cached is not None and live.metadata == cached.metadata)
 
 

@@ -26,7 +26,8 @@ class ReuseCache:
 
     def begin_pass(self) -> None:
         """Forget the results that the last pass did not ask for."""
-        self._last, self._current = self._current, {}
+        self._last = self._current
+        self._current = {}
 
     def compute(self, key: Hashable, inputs: object, compute: Callable[[], T]) -> T:
         """Return the result of `compute`, which depends only on `inputs`."""

@@ -116,7 +116,10 @@ def _is_consistent_rsa_key(key: rsa.RSAPrivateNumbers) -> bool:
 
     OpenSSL's test for primes takes seconds for a long key, and all namespaces would wait for it.
     """
-    n, e, p, q = key.public_numbers.n, key.public_numbers.e, key.p, key.q
+    n = key.public_numbers.n
+    e = key.public_numbers.e
+    p = key.p
+    q = key.q
     return (
         n.bit_length() <= _MAX_RSA_BITS
         and all(0 < each < n for each in (e, p, q, key.d, key.iqmp))
@@ -132,7 +135,8 @@ def _describe_weakness(certificate: x509.Certificate) -> str:
 
     HAProxy does not start with a certificate below OpenSSL's security level 2.
     """
-    key, digest = certificate.public_key(), certificate.signature_hash_algorithm
+    key = certificate.public_key()
+    digest = certificate.signature_hash_algorithm
     if certificate.public_key_algorithm_oid == x509.PublicKeyAlgorithmOID.RSASSA_PSS or not (
         (isinstance(key, rsa.RSAPublicKey) and key.key_size >= 2048)
         or (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES)

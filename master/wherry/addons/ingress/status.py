@@ -182,7 +182,8 @@ class ServedPlan:
         for state in self.plan.policies:
             old: list[Json] = state.policy.status.get("ancestors", [])
             own = [each for each in old if each["controllerName"] == CONTROLLER]
-            others, new = [each for each in old if each not in own], []
+            others = [each for each in old if each not in own]
+            new = []
             gateways = sorted({key for service, _ in state.targets for key in users[service]})
             for key in gateways[: 16 - len(others)]:  # the schema's limit
                 namespace, name = key.split("/")
@@ -238,7 +239,8 @@ class ServedPlan:
                 yield patch_status(INGRESS, ingress.metadata, {"loadBalancer": {"ingress": None}})
 
     def _gateway_status(self, state: GatewayState) -> Json:
-        gateway, service = state.gateway, self._service_of(state.address)
+        gateway = state.gateway
+        service = self._service_of(state.address)
         addresses = [
             {"type": "IPAddress" if each.ip else "Hostname", "value": each.ip or each.hostname}
             for each in service.status.load_balancer.ingress[:16]  # the schema's limit

@@ -147,7 +147,8 @@ def _policy_and_binding(
 ) -> Iterator[tuple[Kind, Json]]:
     writes = {"apiVersions": ["*"], "operations": ["CREATE", "UPDATE"]}
     resources = [writes | {"apiGroups": [each.group], "resources": [each.plural]} for each in of]
-    policy, binding = kinds.VALIDATING_ADMISSION_POLICY, kinds.VALIDATING_ADMISSION_POLICY_BINDING
+    policy = kinds.VALIDATING_ADMISSION_POLICY
+    binding = kinds.VALIDATING_ADMISSION_POLICY_BINDING
     matches = {
         "matchConstraints": {"resourceRules": resources},
         "matchConditions": [{"name": "new-spec", "expression": condition}],
@@ -213,7 +214,8 @@ def _openapi_schema(given: inspect.Type) -> Json:
         found = {"type": "array", "items": _openapi_schema(of.item_type)}
         bounds = {"min_length": "minItems", "max_length": "maxItems"}
     else:
-        found, bounds = {"type": _SCALARS[type(of)]}, _BOUNDS | {"max_length": "maxLength"}
+        found = {"type": _SCALARS[type(of)]}
+        bounds = _BOUNDS | {"max_length": "maxLength"}
     found |= {name: v for key, name in bounds.items() if (v := getattr(of, key, None)) is not None}
     if message:
         rule = f"self.matches('{found.pop('pattern')}')"
@@ -256,8 +258,10 @@ def _collect_cel(visit: _Visit, given: inspect.Type, value: str, path: str, dept
 
     In a path, `[]` stands for the items of a list, `.*` for the values of a map, `{}` for its keys.
     """
-    of, item = _unwrap_type(given)[0], f"v{depth}"
-    lists, each_item = [visit(of, value, path)], []
+    of = _unwrap_type(given)[0]
+    item = f"v{depth}"
+    lists = [visit(of, value, path)]
+    each_item = []
     if isinstance(of, inspect.ListType):
         each_item = [_collect_cel(visit, of.item_type, item, f"{path}[]", depth + 1)]
     elif isinstance(of, inspect.DictType):
@@ -267,7 +271,8 @@ def _collect_cel(visit: _Visit, given: inspect.Type, value: str, path: str, dept
         ]
     elif isinstance(of, inspect.StructType):
         for each in of.fields:
-            field, below = f"{value}.{each.encode_name}", f"{path}.{each.encode_name}"
+            field = f"{value}.{each.encode_name}"
+            below = f"{path}.{each.encode_name}"
             if inner := _collect_cel(visit, each.type, field, below, depth):
                 lists.append(f"(has({field}) ? {inner} : [])")
     if inner := _nested_lists_cel(each_item):

@@ -45,7 +45,8 @@ class _LazyObjectIndex(ObjectIndex):
 
     def __init__(self, read: Read, home: str) -> None:
         super().__init__()
-        self._list, self._home = read, home
+        self._list = read
+        self._home = home
         self._listed: set[tuple[Kind, str]] = set()
 
     def find(self, *topic: str) -> Collection[Any]:
@@ -111,7 +112,8 @@ class SidecarExplainer:
         return False
 
     def _choose_route(self) -> _RouteChoice | None:
-        service, number = self._service, self._connection.port
+        service = self._service
+        number = self._connection.port
         if (
             not service
             or selection.why_no_listener(service)
@@ -123,7 +125,8 @@ class SidecarExplainer:
         )
         if port is None:
             return None
-        key, about = service.metadata.key, Ref.of(kinds.SERVICE, service.metadata)
+        key = service.metadata.key
+        about = Ref.of(kinds.SERVICE, service.metadata)
         routes = selection.routes_for_port(self._objects, service, port)
         if routes is None:
             return self._weighted_endpoints(about, "", {"cluster": str(RouteTarget(key, number))})
@@ -167,7 +170,8 @@ class SidecarExplainer:
         return replace(choice, steps=faults + choice.steps)
 
     def _fault_injection_steps(self, route: Json, rule: str, about: Ref) -> list[Step]:
-        found, fault = [], route.get("typed_per_filter_config", {}).get("fault", {})
+        found = []
+        fault = route.get("typed_per_filter_config", {}).get("fault", {})
         for kind, does in (
             ("delay", "delays {} by {fixed_delay}"),
             ("abort", "answers {} with {http_status}"),
@@ -185,7 +189,10 @@ class SidecarExplainer:
     def _weighted_endpoints(self, about: Ref, rule: str, action: Json) -> _RouteChoice:
         clusters = action.get("weighted_clusters", {}).get("clusters")
         weights = [(e["name"], e["weight"]) for e in clusters or ()] or [(action["cluster"], 1)]
-        total, hosts, words, lost = sum(weight for _, weight in weights), [], [], []
+        total = sum(weight for _, weight in weights)
+        hosts = []
+        words = []
+        lost = []
         for name, weight in weights:
             target = RouteTarget.parse(name)
             ready = (
@@ -210,7 +217,8 @@ class SidecarExplainer:
     def explain_inbound(self) -> list[Step]:
         """Return the server sidecar's verdicts: PeerAuthentication, then AuthorizationPolicy."""
         server: MeshPod = _decode_view(kinds.POD, self._connection.server or {})
-        port, client = self._connection.server_port, self._client
+        port = self._connection.server_port
+        client = self._client
         choice = self._choose_route()
         if not server.guarded or (choice is None and server.metadata.key == client.metadata.key):
             return []

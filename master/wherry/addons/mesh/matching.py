@@ -35,7 +35,8 @@ def normalize_path(target: str, *, merge_slashes: bool = False) -> str:
     """Return a path and its query as a sidecar passes them on (RFC 3986, section 6.2.2)."""
     path, mark, query = target.partition("?")
     path = re.sub("%[0-9a-fA-F]{2}", _decode_if_unreserved, path).replace("\\", "/")
-    given, kept = path.split("/")[1:], list[str]()
+    given = path.split("/")[1:]
+    kept = list[str]()
     for segment in given:
         if segment == "..":
             del kept[-1:]

@@ -48,7 +48,8 @@ class ObjectIndex:
 
     def put(self, kind: Kind, old: Any, new: Any) -> set[Topic]:
         """Index `new` in place of `old` (None: absent); return the index keys of both."""
-        before, after = set(_index_keys(old)), set(_index_keys(new))
+        before = set(_index_keys(old))
+        after = set(_index_keys(new))
         key = (kind.kind, (old if new is None else new).metadata.key)
         for topic in before - after:
             del self._topics[topic][key]
@@ -169,7 +170,8 @@ def _index_keys(view: Any) -> Iterator[Topic]:
 
 
 def _config_index_keys(config: IstioObject) -> Iterator[Topic]:
-    kind, namespace = config.kind, config.metadata.namespace
+    kind = config.kind
+    namespace = config.metadata.namespace
     if kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
         yield kind.kind, namespace, *min(config.labels.items(), default=())
     elif config.spec is not None:

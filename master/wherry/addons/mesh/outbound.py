@@ -103,10 +103,8 @@ def target_resources(
 ) -> Resources:
     """Yield the Envoy cluster `name` and its endpoints, for a Service port or subset."""
     found = list_upstream_hosts(objects, target)
-    service, policy = (
-        objects.get_service(target.service),
-        _effective_subset(objects, target).traffic_policy,
-    )
+    service = objects.get_service(target.service)
+    policy = _effective_subset(objects, target).traffic_policy
     balance: str = (policy.load_balancer.simple if policy.load_balancer else "") or "LEAST_REQUEST"
     if service and service.spec.session_affinity == "ClientIP" and not policy.load_balancer:
         balance = "RING_HASH"
@@ -147,7 +145,8 @@ def list_upstream_hosts(objects: ObjectIndex, target: RouteTarget) -> list[Upstr
     if service is None:
         return []
     names = {p.name for p in service.spec.ports if (p.port, p.protocol) == (target.port, "TCP")}
-    subset, found = _effective_subset(objects, target), []
+    subset = _effective_subset(objects, target)
+    found = []
     for one in objects.find("slices", target.service):
         port = next((each.port for each in one.ports if (each.name or "") in names), None)
         if port and one.address_type == (service.spec.ip_families or ["IPv4"])[0]:
@@ -164,7 +163,8 @@ def _effective_subset(objects: ObjectIndex, target: RouteTarget) -> Subset:
     rule = route_parts.find_destination_rule(objects, target.service)
     whole = Subset(name="", traffic_policy=rule.traffic_policy if rule else TrafficPolicy())
     own = next((e for e in (rule.subsets if rule else ()) if e.name == target.subset), whole)
-    first, second = own.traffic_policy, whole.traffic_policy
+    first = own.traffic_policy
+    second = whole.traffic_policy
     policy = TrafficPolicy(
         load_balancer=first.load_balancer or second.load_balancer, tls=first.tls or second.tls
     )

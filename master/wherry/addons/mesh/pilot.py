@@ -49,7 +49,9 @@ class Pilot:
     indices = ()
 
     def __init__(self, api: Api, clock: Clock, rng: Random) -> None:
-        self._api, self._clock, self._rng = api, clock, rng
+        self._api = api
+        self._clock = clock
+        self._rng = rng
         self._translator = Translator()
         self.feed = XdsFeed()
         self._reports: dict[str, StatusReport] = {}
@@ -169,7 +171,8 @@ class Pilot:
                     while await self._can_serve_xds():  # noqa: ASYNC110
                         await asyncio.sleep(_CHECK_S)
                 except (RuntimeError, OSError) as error:
-                    level, told = logging.DEBUG if told else logging.WARNING, True
+                    level = logging.DEBUG if told else logging.WARNING
+                    told = True
                     log.log(level, "Pilot cannot listen on %s: %s", address, error)
                 finally:
                     await server.stop(None)

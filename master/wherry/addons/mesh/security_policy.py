@@ -172,7 +172,8 @@ class PodAuthorization:
             rules = translate_to_rbac(config, http=http)
             action = config.spec.action
         except ValueError:
-            action, rules = "DENY", {f"{config.metadata.key}/invalid": _EVERYTHING}
+            action = "DENY"
+            rules = {f"{config.metadata.key}/invalid": _EVERYTHING}
         self.rules.setdefault(action, {}).update(rules)
         self.sources.setdefault(action, []).append(config)
 

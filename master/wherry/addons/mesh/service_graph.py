@@ -75,7 +75,8 @@ def parse_scrape(pod: ObjectMeta, text: str, at_s: float) -> MetricsScrape:
     for family in text_string_to_metric_families(wanted):
         for sample in (each for each in family.samples if math.isfinite(each.value)):
             labels = sample.labels
-            bound, status = labels.get("le"), labels.get("envoy_response_code_class")
+            bound = labels.get("le")
+            status = labels.get("envoy_response_code_class")
             what = "bucket" if bound else "class" if status else "connections"
             cluster = labels.get("envoy_cluster_name", "")
             counts[cluster, what, float(bound or status or 0)] = sample.value
@@ -128,11 +129,13 @@ def _build_edge(
 
 def _quantile(buckets: list[tuple[float, float]], share: float) -> float | None:
     rank = share * buckets[-1][1] if buckets else 0
-    low, below = 0.0, 0.0
+    low = 0.0
+    below = 0.0
     for bound, count in buckets if rank > 0 else ():
         if count >= rank:
             return (
                 low if math.isinf(bound) else low + (bound - low) * (rank - below) / (count - below)
             )
-        low, below = bound, count
+        low = bound
+        below = count
     return None

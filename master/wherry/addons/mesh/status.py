@@ -111,7 +111,8 @@ class StatusReport:
 
 def settings_report(objects: ObjectIndex) -> StatusReport:
     """Report the problems in the mesh's ConfigMap, such as an unknown trace collector."""
-    settings, found = parse_mesh_options(objects), RouteTranslation()
+    settings = parse_mesh_options(objects)
+    found = RouteTranslation()
     if settings.tracer:
         found.resolve_cluster_name(
             objects, RouteTarget(settings.collector, settings.collector_port)
@@ -144,7 +145,8 @@ def object_report(objects: ObjectIndex, view: IstioObject | HttpRoute) -> Status
 
 
 def _policy_condition(objects: ObjectIndex, config: IstioObject) -> StatusCondition:
-    authorizes, namespace = config.kind == AUTHORIZATION_POLICY, config.metadata.namespace
+    authorizes = config.kind == AUTHORIZATION_POLICY
+    namespace = config.metadata.namespace
     if authorizes and security_policy.is_dry_run(config):
         return _not_accepted(
             "DryRun", f"not enforced, as {security_policy.DRY_RUN} asks; nothing is logged"
@@ -199,7 +201,8 @@ def _conflict_condition(
     objects: ObjectIndex, config: IstioObject, pods: Sequence[MeshPod]
 ) -> StatusCondition | None:
     """Report a PeerAuthentication that another one of the same scope overrides."""
-    kind, meta = config.kind, config.metadata
+    kind = config.kind
+    meta = config.metadata
     if not config.labels:
         first = security_policy.effective_authentication(
             objects.oldest_first(kind.kind, meta.namespace)
@@ -250,7 +253,8 @@ def _http_on_tcp_condition(
 
 
 def _destination_rule_condition(objects: ObjectIndex, config: IstioObject) -> StatusCondition:
-    meta, host = config.metadata, config.spec.host
+    meta = config.metadata
+    host = config.spec.host
     key = service_key(host, meta.namespace)
     if why := _why_invalid_parent(objects, meta.namespace, key, routes=False):
         return _not_accepted("NoMatchingHost", f"{describe_service(key, host)} {why}")
@@ -318,7 +322,8 @@ def _why_invalid_parent(objects: ObjectIndex, namespace: str, key: str, *, route
 def _parent_ref_conditions(
     objects: ObjectIndex, route: HttpRoute, ref: Reference, key: str
 ) -> list[StatusCondition]:
-    found, service = http_route.translate(objects, route), objects.get_service(key)
+    found = http_route.translate(objects, route)
+    service = objects.get_service(key)
     resolved = StatusCondition("ResolvedRefs", holds=True, reason="ResolvedRefs")
     if found.unresolved:
         resolved = resolved._replace(

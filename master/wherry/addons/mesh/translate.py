@@ -74,13 +74,16 @@ class Translator:
             self._reads[unit] = read
 
     def _translate_unit(self, unit: Topic) -> TranslationOutput:
-        objects, found = self.objects, TranslationOutput()
-        uid, resources = "", list[tuple[str, Json]]()
+        objects = self.objects
+        found = TranslationOutput()
+        uid = ""
+        resources = list[tuple[str, Json]]()
         match unit:
             case ("service", key) if service := objects.get_service(key):
                 resources += outbound.service_resources(objects, service)
             case ("pod", key) if (pod := objects.get_pod(key)) and pod.meshed and pod.node:
-                uid, found.node = pod.metadata.uid, pod.node
+                uid = pod.metadata.uid
+                found.node = pod.node
                 resources += inbound.build_pod_resources(objects, pod)
             case ("address", ip) if (pod := objects.pod_by_ip(ip)) and pod.meshed:
                 resources += outbound.pod_ip_resources(objects, ip, pod)

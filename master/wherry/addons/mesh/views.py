@@ -366,7 +366,9 @@ class IstioObject(View, frozen=True, kw_only=True):
     def decode(cls, kind: Kind, raw: bytes) -> Self:
         """Decode an object of Istio's kinds; a spec that is not served becomes its `problem`."""
         stored = msgspec.json.decode(raw, type=_RawIstioObject)
-        spec, problem, given = None, "", stored.spec or {}
+        spec = None
+        problem = ""
+        given = stored.spec or {}
         try:
             spec = msgspec.convert(given, SPECS[kind])
         except msgspec.ValidationError as error:
@@ -375,7 +377,8 @@ class IstioObject(View, frozen=True, kw_only=True):
             labels = msgspec.convert(given["selector"], WorkloadSelector).match_labels
         except (msgspec.ValidationError, KeyError, TypeError):
             labels = {}
-        meta, status = stored.metadata, stored.status
+        meta = stored.metadata
+        status = stored.status
         return cls(
             kind=kind, metadata=meta, status=status, spec=spec, problem=problem, labels=labels
         )
@@ -401,7 +404,8 @@ class MeshPod(View, frozen=True, kw_only=True):
         A pod that has ended counts as without sidecar and addresses, since another may have its IP.
         """
         pod = msgspec.json.decode(raw, type=Pod)
-        spec, status = pod.spec, pod.status
+        spec = pod.spec
+        status = pod.status
         ended = status.phase in ("Succeeded", "Failed")
         live = not spec.host_network and not ended
         names = ([each.name for each in spec.init_containers], [v.name for v in spec.volumes])

@@ -76,7 +76,8 @@ class XdsFeed:
 
     def publish(self) -> None:
         """Release the Envoy resources that `stage_resources` has staged, and wake the nodes' streams."""
-        prepared, self._prepared = self._prepared, {}
+        prepared = self._prepared
+        self._prepared = {}
         for name, entry in prepared.items():
             if entry is None:
                 self._entries.pop(name, None)
@@ -95,7 +96,8 @@ class XdsFeed:
     def next_delta_response(self, to: Subscriber) -> DeltaDiscoveryResponse:
         """Return the delta xDS response that updates the node `to`, and record it as sent."""
         response = DeltaDiscoveryResponse()
-        names, to.changed = to.changed, set()
+        names = to.changed
+        to.changed = set()
         for name in names:
             entry = self._entries.get(name)
             if entry is None or entry.node not in ("", to.node):

@@ -165,7 +165,8 @@ def local_exports(caches: Caches, key: str) -> list[Export]:
     service: Service = caches[SERVICE].get(key)
     if caches[SERVICE_EXPORT].get(key) is None or not valid_condition(service)[1]:
         return []
-    found, slices = [], local_slices(caches, key)
+    found = []
+    slices = local_slices(caches, key)
     for port in service.spec.ports:
         backends = tuple(sorted(set(_ready_backends(port, slices))))[:MAX_BACKENDS]
         offer = Offer(

@@ -227,7 +227,8 @@ def _shared_spec(found: MergedService) -> Json:
 
 
 def _service_differs(service: Service, spec: Json, name: str) -> bool:
-    desired, actual = msgspec.convert(spec, ImportSpec), service.spec
+    desired = msgspec.convert(spec, ImportSpec)
+    actual = service.spec
     ports = {msgspec.structs.replace(each, target_port=None) for each in actual.ports}
     return (
         ports != set(desired.ports)
@@ -292,7 +293,8 @@ def _sync_slice_actions(
     actual = {one.metadata.name: one for one in local_slices(caches, meta.key)}
     for cluster, part, body in wanted:
         name = f"{meta.name}-{hashlib.sha256(f'{cluster}/{part}'.encode()).hexdigest()[:10]}"
-        old, new = actual.pop(name, None), msgspec.convert(body, EndpointSlice)
+        old = actual.pop(name, None)
+        new = msgspec.convert(body, EndpointSlice)
         same = old is not None and (old.ports, old.endpoints) == (new.ports, new.endpoints)
         if old is None or not same or not _is_owned(old.metadata, meta):
             labels = {

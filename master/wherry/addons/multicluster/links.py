@@ -92,7 +92,8 @@ def choose_gateway(
 
     A gateway that sends heartbeats stays, even on a node that is NotReady.
     """
-    present, allowed = link.status.gateway, link.spec.gateways
+    present = link.status.gateway
+    allowed = link.spec.gateways
     known = {n.metadata.name: n for n in nodes if not allowed or n.metadata.name in allowed}
     if _is_invitation_expired(link, now):
         return Gateway(term=present.term)
@@ -169,7 +170,8 @@ class LinkController:
     def _find_silent_gateways(
         self, links: Sequence[ClusterLink], beats: Mapping[str, str]
     ) -> dict[str, bool]:
-        now_s, before = self._monotonic(), self._heard
+        now_s = self._monotonic()
+        before = self._heard
         self._heard = {}
         for link in links:
             beat = (link.status.gateway, beats.get(link.spec.id))
@@ -209,7 +211,8 @@ def _imports_by_link(links: Sequence[ClusterLink], caches: Caches) -> dict[str, 
     ports = allocate_link_ports(offers, before)
     found: dict[str, list[Import]] = {link.spec.id: [] for link in links}
     for (id_, key), gateway_port in sorted(ports.items()):
-        offer, (whole, near) = offers[id_, key], merged_with_locality(key[0])
+        offer = offers[id_, key]
+        (whole, near) = merged_with_locality(key[0])
         derived = caches[kinds.SERVICE].get(f"{offer.namespace}/{derived_name(offer.service)}")
         found[id_].append(
             Import(
@@ -236,7 +239,8 @@ def _ipv4_or_none(text: str) -> str | None:
 
 
 def _link_update_actions(link: ClusterLink, status: Json, env: Environment) -> Iterator[Action]:
-    meta, report = link.metadata, link.status.report
+    meta = link.metadata
+    report = link.status.report
     if link.spec.invitation and report.claimed_key and not _is_invitation_expired(link, env.now):
         spec = {"peerPublicKey": report.claimed_key, "invitation": None}
         yield guarded.patch(CLUSTER_LINK, meta, {"spec": spec})
@@ -251,30 +255,32 @@ def _link_update_actions(link: ClusterLink, status: Json, env: Environment) -> I
 
 
 def _connected_condition(link: ClusterLink, now: float) -> NewCondition:
-    report, name = link.status.report, link.metadata.name
+    report = link.status.report
+    name = link.metadata.name
     if _is_invitation_expired(link, now):
-        reason, message = "TokenExpired", f"unlink {name}, and link again for a new token"
+        reason = "TokenExpired"
+        message = f"unlink {name}, and link again for a new token"
     elif not link.status.gateway.node:
         among = f" among {', '.join(link.spec.gateways)}" if link.spec.gateways else ""
-        reason, message = "NoGateway", f"no node is Ready{among}"
+        reason = "NoGateway"
+        message = f"no node is Ready{among}"
     elif link.connected:
         return "Connected", True, "Connected", ""
     elif report.error:
-        reason, message = "GatewayFailed", f"node {report.node}: {report.error}"
+        reason = "GatewayFailed"
+        message = f"node {report.node}: {report.error}"
     elif report.node != link.status.gateway.node:
-        reason, message = "Pending", "the proxy of the gateway node has not answered yet"
+        reason = "Pending"
+        message = "the proxy of the gateway node has not answered yet"
     elif link.spec.invitation:
-        reason, message = (
-            "WaitingForPeer",
-            f"the token is valid until {link.spec.invitation.expires}",
-        )
+        reason = "WaitingForPeer"
+        message = f"the token is valid until {link.spec.invitation.expires}"
     elif link.spec.listen_port:
-        reason, message = "PeerUnreachable", f"nothing arrives on UDP port {link.spec.listen_port}"
+        reason = "PeerUnreachable"
+        message = f"nothing arrives on UDP port {link.spec.listen_port}"
     else:
-        reason, message = (
-            "PeerUnreachable",
-            f"no answer by UDP from {', '.join(link.spec.endpoints)}",
-        )
+        reason = "PeerUnreachable"
+        message = f"no answer by UDP from {', '.join(link.spec.endpoints)}"
         message += "" if link.status.peer else "; or the token has expired, or was used before"
     return "Connected", False, reason, message
 

@@ -180,7 +180,8 @@ def forbidden_error(user: User, attributes: RequestAttributes, reason: str = "")
     who = f'User "{user.name}" cannot {attributes.verb}'
     if attributes.path:
         return ForbiddenError(f'forbidden: {who} path "{attributes.path}"{tail}')
-    plural, group = attributes.resource, attributes.group
+    plural = attributes.resource
+    group = attributes.group
     qualified = f"{plural}.{group}" if group else plural
     what = f"{plural}/{attributes.subresource}" if attributes.subresource else plural
     where = (
@@ -247,7 +248,8 @@ def parse_impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | N
 
 @lru_cache(maxsize=64)  # each controller sends the same header with every write
 def _build_impersonation(headers: tuple[tuple[str, str], ...]) -> Impersonation:
-    name, uid = _last_header_value(headers, "user"), _last_header_value(headers, "uid")
+    name = _last_header_value(headers, "user")
+    uid = _last_header_value(headers, "uid")
     groups = [value for key, value in headers if key == f"{PREFIX}group"]
     extra: dict[str, list[str]] = {}
     for key, value in headers:

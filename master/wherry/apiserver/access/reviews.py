@@ -87,7 +87,8 @@ class ReviewHandler:
         return status
 
     async def _token_review_status(self, spec: dict[str, Any]) -> dict[str, Any]:
-        token, audiences = spec.get("token"), spec.get("audiences") or []
+        token = spec.get("token")
+        audiences = spec.get("audiences") or []
         if not token:
             raise BadRequestError("token is required for TokenReview in authentication")
         try:
@@ -103,7 +104,8 @@ _PATH = "nonResourceAttributes"
 
 
 def _attributes_from_spec(spec: dict[str, Any]) -> RequestAttributes:
-    about, path = spec.get(_RESOURCE), spec.get(_PATH, {})
+    about = spec.get(_RESOURCE)
+    path = spec.get(_PATH, {})
     if about is None:
         return RequestAttributes(path.get("verb", ""), path=path.get("path", ""))
     fields_of = ("verb", "group", "version", "resource", "subresource", "namespace", "name")

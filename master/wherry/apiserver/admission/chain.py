@@ -151,13 +151,15 @@ class AdmissionChain:
             await plugin.mutate(attempt, view)
         # An injected container needs its token and its limits, too.
         if attempt.mutated or attempt.patched_by_policy:
-            attempt.round, attempt.guards = 1, []
+            attempt.round = 1
+            attempt.guards = []
             for plugin in plugins:
                 await plugin.mutate(attempt, view)
 
     async def mutate_again(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Run the built-in mutating plugins again after a conflict, but no webhooks or policies."""
-        attempt.fresh, attempt.guards = True, []
+        attempt.fresh = True
+        attempt.guards = []
         for plugin in self._active_plugins("mutate", attempt, view):
             if not isinstance(plugin, DynamicPlugin):
                 await plugin.mutate(attempt, view)

@@ -11,7 +11,8 @@ from wherry.http.message import QueryParameters
 def connect_options(request: ApiRequest, target: str) -> Object:
     """Return the PodExecOptions, PodProxyOptions or similar for `target`, a URL path with query."""
     path, _, raw = target.partition("?")
-    query, kind = QueryParameters(raw), request.resource.kind
+    query = QueryParameters(raw)
+    kind = request.resource.kind
     options: Object
     match request.subresource:
         case "proxy":

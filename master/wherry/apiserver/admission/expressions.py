@@ -56,7 +56,8 @@ class CelExpressions:
         Raises:
             ExpressionError: a condition fails to evaluate, and no other condition is false.
         """
-        budget, errors = CostBudget(PER_MATCH), []
+        budget = CostBudget(PER_MATCH)
+        errors = []
         for condition in self._spec.get("matchConditions", ()):
             try:
                 text = condition.get("expression", "")

@@ -79,7 +79,8 @@ def _rule_matches(rule: Object, attempt: AdmissionAttempt) -> bool:
 
     The API group and version are not compared.
     """
-    kind, part = attempt.request.resource.kind, attempt.request.subresource
+    kind = attempt.request.resource.kind
+    part = attempt.request.subresource
     resources = (text.partition("/") for text in rule.get("resources", ()))
     return (
         _is_listed_or_wildcard(attempt.operation, rule.get("operations", ()))
@@ -90,7 +91,8 @@ def _rule_matches(rule: Object, attempt: AdmissionAttempt) -> bool:
 
 
 def _has_version(rule: Object, kind: Kind) -> bool:
-    groups, versions = rule.get("apiGroups", ()), rule.get("apiVersions", ())
+    groups = rule.get("apiGroups", ())
+    versions = rule.get("apiVersions", ())
     return _is_listed_or_wildcard(kind.group, groups) and _is_listed_or_wildcard(
         kind.version, versions
     )

@@ -23,7 +23,8 @@ async def admission_request(
     Raises:
         StatusError: the objects cannot be converted to `version`.
     """
-    request, name = attempt.request, object_name(attempt)
+    request = attempt.request
+    name = object_name(attempt)
     requested = attempt.request.requested or request.resource
     objects = [attempt.object or None, attempt.old]
     if _needs_conversion(attempt, version):
@@ -68,7 +69,8 @@ async def replace_object(
         new["metadata"]["managedFields"] = managers
     if new == attempt.object:
         return False
-    attempt.object, attempt.mutated = new, True
+    attempt.object = new
+    attempt.mutated = True
     return True
 
 
@@ -103,7 +105,8 @@ def _group_version_resource(row: Resource) -> Object:
 def _operation_options(attempt: AdmissionAttempt) -> Object | None:
     if attempt.operation is AdmissionOperation.CONNECT:
         return None
-    request, deletion = attempt.request, attempt.deletion
+    request = attempt.request
+    deletion = attempt.deletion
     options: Object = {
         "kind": f"{attempt.operation.title()}Options",
         "apiVersion": "meta.k8s.io/v1",

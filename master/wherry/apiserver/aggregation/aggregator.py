@@ -150,8 +150,10 @@ class Aggregator(Collector):
 
     def _describe_aggregated_api(self, api: ApiServiceState) -> AggregatedApi:
         """Return an APIService's resources, except subresources and kinds served locally."""
-        group, version = api.found.group, api.found.version
-        checked, resources = self.find_api_service(group, version), None
+        group = api.found.group
+        version = api.found.version
+        checked = self.find_api_service(group, version)
+        resources = None
         if checked is not None and checked.found.resources is not None:
             local = {
                 r.kind.kind
@@ -225,7 +227,8 @@ class Aggregator(Collector):
     ) -> tuple[int, bytes]:
         """Send a repeatable request to an aggregated server as `user`; return status and body."""
         headers = [*headers, *user_headers(user)]
-        outbound, backend = self._registry.outbound, self._backend_for(api)
+        outbound = self._registry.outbound
+        backend = self._backend_for(api)
         return await outbound.fetch(backend, method, target, headers, body, timeout_s=timeout_s)
 
     async def open_stream(
@@ -256,7 +259,8 @@ class Aggregator(Collector):
         A task is restarted when its APIService's spec changes.
         """
         await self._registry.synced.wait()
-        cache, seen = self._registry.caches[_API_SERVICE], -1
+        cache = self._registry.caches[_API_SERVICE]
+        seen = -1
         running: dict[str, tuple[ApiServiceState, asyncio.Task[None]]] = {}
         async with asyncio.TaskGroup() as tasks:
             if self._registry.config.root_ca:
@@ -265,12 +269,12 @@ class Aggregator(Collector):
                 )
             while True:
                 if seen != cache.changed:
-                    seen, before, running = cache.changed, running, {}
+                    seen = cache.changed
+                    before = running
+                    running = {}
                     for entry in cache.scan():
-                        uid, api = (
-                            entry.index.metadata.uid,
-                            _parse_api_service(orjson.loads(entry.object)),
-                        )
+                        uid = entry.index.metadata.uid
+                        api = _parse_api_service(orjson.loads(entry.object))
                         if uid in before and before[uid][0].spec == api.spec:
                             running[uid] = before.pop(uid)
                             continue
@@ -314,7 +318,8 @@ class Aggregator(Collector):
         return state
 
     def _service_problem(self, reference: Object) -> Availability | None:
-        namespace, name = reference.get("namespace", ""), reference.get("name", "")
+        namespace = reference.get("namespace", "")
+        name = reference.get("name", "")
         services, slices = (
             self._registry.caches[BUILT_IN[k]] for k in (kinds.SERVICE, kinds.ENDPOINT_SLICE)
         )
@@ -332,7 +337,8 @@ class Aggregator(Collector):
 
         Each of the three attempts may reach another endpoint of the Service.
         """
-        path, why = quote(api.found.path), ""
+        path = quote(api.found.path)
+        why = ""
         for _ in range(_ATTEMPTS):
             try:
                 status, body = await self.get_json(api, f"/{path}", _AGGREGATOR, _ANSWER_S)

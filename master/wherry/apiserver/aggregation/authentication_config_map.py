@@ -28,7 +28,8 @@ async def sync_authentication_config_map(
     registry: Registry, own: Mapping[str, str], clock: Clock
 ) -> None:
     """Keep the authentication ConfigMap current; retry quickly until the first success."""
-    api, published = LocalApi(registry, API_SERVER, OWN_MANAGER), False
+    api = LocalApi(registry, API_SERVER, OWN_MANAGER)
+    published = False
     backoff = Backoff(None, first_s=_FIRST_S, most_s=_AGAIN_S)
     while True:
         pause_s = _AGAIN_S if published else backoff.next_s()

@@ -28,7 +28,8 @@ def service_problem(
     reference: Object, service: Service | None, slices: Sequence[EndpointSlice]
 ) -> Availability | None:
     """Return why an APIService's Service is unusable, None if it has a ready endpoint."""
-    namespace, number = reference.get("namespace", ""), reference.get("port", 443)
+    namespace = reference.get("namespace", "")
+    number = reference.get("port", 443)
     named = f'service/{reference.get("name", "")} in "{namespace}"'
     if service is None:
         return Availability("ServiceNotFound", f"{named} is not present")

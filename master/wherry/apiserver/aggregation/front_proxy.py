@@ -27,7 +27,10 @@ from wherry.system.text_decoding import read_text
 
 CONFIG_MAP: Final = "extension-apiserver-authentication"
 HEADER_PREFIX: Final = "x-remote-"
-_USER, _UID, _GROUP, _EXTRA = "X-Remote-User", "X-Remote-Uid", "X-Remote-Group", "X-Remote-Extra-"
+_USER = "X-Remote-User"
+_UID = "X-Remote-Uid"
+_GROUP = "X-Remote-Group"
+_EXTRA = "X-Remote-Extra-"
 _ALTERED: Final = re.compile(r"[\x00-\x1f\x7f]|^ | $")
 """Text that a header cannot carry: the group " system:masters" would arrive as "system:masters"."""
 
@@ -58,7 +61,8 @@ class FrontProxyFlags:
         Raises:
             ConfigError: a flag is missing, or a file cannot be used.
         """
-        cert, key = self.proxy_client_cert_file, self.proxy_client_key_file
+        cert = self.proxy_client_cert_file
+        key = self.proxy_client_key_file
         if self == FrontProxyFlags():
             return None
         if not (cert and key and self.requestheader_client_ca_file):

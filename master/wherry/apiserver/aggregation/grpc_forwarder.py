@@ -100,7 +100,8 @@ class Forwarder:
     def __init__(self, verbs: Verbs, aggregator: Aggregator) -> None:
         self._verbs = verbs
         self._aggregator = aggregator
-        self.create, self.update = verbs.create, verbs.update
+        self.create = verbs.create
+        self.update = verbs.update
         self.delete_collection = verbs.delete_collection
 
     def get(self, request: ApiRequest, revision: str = "") -> Coroutine[Any, Any, bytes]:
@@ -199,7 +200,8 @@ class Forwarder:
         headers: Sequence[tuple[str, str]],
         body: bytes = b"",
     ) -> bytes:
-        api, target = self._require_api_service(request), _request_url_path(request, query)
+        api = self._require_api_service(request)
+        target = _request_url_path(request, query)
         status, answer = await self._aggregator.fetch(
             api, method, target, request.user, headers, body, timeout_s=_ANSWER_S
         )
@@ -216,7 +218,8 @@ class Forwarder:
             "allowWatchBookmarks": "true",
             "timeoutSeconds": _WATCH_S,
         }
-        api, target = self._require_api_service(request), _request_url_path(request, query)
+        api = self._require_api_service(request)
+        target = _request_url_path(request, query)
         end = asyncio.get_running_loop().time() + _WATCH_S + _ANSWER_S
         with _translate_failures(request.resource.kind):
             async with asyncio.timeout(_ANSWER_S):
@@ -297,10 +300,8 @@ def _parse_watch_event(request: ApiRequest, line: bytearray) -> WatchEvent:
     if event.type == "ERROR":
         raise _status_error_from_body(request, bytes(event.object))
     item = msgspec.json.decode(event.object, type=_PartialObject)
-    raw, revision = (
-        _metadata_only_json(request.resource.kind, item),
-        item.metadata.get("resourceVersion"),
-    )
+    raw = _metadata_only_json(request.resource.kind, item)
+    revision = item.metadata.get("resourceVersion")
     return WatchEvent(msgspec.convert(event.type, EventType), raw, _parse_revision(revision or ""))
 
 

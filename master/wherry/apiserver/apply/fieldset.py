@@ -134,7 +134,8 @@ def format_path(path: tuple[str, ...]) -> str:
 
 
 def _format_step(step: str) -> str:
-    kind, rest = step[:2], step[2:]
+    kind = step[:2]
+    rest = step[2:]
     if kind == "f:":
         return f".{rest}"
     if kind == "k:":
@@ -157,7 +158,8 @@ def is_valid(fields: Any) -> bool:
 
 
 def _is_valid_path_key(step: str) -> bool:
-    kind, rest = step[:2], step[2:]
+    kind = step[:2]
+    rest = step[2:]
     if kind not in _KINDS:
         return False
     if kind == "f:":

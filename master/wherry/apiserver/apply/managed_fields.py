@@ -167,7 +167,8 @@ def apply_conflict_error(conflicts: Sequence[ManagedFieldsEntry]) -> ConflictErr
         for owned in conflicts
         for path in iter_paths(owned.fields)
     )
-    count, found = len(found), found[:MAX_CONFLICTS]
+    count = len(found)
+    found = found[:MAX_CONFLICTS]
     causes = [Cause("FieldManagerConflict", f"conflict with {who}", path) for who, path in found]
     if count == 1:
         who, path = found[0]

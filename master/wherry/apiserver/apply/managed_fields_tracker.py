@@ -239,9 +239,11 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
     def _changes_in_version(self, old: Object, new: Object, version: str) -> FieldChanges:
         """Return the fields that differ between two stored objects, as seen in `version`."""
         if self.conversion is not None:
-            old, new = self._to_served_version(old, version), self._to_served_version(new, version)
+            old = self._to_served_version(old, version)
+            new = self._to_served_version(new, version)
         elif self.custom is not None:
-            old, new = self.custom.convert(old, version), self.custom.convert(new, version)
+            old = self.custom.convert(old, version)
+            new = self.custom.convert(new, version)
         diff = diff_fields(old, new, self._type_in_version(version), exact=self.custom is not None)
         return self._ownable_changes(diff)
 

@@ -56,7 +56,8 @@ def _merge_lists(live: list[Any], config: list[Any], typ: MergeType) -> list[Any
     element of `config`; else it is deferred. So `a b c` and `c d a` give `b c d a`: a is deferred,
     b stays, c is next.
     """
-    had, wanted = index_list(live, typ), index_list(config, typ)
+    had = index_list(live, typ)
+    wanted = index_list(config, typ)
     shared = deque(step for step in wanted if step in had)
     coming = iter(wanted.items())
     out: list[Any] = []

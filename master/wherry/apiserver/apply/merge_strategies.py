@@ -127,7 +127,8 @@ class _TypeCompiler:
 
     def _compile_object(self, schema: dict[str, Any]) -> MergeType:
         """Compile an inline object schema: a map, or an unnamed struct of a custom resource."""
-        values, properties = schema.get("additionalProperties"), schema.get("properties")
+        values = schema.get("additionalProperties")
+        properties = schema.get("properties")
         if not properties:
             return (
                 MergeType(MergeShape.MAP, self.compile_schema(values))
@@ -143,7 +144,8 @@ class _TypeCompiler:
         )
 
     def _compile_list(self, schema: dict[str, Any]) -> MergeType:
-        listed, merges = schema.get("x-kubernetes-list-type"), _has_merge_strategy(schema)
+        listed = schema.get("x-kubernetes-list-type")
+        merges = _has_merge_strategy(schema)
         keys = tuple(schema.get("x-kubernetes-list-map-keys", ()))
         if listed is None and merges:
             key = schema.get("x-kubernetes-patch-merge-key")
@@ -160,10 +162,8 @@ class _TypeCompiler:
 
     def _key_defaults(self, items: dict[str, Any]) -> dict[str, Any]:
         """Return the default values for the key fields that an associative list's element omits."""
-        properties, name = (
-            self._definitions.resolve_ref(items).get("properties", {}),
-            items.get("$ref"),
-        )
+        properties = self._definitions.resolve_ref(items).get("properties", {})
+        name = items.get("$ref")
         if name is None:
             return {key: each.get("default") for key, each in properties.items()}
         written = get_zero_table().for_type(name).written

@@ -67,7 +67,8 @@ class _TypeChecker:
         if not isinstance(value, dict):
             yield f": expected map, got &{{{go_value(value)}}}"
             return
-        fields, values = schema.get("properties"), schema.get("additionalProperties")
+        fields = schema.get("properties")
+        values = schema.get("additionalProperties")
         for name, item in value.items():
             below = fields.get(name, values) if fields else values
             if below is None and fields and not schema.get(PRESERVE):

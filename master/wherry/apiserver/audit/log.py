@@ -99,7 +99,9 @@ class AuditLog(Collector):
         """Encode and write the queued audit events."""
         if self._timer is not None:
             self._timer.cancel()
-        pending, self._pending, self._timer = self._pending, [], None
+        pending = self._pending
+        self._pending = []
+        self._timer = None
         rendered = [
             render_event(self._policy, record, stage, now=at) for record, stage, at in pending
         ]
@@ -153,7 +155,8 @@ def _open_destination(path: Path, flags: AuditFlags) -> Iterator[Write]:
     if str(path) == "-":
         yield _write_to_stdout
         return
-    size_bytes, age_s = flags.audit_log_maxsize << 20, flags.audit_log_maxage * _DAY_S
+    size_bytes = flags.audit_log_maxsize << 20
+    age_s = flags.audit_log_maxage * _DAY_S
     try:
         file = RotatedFile(path, RotationLimits(size_bytes, flags.audit_log_maxbackup, age_s))
     except OSError as error:

@@ -38,7 +38,8 @@ class GroupResources(_StrictStruct, frozen=True):
             return False
         if self.resource_names and attributes.name not in self.resource_names:
             return False
-        plural, part = attributes.resource, attributes.subresource
+        plural = attributes.resource
+        part = attributes.subresource
         names = ("*", f"{plural}/*", *((f"{plural}/{part}", f"*/{part}") if part else (plural,)))
         return not self.resources or not self.resources.isdisjoint(names)
 

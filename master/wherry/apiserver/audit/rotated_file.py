@@ -48,7 +48,8 @@ class RotatedFile:
         """
         try:
             if self._unseen_bytes >= _LOOK_BYTES or abs(now - self._looked_at) >= _LOOK_S:
-                self._looked_at, self._unseen_bytes = now, 0
+                self._looked_at = now
+                self._unseen_bytes = 0
                 self._rotate_or_reopen(now)
         finally:
             self._append(b"\n" + lines if self._torn else lines)
@@ -81,7 +82,8 @@ class RotatedFile:
             finally:
                 fcntl.flock(self._fd, fcntl.LOCK_UN)
         if not self._is_open_file_current():
-            old, self._fd = self._fd, self._open()
+            old = self._fd
+            self._fd = self._open()
             os.close(old)
 
     def _backup_path(self, at: float) -> Path:
@@ -89,7 +91,8 @@ class RotatedFile:
         return self._path.with_stem(f"{self._path.stem}-{stamp}")
 
     def _rotate(self, now: float) -> None:
-        path, rotation = self._path, self._rotation
+        path = self._path
+        rotation = self._rotation
         if self._backup_path(now).exists():
             return  # rotated within this millisecond; the next look tries again
         path.rename(self._backup_path(now))

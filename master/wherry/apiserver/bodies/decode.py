@@ -57,7 +57,8 @@ def decode_body(
     elif media in YAML_TYPES:
         value, found = yaml_text.decode(data)
     elif media == PROTOBUF_TYPE:
-        value, found = protobuf.decode(data), []
+        value = protobuf.decode(data)
+        found = []
     else:
         raise UnsupportedMediaError(
             "the body of the request was in an unknown format - accepted media types include: "

@@ -34,7 +34,9 @@ def syntax_error(data: bytes, error: orjson.JSONDecodeError) -> str:
 
     `error` is the error that orjson raised for `repair_json_unicode(data)`.
     """
-    text, at, said = error.doc, error.pos, error.msg
+    text = error.doc
+    at = error.pos
+    said = error.msg
     phrase = _SAID.get(said, _VALUE)
     if not text.strip(_BLANK):
         return _END

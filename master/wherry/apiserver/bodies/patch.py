@@ -235,7 +235,8 @@ class _JsonPatchTarget:
         return removed
 
     def _replace(self, op: dict[str, Any]) -> None:
-        path, value = op.get("path"), copy_json(op.get("value"))
+        path = op.get("path")
+        value = copy_json(op.get("value"))
         if path == "":
             self.doc = value
             return

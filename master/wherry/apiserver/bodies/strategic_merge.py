@@ -239,7 +239,9 @@ def _apply_directives(
 
     The kept elements are None if the patch replaces the list.
     """
-    deleted, named, replace = set(), [], False
+    deleted = set()
+    named = []
+    replace = False
     for item in new:
         directive = item.get(_PATCH) if isinstance(item, dict) else None
         if directive == "delete":

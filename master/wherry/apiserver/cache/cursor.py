@@ -44,4 +44,5 @@ class ChangeCursor:
             self._clear()
             for entry in cache.entries.all():
                 self._apply(None, entry)
-        self._entries, self._revision = cache.entries, cache.changed
+        self._entries = cache.entries
+        self._revision = cache.changed

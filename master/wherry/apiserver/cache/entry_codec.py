@@ -140,7 +140,8 @@ class EntryCodec:
         if resource.kind == POD:
             self._readers[_POD_IPS] = lambda _: ""
         if resource.kind == EVENT:  # those of events.k8s.io have no source
-            source, reporter = self._readers["source"], self._readers["reportingComponent"]
+            source = self._readers["source"]
+            reporter = self._readers["reportingComponent"]
             self._readers["source"] = lambda index: source(index) or reporter(index)
         self._decode = _index_decoder(tuple(_FIELD_AT.get(path, path) for path in own))
 

@@ -210,7 +210,8 @@ class StoreFeed:
     ) -> tuple[list[KeyValue], int]:
         """Return a subscriber's keys at `revision` (0: the latest), and the revision read."""
         kvs: list[KeyValue] = []
-        start, end = subscriber.prefix, prefix_end(subscriber.prefix)
+        start = subscriber.prefix
+        end = prefix_end(subscriber.prefix)
         async for page in iter_pages(self._store.range, start, end, revision):
             kvs += [kv for kv in page.kvs if subscriber.owns(kv.key)]
         return kvs, page.revision

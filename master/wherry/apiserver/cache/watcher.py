@@ -69,7 +69,8 @@ class Watcher:
     def end(self, error: StatusError | None = None) -> None:
         """End the watch; `next_batch` raises `error`, if given, once the queue is empty."""
         if not self._ended:
-            self._ended, self._error = True, error
+            self._ended = True
+            self._error = error
             self._woken.set()
 
     async def next_batch(self, push: Push | None = None) -> Sequence[WatchEvent]:
@@ -91,5 +92,7 @@ class Watcher:
                 await self._woken.wait()
             finally:
                 self._push = None
-        batch, self._pending, self._pending_bytes = self._pending, [], 0
+        batch = self._pending
+        self._pending = []
+        self._pending_bytes = 0
         return batch

@@ -58,7 +58,8 @@ class Discovery:
         If the catalogue has changed, they are regrouped and the cached documents are dropped.
         """
         if self._known != self._catalogue.version:
-            self._known, self._grouped = self._catalogue.version, {}
+            self._known = self._catalogue.version
+            self._grouped = {}
             self._documents.clear()
             for row in self._catalogue.served_resources:
                 versions = self._grouped.setdefault(row.kind.group, {})

@@ -92,7 +92,8 @@ class AesCbc:
         self._padding = PKCS7(8 * _BLOCK_BYTES)
 
     def encrypt(self, _key: bytes, value: bytes, /) -> bytes:
-        iv, padder = os.urandom(_BLOCK_BYTES), self._padding.padder()
+        iv = os.urandom(_BLOCK_BYTES)
+        padder = self._padding.padder()
         cipher = Cipher(self._aes, modes.CBC(iv)).encryptor()
         return iv + cipher.update(padder.update(value) + padder.finalize()) + cipher.finalize()
 

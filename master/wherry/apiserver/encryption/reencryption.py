@@ -57,11 +57,13 @@ async def reencrypt_stale_objects(store: Store, api: Api, encryption: Encryption
     """
     count = 0
     async for kv in stale_values(store, encryption):
-        key, resource = kv.key.decode(errors="replace"), resource_of_store_key(kv.key)
+        key = kv.key.decode(errors="replace")
+        resource = resource_of_store_key(kv.key)
         if resource is None:
             continue
         obj = orjson.loads(decode(encryption, kv).value)
-        name, namespace = obj["metadata"]["name"], obj["metadata"].get("namespace", "")
+        name = obj["metadata"]["name"]
+        namespace = obj["metadata"].get("namespace", "")
         version = obj["apiVersion"].rpartition("/")[2]
         kind = Kind(resource[0], version, obj["kind"], resource[1], bool(namespace))
         try:

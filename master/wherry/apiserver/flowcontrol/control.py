@@ -53,7 +53,8 @@ class FlowControl(Collector):
 
     def __init__(self, registry: Registry, *, seats: int, wait_s: float, clock: Clock) -> None:
         self._registry = registry
-        self._schema_cache, self._level_cache = registry.caches[_SCHEMA], registry.caches[_LEVEL]
+        self._schema_cache = registry.caches[_SCHEMA]
+        self._level_cache = registry.caches[_LEVEL]
         self._wait_s = wait_s
         self._clock = clock
         self._seats = SeatAllocator[asyncio.Event](seats)
@@ -99,7 +100,8 @@ class FlowControl(Collector):
         UIDs are sent because the names may be secret. The result is [] unless both objects are
         stored.
         """
-        schema, level = self._schema_uids.get(flow.schema), self._level_uids.get(flow.level)
+        schema = self._schema_uids.get(flow.schema)
+        level = self._level_uids.get(flow.level)
         if schema is None or level is None:
             return []
         return [
@@ -126,10 +128,8 @@ class FlowControl(Collector):
         levels = defaults.LEVELS | _specs_by_name(self._level_cache)
         schemas = defaults.SCHEMAS | _specs_by_name(self._schema_cache)
         self._schemas = FlowClassifier(schemas, levels)
-        self._schema_uids, self._level_uids = (
-            _uids_by_name(self._schema_cache),
-            _uids_by_name(self._level_cache),
-        )
+        self._schema_uids = _uids_by_name(self._schema_cache)
+        self._level_uids = _uids_by_name(self._level_cache)
         for gone in [
             key for key in self._rejected if key[0] not in schemas or key[1] not in levels
         ]:
@@ -167,7 +167,8 @@ class FlowControl(Collector):
     async def _apply_condition(self, name: str, condition: Object) -> None:
         """Set a FlowSchema's condition under the field manager that kube-apiserver uses."""
         request = ApiRequest("patch", _SCHEMA, "", name, "status", _SELF)
-        request.field_manager, request.force = "api-priority-and-fairness-config-consumer-v1", True
+        request.field_manager = "api-priority-and-fairness-config-consumer-v1"
+        request.force = True
         config = {
             "apiVersion": _SCHEMA.kind.api_version,
             "kind": _SCHEMA.kind.kind,

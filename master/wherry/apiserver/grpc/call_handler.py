@@ -182,7 +182,8 @@ class CallHandler:
                 if with_structs:
                     await json_struct_conversion.convert_reply(reply, written=verb not in _READS)
         except StatusError as error:
-            record.code, record.status = error.code, error.to_status()
+            record.code = error.code
+            record.status = error.to_status()
             raise
         except asyncio.CancelledError:
             record.code = record.code or TimeoutStatusError.code
@@ -214,7 +215,8 @@ class CallHandler:
         """
         record = AuditRecord(RequestAttributes("get", path="/apis"), uri="/apis")
         _fill_audit_record(record, caller)
-        began, seat = self._clock.monotonic(), None
+        began = self._clock.monotonic()
+        seat = None
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
             seat = await self._filters.begin_request(record, user, caller.metadata, None)
@@ -222,7 +224,8 @@ class CallHandler:
             async with _apply_limits(caller.bounds, "get"):
                 reply = await perform(record.effective_user)
         except StatusError as error:
-            record.code, record.status = error.code, error.to_status()
+            record.code = error.code
+            record.status = error.to_status()
             raise
         else:
             record.code = 200
@@ -330,10 +333,8 @@ def _unserved_resource_attributes(verb: str, message: Any) -> RequestAttributes:
 def _fill_audit_record(record: AuditRecord, caller: CallCredentials) -> None:
     """Add a gRPC call's audit ID, user agent and source IP to its audit record."""
     metadata = dict(caller.metadata)
-    record.audit_id, record.user_agent = (
-        metadata.get("audit-id", ""),
-        metadata.get("user-agent", ""),
-    )
+    record.audit_id = metadata.get("audit-id", "")
+    record.user_agent = metadata.get("user-agent", "")
     record.source_ips = [caller.address]
     record.annotations[_LISTENER] = "grpc"
 

@@ -31,11 +31,13 @@ def split_into_batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
     Messages are built lazily, so a watcher that does not read costs a copy of one message, and not
     of its whole queue.
     """
-    batch, size = pb.WatchBatch(), 0
+    batch = pb.WatchBatch()
+    size = 0
     for event in events:
         if size >= BATCH_BYTES or len(batch.events) >= _BATCH_EVENTS:
             yield batch
-            batch, size = pb.WatchBatch(), 0
+            batch = pb.WatchBatch()
+            size = 0
         batch.events.add(
             type=_EVENT_TYPES[event.type], revision=event.revision, object=event.object
         )

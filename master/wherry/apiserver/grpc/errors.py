@@ -57,10 +57,13 @@ async def abort_call(context: Any, error: StatusError) -> NoReturn:
 
 def _encode_error(error: StatusError, code: grpc.StatusCode) -> tuple[str, bytes, bytes]:
     """Return the message and both statuses, short enough when percent-encoded and in base64."""
-    message, details, status = "", b"", b""
+    message = ""
+    details = b""
+    status = b""
     for length, causes in _SIZES:
         short = truncate_error(error, length, causes)
-        message, status = short.message, orjson.dumps(short.to_status())
+        message = short.message
+        status = orjson.dumps(short.to_status())
         details = _rpc_status(short, code, len(error.causes)).SerializeToString()
         if len(quote(message, safe=" ")) + (len(details) + len(status)) * 4 // 3 <= _TRAILER_BYTES:
             break
@@ -74,8 +77,10 @@ def truncate_error(error: StatusError, length: int, causes: int) -> StatusError:
         return text if len(text) <= length else f"{text[: length - 3]}..."
 
     short = copy.copy(error)
-    short.message, short.name = truncate(error.message), truncate(error.name)
-    short.kind, short.group = truncate(error.kind), truncate(error.group)
+    short.message = truncate(error.message)
+    short.name = truncate(error.name)
+    short.kind = truncate(error.kind)
+    short.group = truncate(error.group)
     short.causes = tuple(
         Cause(truncate(each.reason), truncate(each.message), truncate(each.field))
         for each in error.causes[:causes]

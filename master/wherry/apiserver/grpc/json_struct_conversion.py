@@ -84,7 +84,8 @@ async def convert_reply(reply: Any, *, written: bool = False) -> None:
 
 async def _json_to_struct(raw: bytes) -> Struct:
     def convert() -> Struct:
-        obj, struct = orjson.loads(raw), Struct()
+        obj = orjson.loads(raw)
+        struct = Struct()
         if _exceeds_depth(obj, _MAX_DEPTH):
             raise BadRequestError(
                 f"{obj.get('metadata', {}).get('name')} is nested more than {_MAX_DEPTH} levels "

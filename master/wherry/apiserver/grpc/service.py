@@ -309,7 +309,8 @@ class ClusterService(ClusterServicer):
     async def _watch_batches(
         self, events: AsyncIterator[Sequence[WatchEvent]], message: pb.WatchRequest
     ) -> AsyncGenerator[pb.WatchBatch, None]:
-        gatherer, loop = WatchBatchPolicy(), asyncio.get_running_loop()
+        gatherer = WatchBatchPolicy()
+        loop = asyncio.get_running_loop()
         with_structs = json_struct_conversion.wants_struct(message)
         self._metrics.long_running_started("grpc")
         try:
@@ -357,7 +358,8 @@ class ClusterService(ClusterServicer):
             options = message.options
             kind = type(message).__name__.replace("Request", "Options")
             check_write_options(kind, options.field_manager, options.field_validation)
-            request.dry_run, request.force = options.dry_run, options.force
+            request.dry_run = options.dry_run
+            request.force = options.force
             request.field_manager = options.field_manager or request.field_manager
             request.field_validation = options.field_validation or "Warn"
             written = await self._write(request, message)

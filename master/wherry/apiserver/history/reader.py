@@ -129,7 +129,8 @@ class HistoryReader:
         state = await self.read_transaction(HistoryTables.load_state)
         if not state.since:
             state = await self._wait_until_recorded(_NEVER)
-        now, problem = self.recorder.now_microseconds(), self.recorder.problem
+        now = self.recorder.now_microseconds()
+        problem = self.recorder.problem
         if not problem and (state.interrupted or not state.since):
             problem = "the master is reading the current objects"
         until = (state.until or now) if problem else max(now, state.until)
@@ -244,7 +245,8 @@ class HistoryReader:
 
         The second value is the time of the last row if the page's size limit was reached, else 0.
         """
-        versions, steps = _VersionReader(self.recorder, tables), []
+        versions = _VersionReader(self.recorder, tables)
+        steps = []
         ordered = sorted(
             {*rows, *tables.preceding_changes(rows)}, key=lambda row: (row.key, row.time)
         )
@@ -329,13 +331,15 @@ class HistorySnapshot:
             if options.continue_token
             else (_NEVER, "")
         )
-        first, end = prefix.decode() + rest, prefix_end(prefix).decode()
+        first = prefix.decode() + rest
+        end = prefix_end(prefix).decode()
         return await self._list(request, options, min(time, self._time), first, end)
 
     async def _list(
         self, request: ApiRequest, options: ListOptions, time: int, first: str, end: str
     ) -> ListPage:
-        resource, registry = request.resource, self._past.registry
+        resource = request.resource
+        registry = self._past.registry
         codec = EntryCodec(resource) if resource.custom else registry.caches[resource].codec
         terms = parse_custom_field_selector(resource, options.fields) if resource.custom else ()
         selection = Selection(codec, "", options.labels, "" if terms else options.fields)
@@ -343,7 +347,8 @@ class HistorySnapshot:
         prefix = resource.key_prefix(request.namespace).decode()
         pinned, name = selection.trigger or ("", "")
         if pinned == "metadata.name" and (request.namespace or not resource.kind.namespaced):
-            first, end = max(first, prefix + name), min(end, f"{prefix}{name}\1")
+            first = max(first, prefix + name)
+            end = min(end, f"{prefix}{name}\1")
         entries: list[CacheEntry] = []
         size = 0
         while first and len(entries) <= limit and size < _PAGE_BYTES:
@@ -354,7 +359,8 @@ class HistorySnapshot:
                     if resource.owns_key(entry.key) and selection.matches(entry):
                         entries.append(entry)
                         size += len(value)
-        more, entries = first or len(entries) > limit, entries[:limit]
+        more = first or len(entries) > limit
+        entries = entries[:limit]
         items = [entry.object for entry in entries]
         if resource.custom is not None:
             items = await registry.converter.to_served_version(resource.custom, items)
@@ -475,7 +481,8 @@ async def _build_changes_page(
 
 def _row_to_change(step: _RowWithVersions, *, with_object: bool) -> Change | None:
     """Convert a history row to a `Change`; None if no visible version of the object is recorded."""
-    row, (value, stamp) = step.row, step.version
+    row = step.row
+    (value, stamp) = step.version
     shown = step.before if row.is_deletion else value
     if not shown.startswith(HEAD):
         return None

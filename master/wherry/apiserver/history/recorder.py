@@ -121,7 +121,9 @@ class _BatchBuilder:
         """Add a change of `kv` to the batch, unless the history does not record its key."""
         if (place := locate_key(kv.key)) is None:
             return
-        resource, value, key = place.prefix, kv.value, kv.key.decode(errors="replace")
+        resource = place.prefix
+        value = kv.value
+        key = kv.key.decode(errors="replace")
         if value and resource == SECRETS:
             value = redact_secret(value)
         self.last = time = max(time, self.last + 1)
@@ -146,17 +148,17 @@ class _BatchBuilder:
         Within a revision, the event of the author key comes first. No author's time is taken as
         later than `until`.
         """
-        author, authored, time = b"", 0, 0
+        author = b""
+        authored = 0
+        time = 0
         for event in events:
             kv = event.kv
             if kv.mod_revision > revision:
                 return
             if kv.key == AUTHOR_KEY:
-                author, authored, time = (
-                    kv.value,
-                    kv.mod_revision,
-                    min(parse_write_time(kv.value), until),
-                )
+                author = kv.value
+                authored = kv.mod_revision
+                time = min(parse_write_time(kv.value), until)
                 continue
             change = _DELETED if event.deleted else _ADDED if kv.version == 1 else _MODIFIED
             self.add(kv, change, time, author if kv.mod_revision == authored else b"")
@@ -169,7 +171,9 @@ class _BatchBuilder:
         """Return the collected `HistoryBatch` with all its blocks packed, and start an empty one."""
         for place in [*self._open]:
             self._close_block(place)
-        batch, self._batch, self.size_bytes = self._batch, HistoryBatch(), 0
+        batch = self._batch
+        self._batch = HistoryBatch()
+        self.size_bytes = 0
         return batch
 
     def _close_block(self, place: KeyLocation) -> None:
@@ -232,7 +236,8 @@ class HistoryRecorder:
             while True:
                 asked = self._wanted.is_set()
                 self._wanted.clear()
-                done, self._next_round = self._next_round, asyncio.Event()
+                done = self._next_round
+                self._next_round = asyncio.Event()
                 began_s = self._clock.monotonic()
                 fits = await self._try_round(on_demand=asked)
                 done.set()
@@ -255,7 +260,8 @@ class HistoryRecorder:
 
         Return False if the current objects alone exceed `--history-max-bytes`.
         """
-        problem, fits = "", True
+        problem = ""
+        fits = True
         try:
             async with self.database.recorder_lock():
                 try:
@@ -266,7 +272,8 @@ class HistoryRecorder:
                     await self.database.delete_files()
                     await self._record_round(on_demand=on_demand)
         except HistoryTooSmallError:
-            problem, fits = "the current objects alone exceed --history-max-bytes: raise it", False
+            problem = "the current objects alone exceed --history-max-bytes: raise it"
+            fits = False
             with suppress(DiskError):
                 await self.database.delete_files()
         except (DiskError, HistoryCorruptError) as error:
@@ -310,7 +317,8 @@ class HistoryRecorder:
         monotonic = self._clock.monotonic()
         offset_s = self._clock.now() - monotonic
         if abs(offset_s - self._offset_s) > _MINUTE_US / 1e6:
-            self._offset_s, self._set_at = offset_s, monotonic
+            self._offset_s = offset_s
+            self._set_at = monotonic
         return monotonic - self._set_at
 
     async def _check_clock(self) -> None:
@@ -319,11 +327,9 @@ class HistoryRecorder:
         Rounds fail for an hour. If the clock stays behind, the recorded times were wrong, and the
         changes after the clock's time are dropped.
         """
-        steady_s, now, last = (
-            self._seconds_since_clock_jump(),
-            self.now_microseconds(),
-            self._reached.last,
-        )
+        steady_s = self._seconds_since_clock_jump()
+        now = self.now_microseconds()
+        last = self._reached.last
         if last <= now + _MINUTE_US:
             return
         if steady_s < _DOUBT_S:
@@ -401,7 +407,8 @@ class HistoryRecorder:
             state = self._in_file = RecorderState()
         packer = _BatchBuilder(self.encryption, max(state.last, now))
         for root in ROOTS:
-            first, end = root, prefix_end(root.encode()).decode()
+            first = root
+            end = prefix_end(root.encode()).decode()
             async for page in iter_pages(self._store.range, root.encode(), end.encode(), revision):
                 upto = page.kvs[-1].key.decode(errors="replace") + "\1" if page.more else end
                 await self._resync_page(packer, page.kvs, first, upto, foreign=state.foreign)
@@ -432,8 +439,10 @@ class HistoryRecorder:
             packer.add(KeyValue(key.encode(), b"", 0, last_revision, 0), FOUND | _DELETED, 0)
 
     async def _append_batch(self, packer: _BatchBuilder, state: RecorderState) -> RecorderState:
-        batch, after = packer.take_batch(), replace(state, last=packer.last)
-        age_s, oldest = self._flags.history_max_age, 0
+        batch = packer.take_batch()
+        after = replace(state, last=packer.last)
+        age_s = self._flags.history_max_age
+        oldest = 0
         if self._seconds_since_clock_jump() >= min(age_s, _DOUBT_S):
             oldest = self.now_microseconds() - age_s * 1_000_000
             oldest -= oldest % (age_s * 2000)  # drop in 500 steps, not in every round

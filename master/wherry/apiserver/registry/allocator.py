@@ -203,7 +203,8 @@ class ServiceAllocator:
                 self._ip_allocation_error, new, asked, "provided IP is already allocated"
             )
             self._claim_key(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
-        spec["clusterIP"], spec["clusterIPs"] = addresses[0], addresses
+        spec["clusterIP"] = addresses[0]
+        spec["clusterIPs"] = addresses
 
     def _ip_allocation_error(self, new: Object, requested_ip: str, why: str) -> StatusError:
         detail = f"failed to allocate IP {requested_ip}: {why}"
@@ -266,7 +267,8 @@ class ServiceAllocator:
 
         Source: service REST storage, `initNodePorts` and `updateNodePorts`.
         """
-        spec, had = new["spec"], _node_port_numbers(old["spec"] if old is not None else {})
+        spec = new["spec"]
+        had = _node_port_numbers(old["spec"] if old is not None else {})
         given = [port for port in spec.get("ports", ()) if port.get("nodePort")]
         shared = {port["port"]: port["nodePort"] for port in reversed(given) if old is None}
         balanced = spec.get("type") == "LoadBalancer"

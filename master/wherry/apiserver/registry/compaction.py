@@ -84,7 +84,8 @@ class Compactor:
         )
         if answer.succeeded:
             await self._compact(self._revision)
-            self._version, self._revision = self._version + 1, answer.revision
+            self._version = self._version + 1
+            self._revision = answer.revision
             return
         found = answer.results[0]
         kv = found.kvs[0] if isinstance(found, RangeResult) and found.kvs else None

@@ -68,7 +68,9 @@ async def create_schema_checked(
 
     `managers` are the `managedFields` that a server-side apply has computed.
     """
-    resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
+    resource = request.resource
+    now = parts.clock.now()
+    uid = new_uid(parts.rng)
     revision = obj["metadata"].pop("resourceVersion", None)
     sent = sent_fields.copy_sent_for_create(resource, obj, generated=generated)
     meta = prepare.prepare_for_create(request, obj, now=now, uid=uid)["metadata"]
@@ -123,7 +125,8 @@ async def _plan_create(
     if again:
         await parts.admission.mutate_again(attempt, parts)
     await parts.admission.validate(attempt, parts)
-    resource, obj = attempt.request.resource, attempt.object
+    resource = attempt.request.resource
+    obj = attempt.object
     if resource.kind == kinds.SERVICE:
         # A copy, because the next attempt must not see an address that was taken meanwhile.
         new = copy_json(obj)

@@ -57,7 +57,8 @@ class RevisionReader:
 
     async def _read_from_store(self) -> int:
         self._asking = True
-        asking_too, self._waiting = self._waiting, []
+        asking_too = self._waiting
+        self._waiting = []
         try:
             revision = (await self._store.range(_QUESTION)).revision
         except UnavailableError as error:

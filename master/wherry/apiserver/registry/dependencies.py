@@ -46,7 +46,8 @@ class EventLease:
         """Return the id of a store lease for a new Event, which lasts at least the Event TTL."""
         if not self._lease or self._clock.monotonic() >= self._until:
             lease = await self._store.lease_grant(self._ttl_s + self._reuse_s)
-            self._lease, self._until = lease, self._clock.monotonic() + self._reuse_s
+            self._lease = lease
+            self._until = self._clock.monotonic() + self._reuse_s
         return self._lease
 
     def drop_expired_lease(self) -> None:

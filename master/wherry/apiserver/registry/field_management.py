@@ -62,7 +62,8 @@ class EditedObject(msgspec.Struct, frozen=True):
 def _tracker_for_request(
     request: ApiRequest, time: str, versions: CustomVersions | None = None
 ) -> ManagedFieldsTracker:
-    resource, part = request.resource, request.subresource
+    resource = request.resource
+    part = request.subresource
     kind = (request.requested or resource).kind
     if versions is None and resource.custom is not None:
         versions = CustomVersions(resource.custom)
@@ -232,7 +233,8 @@ def _without_manager_times(obj: Object) -> Object:
 
 
 def _check_kind(patch: Object, kind: Kind) -> None:
-    api_version, name = patch.get("apiVersion") or "", patch.get("kind") or ""
+    api_version = patch.get("apiVersion") or ""
+    name = patch.get("kind") or ""
     if (api_version, name) != (kind.api_version, kind.kind):
         raise BadRequestError(f"invalid object type: {_format_go_gvk(api_version, name)}")
 

@@ -157,7 +157,8 @@ def grace_period_s(kind: Kind, old: Object, options: DeleteOptions) -> int:
     """Return a deletion's grace period in seconds; 0 except for unfinished pods on a node."""
     if kind != kinds.POD:
         return 0
-    spec, status = old.get("spec", {}), old.get("status", {})
+    spec = old.get("spec", {})
+    status = old.get("status", {})
     if not spec.get("nodeName") or status.get("phase") in ("Succeeded", "Failed"):
         return 0
     grace_s = options.grace_s

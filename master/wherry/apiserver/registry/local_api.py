@@ -123,7 +123,9 @@ class LocalApi:
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, manager: str
     ) -> bytes:
         request = self._build_request("patch", kind, namespace, name)
-        request.field_manager, request.field_validation, request.force = manager, "Strict", True
+        request.field_manager = manager
+        request.field_validation = "Strict"
+        request.force = True
         written = await self._verbs.patch(request, _decode(body), PatchType.APPLY)
         warnings.report(request.warnings)
         return written.object

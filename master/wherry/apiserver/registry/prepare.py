@@ -74,7 +74,8 @@ def check_types(request: ApiRequest, obj: Object, refuse: Refuse | None = None) 
         kind, obj, request.field_validation, found=body_problems, refuse=refuse, check=check
     )
     request.warnings.extend(w for w in warnings if w not in request.warnings)
-    out["apiVersion"], out["kind"] = api_version, kind.kind
+    out["apiVersion"] = api_version
+    out["kind"] = kind.kind
     if not isinstance(out.get("metadata"), dict):
         out["metadata"] = {}
     if len(out["metadata"].get("ownerReferences") or ()) > 1:
@@ -213,7 +214,8 @@ def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
         ConflictError: resourceVersion is not the stored one's.
         InvalidError: there is no resourceVersion, and the kind needs one.
     """
-    meta, was = new["metadata"], old["metadata"]
+    meta = new["metadata"]
+    was = old["metadata"]
     stated = meta.get("resourceVersion")
     if stated and stated != "0":
         if stated != was["resourceVersion"]:
@@ -389,7 +391,8 @@ def check_status(
 
 
 def _validate_object_metadata(request: ApiRequest, obj: Object) -> list[Cause]:
-    strategy, namespaced = request.resource.strategy, request.resource.kind.namespaced
+    strategy = request.resource.strategy
+    namespaced = request.resource.kind.namespaced
     return validate_metadata(
         obj["metadata"],
         strategy.check_name,

@@ -393,7 +393,8 @@ def parse_revision(text: str, prefix: str = "") -> int:
     if text.isascii() and text.isdigit():
         if len(text) <= _LONGEST_REVISION and (revision := int(text)) < 2**63:
             return revision
-        text, why = text[: _LONGEST_REVISION + 1], "value out of range"
+        text = text[: _LONGEST_REVISION + 1]
+        why = "value out of range"
     raise BadRequestError(
         f'{prefix}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": {why}'
     )

@@ -87,7 +87,8 @@ class Registry:
         subscribers: list[FeedSubscriber] = [
             CacheSubscriber(cache) for cache in self.caches.values()
         ]
-        compacted, changes = CompactedRevision(), CrdChangeSignal()
+        compacted = CompactedRevision()
+        changes = CrdChangeSignal()
         subscribers += [services.ips, services.ports, compacted, changes]
         self.feed = StoreFeed(store, subscribers, rng=rng)
         self.outbound = outbound(self, rng)

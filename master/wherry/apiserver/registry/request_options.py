@@ -148,9 +148,11 @@ def patch_error_builder(made: Object, patch: Any, patch_type: PatchType) -> Refu
     """
 
     def build_error(kind: Kind | GVK, problem: TypeProblem) -> InvalidError:  # noqa: ARG001  (a Refuse)
-        why, value = problem.message, ""
+        why = problem.message
+        value = ""
         if patch_type is PatchType.STRATEGIC:
-            why, value = problem.converted or why, go_value(patch)
+            why = problem.converted or why
+            value = go_value(patch)
         else:
             value = orjson.dumps(made, option=orjson.OPT_SORT_KEYS).decode()
         cause = fields.invalid("patch", value, why)

@@ -82,7 +82,8 @@ def _strategy_may_rewrite(resource: Resource, obj: Object, step: str) -> bool:
 
     `step` is "prepare_create" or "prepare_update".
     """
-    strategy, kind = resource.strategy, resource.kind
+    strategy = resource.strategy
+    kind = resource.kind
     method = getattr(type(strategy), step)
     if method is getattr(Strategy, step) or resource.custom or kind is kinds.ENDPOINT_SLICE:
         return False  # a slice's endpoints are one field

@@ -153,7 +153,8 @@ class VersionConvertingVerbs:
         """
         request = msgspec.structs.replace(request, subresource="")
         for attempt in range(_ATTEMPTS):
-            meta, old = dict(stored["metadata"]), None
+            meta = dict(stored["metadata"])
+            old = None
             with suppress(NotFoundError):
                 old = orjson.loads(await self._verbs.get(request))
             pinned = old is not None and not meta.get("resourceVersion")

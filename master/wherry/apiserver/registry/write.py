@@ -90,7 +90,9 @@ class StoreWriter:
         Raises:
             AlreadyExistsError: an object of this name exists.
         """
-        resource, name, key = request.resource, request.name, request.store_key
+        resource = request.resource
+        name = request.name
+        key = request.store_key
         taken = partial(status_errors.already_exists, resource, name)
         absent = TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
@@ -119,7 +121,9 @@ class StoreWriter:
             NotFoundError: there is no such object.
             StatusError: `transform` refused the object as the store has it.
         """
-        resource, name, key = request.resource, request.name, request.store_key
+        resource = request.resource
+        name = request.name
+        key = request.store_key
         # No transaction confirms a dry run, so one on the cached object would have to be repeated.
         cached = None if request.dry_run else self._current_from_cache(resource, key)
         current = cached or await self._current_from_store(resource, key, name)

@@ -17,13 +17,15 @@ def fill_audit_record(record: AuditRecord, request: Request) -> None:
     Only the last source IP is certain: the others come from the client's X-Forwarded-For.
     """
     headers = request.headers
-    record.audit_id, record.uri = request.audit_id, request.target
+    record.audit_id = request.audit_id
+    record.uri = request.target
     record.user_agent = headers.get("user-agent", "")
     record.source_ips = (request.peer.address,)
     if "x-forwarded-for" in headers:
         forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MAX_PROXIES:]
         record.source_ips = (*filter(_is_ip_address, forwarded), *record.source_ips)
-    record.body, record.content_type = request.body, headers.get("content-type", "")
+    record.body = request.body
+    record.content_type = headers.get("content-type", "")
 
 
 def log_reply(filters: RequestFilters, record: AuditRecord, reply: Reply | None) -> None:

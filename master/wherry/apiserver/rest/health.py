@@ -37,7 +37,8 @@ def health_response(
         warning: Why writes fail; it names no paths or sizes.
     """
     excluded = set(query.texts("exclude"))
-    lines, failed = list[str](), False
+    lines = list[str]()
+    failed = False
     for check, why in checks.items():
         if name != "readyz" and check != PING:
             continue

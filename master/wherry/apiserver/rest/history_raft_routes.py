@@ -133,7 +133,8 @@ class HistoryAndRaftHandler:
             return _json_response(
                 await past.timeline(query.text("namespace"), _parse_window(query), allowed)
             )
-        request, former = await _build_history_request(past, target, user), query.flag(FORMER)
+        request = await _build_history_request(past, target, user)
+        former = query.flag(FORMER)
         if parts[1] == "changes":
             if not request.name:
                 raise BadRequestError(f"name an object, or ask {HISTORY}/changes?namespace=NAME")

@@ -28,7 +28,8 @@ def check_protobuf_supported(kind: Kind, form: ResponseFormat) -> None:
 async def to_protobuf_reply(reply: Reply) -> Reply:
     """Convert a JSON response (object, list or Status) or a watch stream to protobuf."""
     if isinstance(reply, StreamingResponse):
-        reply.chunks, reply.content_type = _watch_frames(reply.chunks), _WATCH
+        reply.chunks = _watch_frames(reply.chunks)
+        reply.content_type = _WATCH
     elif isinstance(reply, Response) and reply.content_type == JSON:
         body = bytes(reply.body)
         reply.body = await offload_if_long(lambda: encode(orjson.loads(body)), long=is_large(body))

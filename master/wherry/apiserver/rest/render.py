@@ -82,7 +82,9 @@ async def render_list(
     Raises:
         NotAcceptableError: the client asks for PartialObjectMetadata, which is not a list.
     """
-    metadata, kind, items = list_metadata(page), resource.kind, page.items
+    metadata = list_metadata(page)
+    kind = resource.kind
+    items = page.items
     if form.kind == METADATA:
         raise _wrong_form_error(METADATA, f"a list ({_go_type(kind)}List)")
     envelope: dict[str, Any] = {"kind": resource.list_kind, "apiVersion": kind.api_version}
@@ -167,7 +169,8 @@ def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | PiecewiseBody:
         return empty
     parts = [b","] * (2 * len(items) + 1)
     parts[1::2] = items
-    parts[0], parts[-1] = empty[:-2], empty[-2:]
+    parts[0] = empty[:-2]
+    parts[-1] = empty[-2:]
     return PiecewiseBody(parts)
 
 
@@ -205,7 +208,8 @@ def split_event_batch(batch: Sequence[WatchEvent]) -> Iterator[Sequence[WatchEve
         size += len(event.object)
         if size > PIECE_BYTES:
             yield batch[start : index + 1]
-            start, size = index + 1, 0
+            start = index + 1
+            size = 0
     if start < len(batch):
         yield batch[start:]
 
@@ -272,7 +276,8 @@ class WatchLineCache:
     def lines_for_batch(self, batch: Sequence[WatchEvent]) -> bytes:
         """Return a batch's lines, reusing those of the last call if it is the same batch."""
         if batch is not self._batch:
-            self._batch, self._rendered = batch, _event_lines(batch)
+            self._batch = batch
+            self._rendered = _event_lines(batch)
         return self._rendered
 
 

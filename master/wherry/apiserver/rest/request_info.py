@@ -97,9 +97,13 @@ def parse_route(parts: Sequence[str], catalogue: Catalogue) -> ResourceRoute | N
         BadRequestError: a name cannot be one segment of a path.
     """
     if len(parts) >= 3 and parts[0] == "api":
-        group, version, rest = "", parts[1], parts[2:]
+        group = ""
+        version = parts[1]
+        rest = parts[2:]
     elif len(parts) >= 4 and parts[0] == "apis":
-        group, version, rest = parts[1], parts[2], parts[3:]
+        group = parts[1]
+        version = parts[2]
+        rest = parts[3:]
     else:
         return None
     watch = rest[0] == "watch" and len(rest) > 1
@@ -107,7 +111,8 @@ def parse_route(parts: Sequence[str], catalogue: Catalogue) -> ResourceRoute | N
         rest = rest[1:]
     namespace = ""
     if rest[0] == "namespaces" and len(rest) >= 3 and rest[2] not in NAMESPACE_SUBRESOURCES:
-        namespace, rest = rest[1], rest[2:]
+        namespace = rest[1]
+        rest = rest[2:]
         resource = catalogue.find_by_plural(group, version, rest[0]) if namespace else None
     else:
         resource = catalogue.find_by_plural(group, version, rest[0])

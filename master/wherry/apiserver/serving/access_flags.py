@@ -123,7 +123,8 @@ def oidc_config(flags: AccessFlags) -> OidcConfig | None:
     """
     if flags == AccessFlags(token_auth_file=flags.token_auth_file):
         return None
-    issuer, claim = flags.oidc_issuer_url, flags.oidc_username_claim
+    issuer = flags.oidc_issuer_url
+    claim = flags.oidc_username_claim
     if not (issuer and flags.oidc_client_id):
         raise ConfigError("the flags --oidc-* need both --oidc-issuer-url and --oidc-client-id")
     if not _is_valid_issuer_url(issuer):

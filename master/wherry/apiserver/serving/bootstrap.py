@@ -376,7 +376,8 @@ class Bootstrap:
 
     async def _create_or_replace(self, kind: Kind, obj: Object) -> None:
         """Create or replace an object in the namespace `default`; an equal one is not rewritten."""
-        row, name = BUILT_IN[kind], obj["metadata"]["name"]
+        row = BUILT_IN[kind]
+        name = obj["metadata"]["name"]
         try:
             await self._verbs.update(own_request("update", row, "default", name), obj)
         except NotFoundError:

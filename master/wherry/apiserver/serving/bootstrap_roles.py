@@ -118,14 +118,16 @@ class BootstrapRoles:
     async def recreate_deleted(self) -> None:
         """Create the components' roles and bindings again when they are deleted, until cancelled."""
         await self.done.wait()
-        caches, checked = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS], None
+        caches = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS]
+        checked = None
         while True:
             await asyncio.sleep(_CHECK_S)
             if (changed := [cache.changed for cache in caches]) == checked:
                 continue
             checked = changed
             for desired in _defaults_of_components():
-                kind, meta = _KINDS[desired["kind"]], desired["metadata"]
+                kind = _KINDS[desired["kind"]]
+                meta = desired["metadata"]
                 if self._get_cached(kind, meta.get("namespace", ""), meta["name"]) is None:
                     log.warning("%s %s was deleted, and is created again", kind.kind, meta["name"])
                     await self._ensure_object(desired)
@@ -157,9 +159,11 @@ class BootstrapRoles:
 
     def _plan_write(self, desired: Object) -> tuple[Compare, Put] | None:
         """Return the compare and put that reconcile a default role or binding; None if current."""
-        kind, meta = _KINDS[desired["kind"]], desired["metadata"]
+        kind = _KINDS[desired["kind"]]
+        meta = desired["metadata"]
         where = meta.get("namespace", ""), meta["name"]
-        entry, time = self._get_cached(kind, *where), format_time(self._clock.now())
+        entry = self._get_cached(kind, *where)
+        time = format_time(self._clock.now())
         if entry is None:
             made = {"uid": new_uid(self._rng), "creationTimestamp": time}
             new = desired | {"metadata": meta | made}

@@ -30,7 +30,8 @@ _FLOW_SPECS: Final = {
 
 async def repair_field_managers(verbs: Verbs, defaults: Iterable[tuple[Kind, str, Object]]) -> None:
     """Repair `defaults` (kind, namespace, object) and the API server's other objects; retry refusals."""
-    left, backoff = [*defaults, *_other_objects()], Backoff(None, first_s=1.0, most_s=600.0)
+    left = [*defaults, *_other_objects()]
+    backoff = Backoff(None, first_s=1.0, most_s=600.0)
     while left := [each for each in left if not await _try_repair(verbs, *each)]:  # noqa: ASYNC110
         await asyncio.sleep(backoff.next_s())
 
@@ -49,7 +50,8 @@ def _other_objects() -> Iterator[tuple[Kind, str, Object]]:
 
 
 async def _try_repair(verbs: Verbs, kind: Kind, namespace: str, default: Object) -> bool:
-    row, name = BUILT_IN[kind], default["metadata"]["name"]
+    row = BUILT_IN[kind]
+    name = default["metadata"]["name"]
     manager = flow_defaults.FIELD_MANAGER if kind in _FLOW_SPECS else OWN_MANAGER
     try:
         actual = orjson.loads(await verbs.get(own_request("get", row, namespace, name)))

@@ -36,7 +36,8 @@ async def sync_certificate_names(
 
     The ConfigMap's key is made of `address` and `port`.
     """
-    key, failure = _config_map_key(address, port), ""
+    key = _config_map_key(address, port)
+    failure = ""
     while True:
         try:
             await _publish_names(verbs, key, address, _read_certificate_names(certificate))

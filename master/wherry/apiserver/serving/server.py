@@ -340,7 +340,8 @@ class ApiServer:
 
         This is repeated because a request may finish after its kind was deleted.
         """
-        catalogue, version = self._registry.catalogue, None
+        catalogue = self._registry.catalogue
+        version = None
         while True:
             await asyncio.sleep(_FORGET_S)
             if version != catalogue.version:
@@ -386,7 +387,8 @@ class ApiServer:
 
 
 def _advertised_host_port(config: ServerConfig) -> str:
-    host, port = config.advertise_address or config.bind_address, config.secure_port
+    host = config.advertise_address or config.bind_address
+    port = config.secure_port
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

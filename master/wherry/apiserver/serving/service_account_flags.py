@@ -49,7 +49,8 @@ class ServiceAccountFlags:
         issuers = tuple(dict.fromkeys(self.service_account_issuer))
         if "" in issuers and len(issuers) > 1:
             raise ConfigError("one of the values of --service-account-issuer is empty")
-        jwks_uri, signing = self.service_account_jwks_uri, self.service_account_signing_key_file
+        jwks_uri = self.service_account_jwks_uri
+        signing = self.service_account_signing_key_file
         if jwks_uri and not _is_https_url(jwks_uri):
             raise ConfigError(f"--service-account-jwks-uri {jwks_uri!r}: expected an https:// URL")
         files = [Path(each) for each in self.service_account_key_file if each]

@@ -180,9 +180,12 @@ class KeptVolumeRequest:
             raise ExpiredError(f"the kept volume {kept.id} was restored into another PVC")
         if (other := next_of(volume.metadata)) is not None and other.id != kept.id:
             raise ConflictError(f"an earlier move of PVC {claim.name} is being cleaned up")
-        name, home = volume.metadata.name, local_path.owner(volume.metadata.annotations)
+        name = volume.metadata.name
+        home = local_path.owner(volume.metadata.annotations)
         target = {"volume": name, "claimUid": claim.uid, "namespaceUid": self._namespace_uid}
-        place, path, left = await self._place(kept, name), local_path.path_of(volume), KeptReply()
+        place = await self._place(kept, name)
+        path = local_path.path_of(volume)
+        left = KeptReply()
         if (home, dirname(path)) != (place.node, dirname(place.path)):
             reply = await self._ask_agent(home, action="displace", **target)
             left = reply or KeptReply(old_directory=path)

@@ -34,7 +34,8 @@ from wherry.apiserver.verbs import (
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import GROUP, NODE_METRICS, POD_METRICS
 
-_NODE, _POD = BUILT_IN[kinds.NODE], BUILT_IN[kinds.POD]
+_NODE = BUILT_IN[kinds.NODE]
+_POD = BUILT_IN[kinds.POD]
 _MEASURED = {NODE_METRICS: _NODE, POD_METRICS: _POD}
 _AT_ONCE = 16
 _MAX_BYTES = 16 << 20
@@ -112,7 +113,8 @@ class ResourceMetricsApi:
         if found:
             return found[0]
         kind = request.resource.kind
-        what, key = kind.kind.lower(), f"{request.namespace}/{request.name}".lstrip("/")
+        what = kind.kind.lower()
+        key = f"{request.namespace}/{request.name}".lstrip("/")
         message = f'{what}.{GROUP} "{key}" not found'
         raise NotFoundError(message, name=key, kind=what, group=GROUP)
 

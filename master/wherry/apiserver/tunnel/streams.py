@@ -105,7 +105,8 @@ class PodStreams:
 
         Without `?node=`, return the names of all nodes; with it, stream the results of that node.
         """
-        asked, everywhere = LogQuery.parse(query.text), request.namespace == ALL_NAMESPACES
+        asked = LogQuery.parse(query.text)
+        everywhere = request.namespace == ALL_NAMESPACES
         namespace = None
         if everywhere or asked.deleted:
             # A right in a namespace says nothing about an earlier one of its name.
@@ -221,7 +222,9 @@ class PodStreams:
 
         The user needs `create` on pods and pods/exec, with which they could read the claim anyway.
         """
-        user, namespace, name = request.user, request.namespace, query.text("claim")
+        user = request.user
+        namespace = request.namespace
+        name = query.text("claim")
         for subresource in ("", "exec"):
             asked = RequestAttributes("create", "", "v1", "pods", subresource, namespace)
             require_authorized(self._gate, user, asked)

@@ -72,7 +72,8 @@ class OutboundBackend:
         Raises:
             UnavailableError: the URL or the Service reference is invalid.
         """
-        service, named = config.get("service"), None
+        service = config.get("service")
+        named = None
         try:
             if service is None:
                 url = urlsplit(config.get("url", ""))
@@ -167,7 +168,8 @@ class OutboundClient:
         try:
             async with asyncio.timeout(timeout_s):
                 way, tls = await self.resolve_route(backend)
-                key, answer = (way, backend.host, tls), None
+                key = (way, backend.host, tls)
+                answer = None
                 if (idle := self._take_idle_connection(key)) is not None:
                     with suppress(UnavailableError):  # the server has just closed it
                         answer = await send_request(idle, method, target, headers, body)

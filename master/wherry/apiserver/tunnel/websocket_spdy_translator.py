@@ -105,7 +105,9 @@ class WebSocketSpdyTranslator:
 
     async def _copy_output(self, client: Tunnel, agent: ClientConnection) -> bytes:
         """Send the client all output; return the command's Status, b"" if none came."""
-        outputs, unaccepted, status = self._output_channels(), set(self._streams.values()), b""
+        outputs = self._output_channels()
+        unaccepted = set(self._streams.values())
+        status = b""
         while outputs and (data := await _read(agent)) != b"":
             if data is None:
                 is_stuck = agent.writer.transport.get_write_buffer_size() > 0

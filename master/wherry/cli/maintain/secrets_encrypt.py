@@ -66,7 +66,8 @@ def reencrypt(
 def _check_or_reencrypt(
     flags: SecretsEncryptFlags, *, rewrite: bool = False, delete: bool = False
 ) -> int:
-    directory, encryption = flags.data_directory, EncryptionPolicy(flags.encryption_provider_config)
+    directory = flags.data_directory
+    encryption = EncryptionPolicy(flags.encryption_provider_config)
     objects = asyncio.run(check_objects(directory, encryption, click.echo, reencrypt=rewrite))
     files = check_files(directory, flags.snapshot_directory, encryption, click.echo, delete=delete)
     found = {"current objects": objects.stale, **dict(files)}

@@ -100,7 +100,8 @@ def command(
     except ValueError as error:
         raise ConfigError(f"--to: {error}") from error
     plan = flags.access.run_with_api(lambda api: _build_undo_plan(api, flags, word, name))
-    target, given = plan.situation.target, {Consent(each) for each in flags.allow}
+    target = plan.situation.target
+    given = {Consent(each) for each in flags.allow}
     if flags.output == "yaml":
         steps, withheld = plan.filter_by_consents(given)
         text, left = report.format_yaml(steps, target)

@@ -34,7 +34,9 @@ _MIN_WIDTH: Final = 40
 
 def format_for_terminal(text: str, width: int, *, color: bool) -> str:
     """Wrap the sentences of `text` to `width` columns, and with `color` mark states and labels."""
-    lines, in_table, in_manifest = [], False, False
+    lines = []
+    in_table = False
+    in_manifest = False
     for line in text.splitlines():
         in_table = bool(_TABLE_TITLE.fullmatch(line)) or (in_table and line.startswith("  "))
         if in_manifest or _COMMAND.match(line):

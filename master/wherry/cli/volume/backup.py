@@ -48,7 +48,8 @@ async def run_task(
     api: RestApi, namespace: str, action: Action, claim: str = "", **spec: str | bool
 ) -> BackupTask:
     """Create a BackupTask, print its progress, and return it when it has succeeded."""
-    body, clock = orjson.dumps(backup.task_body(action, claim, **spec)), SystemClock()
+    body = orjson.dumps(backup.task_body(action, claim, **spec))
+    clock = SystemClock()
     try:
         task = _decode(await api.create(BACKUP_TASK, body, namespace))
     except NotFoundError as error:
@@ -58,7 +59,9 @@ async def run_task(
             "the add-on is off: start the masters with --enable backup. "
             "'wherry volume list --kept' shows what the nodes have of deleted PVCs"
         ) from error
-    name, said, begun = task.metadata.name, "", clock.monotonic()
+    name = task.metadata.name
+    said = ""
+    begun = clock.monotonic()
     try:
         while not task.ended:
             late = clock.monotonic() - begun > _PATIENCE_S
@@ -94,7 +97,8 @@ def newest_run_snapshots(found: Sequence[Listed], moment: float, *, dump: bool) 
 
 
 def _choose_snapshots(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
-    namespace, claim = listing.metadata.namespace, listing.spec.claim
+    namespace = listing.metadata.namespace
+    claim = listing.spec.claim
     try:
         moment = parse_moment(at, SystemClock().now()) if at else float("inf")
     except ValueError as error:

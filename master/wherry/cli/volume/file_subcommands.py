@@ -130,10 +130,8 @@ async def _copy_with_pods_stopped(
     copy: Callable[[], Coroutine[Any, Any, T]],
 ) -> T:
     # No pod is stopped for a copy that the user's rights or the node would refuse.
-    path, holds = (
-        import_export.claims_path(namespace),
-        create_holds(api, namespace, [claim], reason),
-    )
+    path = import_export.claims_path(namespace)
+    holds = create_holds(api, namespace, [claim], reason)
     async with import_export.open_agent_channel(
         api, path, action="measure", claim=claim
     ) as channel:

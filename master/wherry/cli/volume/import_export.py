@@ -107,7 +107,8 @@ async def retry_while_unavailable(step: Callable[[], Awaitable[T]], *also: type[
 
     Errors of the types in `also` are retried too. It gives up after `EXPIRES_S` and 30 s more.
     """
-    deadline, told = monotonic() + EXPIRES_S + 30, ""
+    deadline = monotonic() + EXPIRES_S + 30
+    told = ""
     passing: tuple[type[WherryError], ...] = (UnavailableError, TimeoutStatusError, *also)
     while True:
         try:
@@ -159,7 +160,8 @@ async def run_with_holds(holds: Sequence[Hold], work: Callable[[], Coroutine[Any
 
 async def stop_pods(holds: Sequence[Hold], timeout_s: float) -> None:
     """Delete the pods that use the claims of `holds`, and wait until the pods are gone."""
-    deadline, told = monotonic() + timeout_s, set[str]()
+    deadline = monotonic() + timeout_s
+    told = set[str]()
     while left := {
         name for hold in holds for name in await retry_while_unavailable(hold.stop_pods)
     }:
@@ -188,7 +190,8 @@ async def provision_and_bind(api: RestApi, namespace: str, name: str, node: str)
         choice = f" ({', '.join(names)})" if names else ""
         raise ConfigError(f"no pod has used PVC {name}: choose its node with --node{choice}")
     await provision(api, namespace, name, node)
-    deadline, bound = monotonic() + _PROVISION_S, False
+    deadline = monotonic() + _PROVISION_S
+    bound = False
     try:
         while not (bound := (await read_claim(api, namespace, name)).bound):
             if monotonic() > deadline:

@@ -60,7 +60,8 @@ class _Listing:
 
 
 async def _ask_nodes(api: RestApi, namespace: str) -> _Listing:
-    found, room = _Listing(), asyncio.Semaphore(_AT_ONCE)
+    found = _Listing()
+    room = asyncio.Semaphore(_AT_ONCE)
 
     async def ask(node: str) -> None:
         try:
@@ -123,7 +124,8 @@ async def print_kept(api: RestApi, namespace: str) -> None:
         when = [format_time(kept.deleted_at), expires, _state(kept, uids[kept.namespace])]
         rows.append([kept.namespace, kept.id, kept.claim or kept.volume, kept.node, used, *when])
     for name, volume in (await _displaced_volumes(api, namespace)).items():
-        notes, (where, _, claim) = volume.metadata.annotations, volume.claim_key.partition("/")
+        notes = volume.metadata.annotations
+        (where, _, claim) = volume.claim_key.partition("/")
         when = [notes[DISPLACED], "never", "displaced PV"]
         rows.append([where, name, claim, local_path.owner(notes), "", *when])
     first = 0 if namespace == ALL_NAMESPACES else 1
@@ -241,8 +243,10 @@ async def erase(
     yes: Annotated[bool, "Do not ask.", Flag("-y", "--yes")] = False,
 ) -> None:
     """Erase the files that 'list --kept' shows. This cannot be undone."""
-    scope, ids = ALL_NAMESPACES if everywhere else namespace, tuple(dict.fromkeys(ids))
-    found, displaced = await _ask_nodes(api, scope), await _displaced_volumes(api, scope)
+    scope = ALL_NAMESPACES if everywhere else namespace
+    ids = tuple(dict.fromkeys(ids))
+    found = await _ask_nodes(api, scope)
+    displaced = await _displaced_volumes(api, scope)
     kept = {each.id: each for each in found.volumes}
     for name in ids:
         if each := kept.get(name):

@@ -47,11 +47,9 @@ async def claim_rows(api: RestApi, namespace: str) -> list[list[str]]:
         volumes = await list_volumes(api)
 
     async def claim_row(claim: PersistentVolumeClaim) -> list[str]:
-        meta, node, used = (
-            claim.metadata,
-            _format_volume_nodes(volumes.get(claim.spec.volume_name)),
-            "-",
-        )
+        meta = claim.metadata
+        node = _format_volume_nodes(volumes.get(claim.spec.volume_name))
+        used = "-"
         query = {"action": "measure", "claim": meta.name}
         try:
             async with (

@@ -49,7 +49,8 @@ def scheduling_obstacles(
 
     `staying` has the PersistentVolumes that are not moved, by the name of their claim.
     """
-    spec, meta = pod.spec, node.metadata
+    spec = pod.spec
+    meta = node.metadata
     wanted = spec.affinity and spec.affinity.node_affinity and spec.affinity.node_affinity.required
     if not spec.node_selector.items() <= meta.labels.items():
         yield "its nodeSelector excludes that node"
@@ -81,7 +82,10 @@ class VolumeMove:
     """
 
     def __init__(self, api: RestApi, namespace: str, to: str, timeout_s: float) -> None:
-        self._api, self._namespace, self._to, self._timeout_s = api, namespace, to, timeout_s
+        self._api = api
+        self._namespace = namespace
+        self._to = to
+        self._timeout_s = timeout_s
 
     async def run(self, claims: Sequence[str], confirm: Callable[[], None]) -> None:
         """Check and print the plan, call `confirm` (which raises to abort), and move `claims`."""
@@ -128,7 +132,8 @@ class VolumeMove:
                     staying[name] = msgspec.json.decode(raw, type=PersistentVolume)
         for pod in pods:
             check_stoppable(pod)
-            found, name = list(scheduling_obstacles(pod, node, staying)), pod.metadata.name
+            found = list(scheduling_obstacles(pod, node, staying))
+            name = pod.metadata.name
             if await self._template_node_name(pod) not in ("", self._to):
                 found.append("its template sets nodeName")
             if found:
@@ -150,7 +155,8 @@ class VolumeMove:
 
         A full disk would get other pods evicted.
         """
-        free_bytes, needed_bytes = (await self._call_agent(self._to, "all", "list")).free_bytes, 0
+        free_bytes = (await self._call_agent(self._to, "all", "list")).free_bytes
+        needed_bytes = 0
         for name, volume in moving.items():
             used = (
                 await self._call_agent(_owner_node(volume), volume.metadata.name, "measure")
@@ -176,7 +182,8 @@ class VolumeMove:
     async def _move_volumes(
         self, holds: Sequence[Hold], node: Node, planned: Mapping[str, PersistentVolume]
     ) -> None:
-        first, volumes = planned[holds[0].claim].metadata.name, []
+        first = planned[holds[0].claim].metadata.name
+        volumes = []
         for hold in holds:
             name = planned[hold.claim].metadata.name
             path = local_path.directory(node.metadata.annotations, name, hold.id)

@@ -66,7 +66,8 @@ class ServiceAccountTokenController:
         if secret is None or secret.type != _TYPE or secret.metadata.deleting:
             return NOTHING
         meta = secret.metadata
-        revision, uid = meta.resource_version, meta.annotations.get(_UID, "")
+        revision = meta.resource_version
+        uid = meta.annotations.get(_UID, "")
         # Past the cache: an account and its Secret often come from one file.
         account = await env.fetch(SERVICE_ACCOUNT, meta.annotations.get(_NAME, ""), meta.namespace)
         if account is None or uid not in ("", account.metadata.uid):

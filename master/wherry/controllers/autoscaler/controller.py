@@ -74,7 +74,9 @@ SCALABLE: Final = (
 )
 _REMEMBERED_S: Final = 3600.0
 """The longest window that `behavior` may have."""
-_ABLE, _ACTIVE, _LIMITED = "AbleToScale", "ScalingActive", "ScalingLimited"
+_ABLE = "AbleToScale"
+_ACTIVE = "ScalingActive"
+_LIMITED = "ScalingLimited"
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,9 +161,11 @@ def reconcile(
         this.set_condition(_ACTIVE, "False", ConditionReason("ScalingDisabled", why))
         return this.build_result(_status_patch(0, 0))
     if current > hpa.spec.max_replicas:
-        wanted, why = hpa.spec.max_replicas, "Current number of replicas above Spec.MaxReplicas"
+        wanted = hpa.spec.max_replicas
+        why = "Current number of replicas above Spec.MaxReplicas"
     elif current < hpa.spec.min_replicas:
-        wanted, why = hpa.spec.min_replicas, "Current number of replicas below Spec.MinReplicas"
+        wanted = hpa.spec.min_replicas
+        why = "Current number of replicas below Spec.MinReplicas"
     else:
         answer = _replicas_from_metrics(this, target, scale, memory)
         if isinstance(answer, _NoRecommendation):
@@ -226,7 +230,8 @@ class _HpaReconciliation:
             self._ref, ("SuccessfulRescale", size), ("FailedRescale", f"{size}; error: {{error}}")
         )
         meta = self.hpa.metadata
-        name, body = self.hpa.spec.scale_target_ref.name, {"spec": {"replicas": replicas}}
+        name = self.hpa.spec.scale_target_ref.name
+        body = {"spec": {"replicas": replicas}}
         if kind is not None:
             self._actions.append(
                 Patch(kind, meta.namespace, name, body, subresource="scale", telling=telling)
@@ -266,7 +271,9 @@ def _replicas_from_metrics(
 
     Return `_NoRecommendation` if the selector is unusable or the metrics give no number.
     """
-    selector, spec, now = scale.status.selector, this.hpa.spec, this.now
+    selector = scale.status.selector
+    spec = this.hpa.spec
+    now = this.now
     current = scale.spec.replicas
     if wrong := _selector_problem(selector, target.autoscalers):
         reason, event, why = wrong
@@ -274,7 +281,8 @@ def _replicas_from_metrics(
         missing = "the HPA target's scale is missing a selector"
         this.set_condition(_ACTIVE, "False", ConditionReason(reason, why if selector else missing))
         return _NoRecommendation(why)
-    pods, tolerance = target.pods, _effective_tolerance(this.hpa, this.config.tolerance)
+    pods = target.pods
+    tolerance = _effective_tolerance(this.hpa, this.config.tolerance)
     asked = combine_proposals(
         spec.metrics,
         target.usage,
@@ -391,7 +399,8 @@ class HorizontalPodAutoscalerController:
             self._memories.pop(old.metadata.key, None)
         if new is None:
             return ()
-        status, key = new.status, new.metadata.key
+        status = new.status
+        key = new.metadata.key
         scaled = status.get("lastScaleTime")
         if scaled and (old is None or old.status.get("lastScaleTime") != scaled):
             by = status.get("desiredReplicas", 0) - status.get("currentReplicas", 0)
@@ -418,7 +427,8 @@ class HorizontalPodAutoscalerController:
     async def _read_scale_target(
         self, hpa: HorizontalPodAutoscaler, env: Environment
     ) -> ScaleTarget:
-        ref, namespace = hpa.spec.scale_target_ref, hpa.metadata.namespace
+        ref = hpa.spec.scale_target_ref
+        namespace = hpa.metadata.namespace
         custom = referenced_kind(env.caches, ref.api_version, ref.kind)
         kind = custom or builtin_target_kind(ref)
         if kind is None:

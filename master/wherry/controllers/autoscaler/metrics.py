@@ -91,7 +91,8 @@ def combine_proposals(
         current: The workload's present `.spec.replicas`.
         namespace: The autoscaler's namespace.
     """
-    most, name = 0, ""
+    most = 0
+    name = ""
     statuses: list[Json] = []
     failures = []
     for index, metric in enumerate(metrics):
@@ -105,7 +106,8 @@ def combine_proposals(
         proposal, called, status = answer
         statuses.append(status)
         if not most or proposal.replicas > most:
-            most, name = proposal.replicas, called
+            most = proposal.replicas
+            name = called
     useless = len(failures) == len(metrics) or (failures and most < current)
     return CombinedProposal(None if useless else most, name, statuses, failures)
 
@@ -149,7 +151,8 @@ def _evaluate_resource_metric(
     propose: Propose,
     fail: Callable[[str], MetricFailure],
 ) -> Answer | MetricFailure:
-    name, relative = metric.name, metric.target.average_value is None
+    name = metric.name
+    relative = metric.target.average_value is None
     if not isinstance(usage, str) and not usage:
         usage = "no metrics returned from resource metrics API"
     if isinstance(usage, str):
@@ -197,7 +200,8 @@ def _evaluate_pods_metric(
 def _evaluate_object_metric(
     metric: CustomMetricSource, reading: Reading, propose: ProposeTotal, namespace: str
 ) -> Answer | MetricFailure:
-    name, of = metric.metric.name, metric.described_object
+    name = metric.metric.name
+    of = metric.described_object
     proposal: ReplicaProposal | str
     if isinstance(reading, str):
         # The order is upstream's, too: its message names the object before it says what is wrong.
@@ -213,7 +217,8 @@ def _evaluate_object_metric(
 def _evaluate_external_metric(
     metric: CustomMetricSource, reading: Reading, propose: ProposeTotal, namespace: str
 ) -> Answer | MetricFailure:
-    name, selector = metric.metric.name, _format_go_selector(metric.metric.selector)
+    name = metric.metric.name
+    selector = _format_go_selector(metric.metric.selector)
     proposal: ReplicaProposal | str
     if isinstance(reading, str):
         proposal = f"unable to get external metric {namespace}/{name}/{selector}: {reading}"

@@ -42,7 +42,8 @@ async def read_metric(
                 env, CUSTOM_GROUP, path, namespace, pods, _format_metric_selector(metric.pods)
             )
         case "Object":
-            of, name = metric.object.described_object, metric.object.metric.name
+            of = metric.object.described_object
+            name = metric.object.metric.name
             if described is None:
                 return f'no matches for kind "{of.kind}" in group "{of.group}"'
             # An autoscaler sees the metrics of its own namespace only, whichever it names.
@@ -52,7 +53,8 @@ async def read_metric(
                 env, CUSTOM_GROUP, f"{where}/{name}", namespace, "", selector
             )
         case "External":
-            name, selector = metric.external.metric.name, _format_metric_selector(metric.external)
+            name = metric.external.metric.name
+            selector = _format_metric_selector(metric.external)
             return await _fetch_metric_values(env, EXTERNAL_GROUP, name, namespace, selector, "")
         case _:
             return ()
@@ -65,7 +67,8 @@ def _format_metric_selector(metric: CustomMetricSource) -> str:
 async def _fetch_metric_values(
     env: Environment, group: str, path: str, namespace: str, labels: str, fields: str
 ) -> Reading:
-    kind, api = Kind(group, "", "MetricValue", path), f"{group.partition('.')[0]} metrics API"
+    kind = Kind(group, "", "MetricValue", path)
+    api = f"{group.partition('.')[0]} metrics API"
     try:
         found = await env.fetch_objects(kind, namespace, labels=labels, fields=fields)
         values = [

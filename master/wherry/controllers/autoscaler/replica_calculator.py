@@ -93,7 +93,8 @@ def usage_samples_by_pod(
         containers = [c for c in pod.containers if metric.container in ("", c.name)]
         if containers and all(metric.name in c.usage for c in containers):
             amount = sum(to_milli_units(c.usage[metric.name]) for c in containers)
-            at, window_s = parse_time(pod.timestamp), parse_duration(pod.window)
+            at = parse_time(pod.timestamp)
+            window_s = parse_duration(pod.window)
             found[pod.metadata.name] = UsageSample(amount, at, window_s)
     return found
 
@@ -194,7 +195,8 @@ def _classify_pods(
 ) -> tuple[dict[str, int], set[str], set[str]]:
     """Classify `pods`: return usable usage by name, starting pods' names, and unmeasured ones."""
     known: dict[str, int] = {}
-    starting, missing = set(), set()
+    starting = set()
+    missing = set()
     for pod in pods:
         name = pod.metadata.name
         if pod.metadata.deleting or pod.status.phase == "Failed":
@@ -274,7 +276,8 @@ def _pod_request_milli(pod: Pod, metric: ResourceMetric) -> int | str:
 
     Return an error message if the request is missing.
     """
-    resource, name = metric.name, pod.metadata.name
+    resource = metric.name
+    name = pod.metadata.name
     of_pod = pod.spec.resources.requests if pod.spec.resources is not None else {}
     if of_pod and not metric.container:
         requests = add_usage(pod_total(to_dict(pod.spec), "requests"), to_dict(pod.spec.overhead))

@@ -121,9 +121,11 @@ def apply_scaling_rules(
 def _apply_default_limits(
     spec: AutoscalerSpec, wanted: int, current: int
 ) -> tuple[int, ConditionReason]:
-    most, why = max(_FACTOR * current, _AT_LEAST), _UP_RATE
+    most = max(_FACTOR * current, _AT_LEAST)
+    why = _UP_RATE
     if spec.max_replicas <= most:
-        most, why = spec.max_replicas, _TOO_MANY
+        most = spec.max_replicas
+        why = _TOO_MANY
     if wanted < spec.min_replicas:
         return spec.min_replicas, _TOO_FEW
     return (most, why) if wanted > most else (wanted, _IN_RANGE)
@@ -155,15 +157,19 @@ def _apply_rate_policies(
     now: float,
 ) -> tuple[int, ConditionReason]:
     if wanted > current:
-        most, why = _scale_up_limit(behavior, current, changes, now), _UP_RATE
+        most = _scale_up_limit(behavior, current, changes, now)
+        why = _UP_RATE
         if spec.max_replicas <= most:
-            most, why = spec.max_replicas, _TOO_MANY
+            most = spec.max_replicas
+            why = _TOO_MANY
         if wanted > most:
             return most, why
     elif wanted < current:
-        least, why = _scale_down_limit(behavior, current, changes, now), _DOWN_RATE
+        least = _scale_down_limit(behavior, current, changes, now)
+        why = _DOWN_RATE
         if spec.min_replicas >= least:
-            least, why = spec.min_replicas, _TOO_FEW
+            least = spec.min_replicas
+            why = _TOO_FEW
         if wanted < least:
             return least, why
     return wanted, _IN_RANGE

@@ -111,7 +111,8 @@ def judge_node_csr(
         reserved: Canonical hosts that no node may serve: those of the API servers and of Services.
         own: Name and addresses of the Node that asks, if it is registered.
     """
-    spec, from_node = csr.spec, requesting_node(csr)
+    spec = csr.spec
+    from_node = requesting_node(csr)
     joining = BOOTSTRAPPERS in spec.groups
     if spec.signer_name != SIGNER or not (from_node or joining):
         return None
@@ -158,9 +159,11 @@ def certificate_to_issue(
     if why:
         return why
     request = parse_request(csr.spec.request)
-    hosts, extras = _requested_hosts(request), request.extras
+    hosts = _requested_hosts(request)
+    extras = request.extras
     if csr.spec.signer_name == SIGNER:  # nobody has looked at the request
-        hosts, extras = tuple(h for h in hosts if not _is_reserved_host(h, reserved)), NO_EXTRAS
+        hosts = tuple(h for h in hosts if not _is_reserved_host(h, reserved))
+        extras = NO_EXTRAS
     subject = Subject(
         request.user,
         request.groups,

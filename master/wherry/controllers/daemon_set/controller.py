@@ -354,7 +354,8 @@ def _is_update_stalled(cluster: _DaemonSetSnapshot, node: str) -> bool:
 
 
 def _plan_to_actions(ds: DaemonSet, plan: _DaemonSetPlan, revision_hash: str) -> list[Action]:
-    ref, namespace = reference(DAEMON_SET, ds.metadata), ds.metadata.namespace
+    ref = reference(DAEMON_SET, ds.metadata)
+    namespace = ds.metadata.namespace
     created = OutcomeEvents(
         ref,
         success=("SuccessfulCreate", "Created pod: {name}"),
@@ -494,7 +495,8 @@ class DaemonSetController:
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Iterable[str]:
     """Return all DaemonSets' keys if a Node was added, removed, relabelled or retainted."""
     if old is not None and new is not None:
-        before, after = old.metadata.labels, new.metadata.labels
+        before = old.metadata.labels
+        after = new.metadata.labels
         if before == after and old.spec.taints == new.spec.taints:
             return ()
     return [ds.metadata.key for ds in caches[DAEMON_SET].values()]

@@ -274,7 +274,8 @@ def _create_new_replica_set(this: _DeploymentSync, size: int) -> None:
 
 def _adopt_revision(this: _DeploymentSync) -> None:
     """Give the new ReplicaSet the highest revision annotation, and copy that to the Deployment."""
-    new, d = this.new, this.d
+    new = this.new
+    d = this.d
     if new is None:
         return
     revision = next_revision(this.old)

@@ -136,7 +136,8 @@ def rollback_actions(
 
     `pods` are the current ReplicaSet's pods, from which the message takes the cause.
     """
-    progress, new = find(d.status.conditions, PROGRESSING), find_new_replica_set(d, sets)
+    progress = find(d.status.conditions, PROGRESSING)
+    new = find_new_replica_set(d, sets)
     if (
         progress is None
         or progress.reason != TIMED_OUT
@@ -144,7 +145,8 @@ def rollback_actions(
         or not _condition_names_replica_set(progress, new)
     ):
         return []
-    to, meta = find_rollback_target(d, sets), d.metadata
+    to = find_rollback_target(d, sets)
+    meta = d.metadata
     if to is None or d.spec.paused or meta.deleting:
         return []
     message = (

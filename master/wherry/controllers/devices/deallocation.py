@@ -62,7 +62,8 @@ class DeallocationController:
         claim: ResourceClaim | None = env.caches[CLAIM].get(key)
         if claim is None or not env.current:
             return NOTHING
-        meta, consumers = claim.metadata, claim.status.reserved_for
+        meta = claim.metadata
+        consumers = claim.status.reserved_for
         pods = [each for each in consumers if (each.api_group, each.resource) == ("", "pods")]
         ended = [
             p.uid for p in pods if await _is_pod_gone_or_ended(env, meta.namespace, p.name, p.uid)

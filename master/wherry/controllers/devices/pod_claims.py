@@ -92,7 +92,8 @@ def _template_claim_actions(pod: Pod, caches: Caches) -> Iterator[Action]:
 
 
 def _create_claim_action(pod: Pod, entry: PodResourceClaim, caches: Caches) -> Action:
-    meta, name = pod.metadata, entry.resource_claim_template_name
+    meta = pod.metadata
+    name = entry.resource_claim_template_name
     about = f"PodResourceClaim {entry.name}"
     template = caches[RESOURCE_CLAIM_TEMPLATE].get(f"{meta.namespace}/{name}")
     if template is None:

@@ -126,7 +126,8 @@ def _pod_address_entry(service: Service, pod: Pod) -> _PodAddress | None:
     everybody = service.spec.publish_not_ready_addresses
     if not can_be_endpoint(pod) or (pod.metadata.deleting and not everybody):
         return None
-    ports, family = resolve_ports(service, pod), service_ip_families(service)[0]
+    ports = resolve_ports(service, pod)
+    family = service_ip_families(service)[0]
     ip = next((ip for ip in pod_ips(pod) if family_of(ip) == family), "")
     if not ip or (service.spec.ports and not ports):
         return None

@@ -111,7 +111,8 @@ def _build_endpoint(ip: str, address: EndpointAddress, *, ready: bool) -> Json:
 
 
 def _create_slice_action(endpoints: Endpoints, group: Group, part: list[Json]) -> Create:
-    meta, (family, ports) = endpoints.metadata, group
+    meta = endpoints.metadata
+    (family, ports) = group
     metadata = {
         "generateName": f"{meta.name}-",
         "labels": _slice_labels(endpoints),
@@ -125,7 +126,9 @@ def _create_slice_action(endpoints: Endpoints, group: Group, part: list[Json]) -
 def _update_slice_patches(
     endpoints: Endpoints, part: list[Json], old: EndpointSlice
 ) -> Sequence[Patch]:
-    was, labels, annotations = old.metadata, _slice_labels(endpoints), _slice_annotations(endpoints)
+    was = old.metadata
+    labels = _slice_labels(endpoints)
+    annotations = _slice_annotations(endpoints)
     same = msgspec.convert(part, list[SliceEndpoint]) == old.endpoints
     if same and (labels, annotations) == (was.labels, was.annotations):
         return ()
@@ -168,7 +171,8 @@ def _should_mirror(endpoints: Endpoints, service: Service | None) -> bool:
 
 def _mirrored_endpoints_index(slice_: EndpointSlice) -> Sequence[str]:
     """Return the key of the Endpoints that the slice mirrors; none for another manager's slice."""
-    labels, namespace = slice_.metadata.labels, slice_.metadata.namespace
+    labels = slice_.metadata.labels
+    namespace = slice_.metadata.namespace
     mine = labels.get(MANAGED_BY) == MANAGER and SERVICE_NAME_LABEL in labels
     return (f"{namespace}/{labels[SERVICE_NAME_LABEL]}",) if mine else ()
 

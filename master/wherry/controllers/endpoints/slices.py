@@ -87,7 +87,8 @@ class PerPodCache(Generic[T]):
         """
         known = self._known if service is self._service else {}
         results = [known[id(pod)] if id(pod) in known else compute(service, pod) for pod in pods]
-        self._service, self._pods = service, tuple(pods)
+        self._service = service
+        self._pods = tuple(pods)
         self._known = dict(zip(map(id, pods), results, strict=True))
         return results
 
@@ -221,7 +222,8 @@ def is_headless(service: Service) -> bool:
 
 def endpoint_hostname(service: Service, pod: Pod) -> str:
     """Return the pod's `spec.hostname` if its `subdomain` is the Service's name, otherwise ""."""
-    spec, same = pod.spec, pod.metadata.namespace == service.metadata.namespace
+    spec = pod.spec
+    same = pod.metadata.namespace == service.metadata.namespace
     return spec.hostname if same and spec.subdomain == service.metadata.name else ""
 
 

@@ -84,7 +84,8 @@ def zone_cpu_shares(nodes: Iterable[Node]) -> dict[str, float]:
         labels = node.metadata.labels
         if not node.ready or any(label in labels for label in _MASTER_LABELS):
             continue
-        zone, cpu = labels.get(ZONE), cpu_millicores(node.status.allocatable.get("cpu", "0"))
+        zone = labels.get(ZONE)
+        cpu = cpu_millicores(node.status.allocatable.get("cpu", "0"))
         if not zone or not cpu:
             return {}
         cores[zone] += cpu
@@ -182,7 +183,8 @@ def _rebalance_hints(
     while True:
         giver = max(sorted(surplus), key=lambda zone: surplus[zone])
         getter = min(sorted(surplus), key=lambda zone: surplus[zone])
-        much, little = surplus[giver], -surplus[getter]
+        much = surplus[giver]
+        little = -surplus[getter]
         if min(much, little) < 0.5 or max(much, little) < 1:
             return gives, gets
         gives[giver] += 1

@@ -196,7 +196,8 @@ def _cached_dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> 
 
 def _deletion_waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
     """Tell whether the foreground deletion of `first` waits, even indirectly, for object `uid`."""
-    todo, seen = [first], {first.uid}
+    todo = [first]
+    seen = {first.uid}
     while todo:
         meta = todo.pop()
         if not _is_deleting_dependents(meta):
@@ -296,7 +297,8 @@ class GarbageCollector:
         """Tell whether a change affects uid, ownerReferences, finalizers or deletion state."""
         if old is None:
             return bool(new.metadata.owner_references) or new.metadata.deleting
-        before, after = old.metadata, new.metadata
+        before = old.metadata
+        after = new.metadata
         return bool(
             before.uid != after.uid
             or before.owner_references != after.owner_references
@@ -316,7 +318,8 @@ class GarbageCollector:
 
         Indirect owners are included because in an ownership cycle they also wait for `obj`.
         """
-        todo, seen = [obj.metadata], {obj.metadata.uid}
+        todo = [obj.metadata]
+        seen = {obj.metadata.uid}
         while todo:
             meta = todo.pop()
             for ref in meta.owner_references:
@@ -346,7 +349,8 @@ class GarbageCollector:
         found = self._graph.get(env.caches, key)
         if found is None or not env.current:
             return Result()
-        kind, meta = found[0], found[1].metadata
+        kind = found[0]
+        meta = found[1].metadata
         if not all(self._graph.owner_kind(env.caches, ref) for ref in meta.owner_references):
             self._unresolved.add(key)
         solid = all(self._owner_seems_alive(env.caches, meta, ref) for ref in meta.owner_references)

@@ -205,7 +205,8 @@ async def _aggregated_content(
     env: Environment, apis: Sequence[AggregatedApi], namespace: str
 ) -> tuple[dict[Kind, Sequence[Meta]], list[str]]:
     """Return a namespace's aggregated objects, and the errors of the lists that failed."""
-    content, errors = {}, []
+    content = {}
+    errors = []
     for each in kinds_served_by(apis).values():
         if each.kind.namespaced and each.verbs >= {"delete", "list"}:
             try:

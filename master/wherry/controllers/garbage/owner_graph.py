@@ -49,7 +49,9 @@ class OwnerGraph:
 
     def update_object(self, kind: Kind, old: Any, new: Any) -> None:
         """Update the graph for an object that changed from `old` to `new` (None: absent)."""
-        key, before, after = self.graph_key(kind, new or old), owner_uids(old), owner_uids(new)
+        key = self.graph_key(kind, new or old)
+        before = owner_uids(old)
+        after = owner_uids(new)
         for uid in after - before:
             self._dependents.setdefault(uid, {})[key] = None
         for uid in (before - after) & self._dependents.keys():

@@ -118,7 +118,8 @@ def reconcile(
         status = _with_terminal_conditions(
             job, status, ending, now, told, unfinished=count.unfinished
         )
-        changes, again_s = _delete_active_pods(job, active, ending), None
+        changes = _delete_active_pods(job, active, ending)
+        again_s = None
     written = [] if status == job.status else [_status_patch(job, status)]
     actions = [*written, *told, *(remove_finalizer_patch(pod) for pod in count.release), *changes]
     return Result(actions, again_s)

@@ -67,7 +67,8 @@ def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float, edited_at: floa
     if cron.spec.suspend:
         return Result(actions)
     try:
-        schedule, zone = parse_schedule(cron.spec.schedule), _time_zone(cron)
+        schedule = parse_schedule(cron.spec.schedule)
+        zone = _time_zone(cron)
     except ScheduleError as error:
         text = f'unparseable schedule: "{cron.spec.schedule}" : {error}'
         return Result([*actions, _cron_job_event(cron, "Warning", "UnparseableSchedule", text)])
@@ -215,7 +216,8 @@ def latest_schedule_time(schedule: CronSchedule, zone: tzinfo, first: float, now
     The search looks back in doubling steps, because stepping through a year of missed minutes would
     take too long.
     """
-    back_s, due = 60.0, first
+    back_s = 60.0
+    due = first
     while now - back_s > first:
         found = schedule.next_time(now - back_s, zone)
         if found is not None and found <= now:
@@ -330,7 +332,8 @@ class _SeenSchedule:
 
 
 def _track_schedule(seen: _SeenSchedule | None, cron: CronJob, now: float) -> _SeenSchedule:
-    uid, schedule = cron.metadata.uid, (cron.spec.schedule, cron.spec.time_zone)
+    uid = cron.metadata.uid
+    schedule = (cron.spec.schedule, cron.spec.time_zone)
     if seen is None or seen.uid != uid:
         return _SeenSchedule(uid, schedule, edited_at=0.0)
     return seen if seen.schedule == schedule else _SeenSchedule(uid, schedule, edited_at=now)

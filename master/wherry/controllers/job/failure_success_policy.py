@@ -40,7 +40,8 @@ def _match_failure_policy(job: Job, pod: Pod) -> tuple[str, str]:
 
 def _describe_rule_match(rule: FailureRule, pod: Pod) -> str:
     """Describe how the pod matches the rule; return "" if it does not match."""
-    meta, status = pod.metadata, pod.status
+    meta = pod.metadata
+    status = pod.status
     if rule.on_exit_codes is not None:
         for container in (*status.container_statuses, *status.init_container_statuses):
             code = _exit_code(container)
@@ -69,15 +70,18 @@ def _exit_code_matches(codes: ExitCodes, container: str, code: int) -> bool:
 
 def first_met_success_rule(job: Job, succeeded: IndexSet) -> int | None:
     """Return the number of the first rule of the success policy that is met, None if none is."""
-    policy, completions = job.spec.success_policy, job.spec.completions or 0
+    policy = job.spec.success_policy
+    completions = job.spec.completions or 0
     for number, rule in enumerate(policy.rules if policy is not None and succeeded else ()):
         if rule.succeeded_indexes is None:
-            enough, done = rule.succeeded_count, len(succeeded)
+            enough = rule.succeeded_count
+            done = len(succeeded)
         else:
             wanted = IndexSet.parse(rule.succeeded_indexes, completions)
             if not wanted:
                 continue
-            enough, done = rule.succeeded_count, wanted.intersection_size(succeeded)
+            enough = rule.succeeded_count
+            done = wanted.intersection_size(succeeded)
             if done == len(wanted):
                 return number
         if enough is not None and done >= enough:

@@ -72,7 +72,8 @@ class JobOrphanController:
         pod: Pod | None = env.caches[POD].get(key)
         if pod is None or not env.current:
             return Result()
-        job, ref = _owning_job(env.caches, pod), pod.metadata.controller
+        job = _owning_job(env.caches, pod)
+        ref = pod.metadata.controller
         if not is_abandoned(pod, job):
             return Result()
         if job is None and ref is not None:

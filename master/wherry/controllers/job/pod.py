@@ -93,7 +93,8 @@ def new_pod(job: Job, index: int | None = None, failures: tuple[int, int] | None
     template = job.spec.template
     meta: Mapping[str, Any] = template.get("metadata") or {}
     spec: Json = template.get("spec") or {}
-    labels, annotations = dict(meta.get("labels") or {}), dict(meta.get("annotations") or {})
+    labels = dict(meta.get("labels") or {})
+    annotations = dict(meta.get("annotations") or {})
     prefix = generate_name(job.metadata.name)
     if index is not None:
         labels[INDEX] = annotations[INDEX] = str(index)

@@ -11,7 +11,8 @@ from wherry.controllers.job.views import Job
 
 def reconcile(job: Job, now: float) -> Result:
     """Delete a Job whose `ttlSecondsAfterFinished` has passed, or requeue it for that time."""
-    ttl_s, end = job.spec.ttl_seconds_after_finished, job.finished_condition
+    ttl_s = job.spec.ttl_seconds_after_finished
+    end = job.finished_condition
     if ttl_s is None or end is None or not end.last_transition_time or job.metadata.deleting:
         return Result()
     left_s = parse_time(end.last_transition_time) + ttl_s - now

@@ -137,7 +137,10 @@ class AddressAllocator:
         if OWNER_ANNOTATION in service.metadata.annotations:
             own = self._records.get(service.metadata.name, AddressRecord())
         recorded = {each.address: each for each in self._records.values()}
-        former, unused, inherited, withheld = [], [], [], []
+        former = []
+        unused = []
+        inherited = []
+        withheld = []
         for address in (each for each in self._pool if each not in self._requested):
             if own and own.address == address:
                 former.append(address)
@@ -163,7 +166,8 @@ class AddressAllocator:
         return next(iter(taken.values()), "")
 
     def _taken_ports(self, service: Service, address: str) -> dict[Port, str]:
-        key, taken = service.metadata.key, {}
+        key = service.metadata.key
+        taken = {}
         for each in service.spec.ports:
             port = each.protocol, each.port
             if (holder := self._pool_holders.get((address, port), key)) != key:
@@ -197,7 +201,8 @@ class AddressAllocator:
         if refused and not (granted and origin_of(service) == NODE_ADDRESSES):
             return AddressDecision("PortConflict", obstacle=next(iter(refused.values())))
         occupied = {node for port in granted for node in host_ports[port]}
-        wanted, unmet = requested_addresses(service), ""
+        wanted = requested_addresses(service)
+        unmet = ""
         if wanted and self._hosts.isdisjoint(wanted):
             unmet = f"{wanted[0]!r} is not a node's address: add it to {_ADDRESSES}"
             if origin_of(service) != NODE_ADDRESSES or not annotated_addresses(service):
@@ -236,7 +241,8 @@ class AddressAllocator:
     ) -> Iterator[tuple[Port, str]]:
         key = service.metadata.key
         for each in service.spec.ports:
-            number, name = each.port, f"port {each.port}/{each.protocol}"
+            number = each.port
+            name = f"port {each.port}/{each.protocol}"
             port = each.protocol, number
             holder = self._holders.get(port)
             if (

@@ -104,7 +104,8 @@ def _keys_on_change(facts: Callable[[Any], object]) -> Keys:
     """Return a key function that wakes the controller when `facts` of an object change."""
 
     def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
-        before, after = (old and facts(old)) or None, (new and facts(new)) or None
+        before = (old and facts(old)) or None
+        after = (new and facts(new)) or None
         return () if before == after else (_ALL,)
 
     return keys

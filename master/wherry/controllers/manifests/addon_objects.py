@@ -42,7 +42,8 @@ async def recreate(
     api: Api, deleted: set[ObjectIdentity], data: bytes, custom: CustomKinds, manager: str
 ) -> tuple[dict[ObjectIdentity, str], list[str]]:
     """Apply the `deleted` objects of the file `data`; return their new uids, and the refusals."""
-    uids, refusals = {}, []
+    uids = {}
+    refusals = []
     for each in parse_manifests(data, custom):
         if (of := each.identity) in deleted and of.kind.plural:
             body = orjson.dumps(each.body)

@@ -166,7 +166,8 @@ class ManifestApplier:
 
         A file has settled if it is the same as at the previous scan.
         """
-        before, self._listing = self._listing, list_files(self._directory)
+        before = self._listing
+        self._listing = list_files(self._directory)
         for path, why in self._listing.unreadable.items() - before.unreadable.items():
             log.error("cannot read %s: %s", self._directory / path, why)
         stamps = self._listing.files
@@ -200,9 +201,11 @@ class ManifestApplier:
         """
         if self._masters is None:
             return
-        now_s, found = self._clock.monotonic(), await self._masters.compare(live=live)
+        now_s = self._clock.monotonic()
+        found = await self._masters.compare(live=live)
         if found != self._comparison:
-            self._comparison, self._differ_since_s = found, now_s
+            self._comparison = found
+            self._differ_since_s = now_s
             for file in self._files.values():
                 if file.held:
                     file.retry_s = 0.0
@@ -271,7 +274,8 @@ class ManifestApplier:
             await self._compare_with_other_masters(live=True)
             record = await self._get_or_create_record(name)
             file.record = record.reference
-            file.applied, file.named = record.objects | file.applied, None
+            file.applied = record.objects | file.applied
+            file.named = None
             try:
                 warn = partial(self._warn, name, "RepeatedKey")
                 data = path.read_bytes()
@@ -320,7 +324,8 @@ class ManifestApplier:
         """Return whether to apply, keep or hold the file content `data`, and its new version."""
         if self._masters is None:
             return ManifestAction.APPLY, record.version
-        own, found = self._masters.own, self._comparison
+        own = self._masters.own
+        found = self._comparison
         contested = False
         for other in found.files.keys() - {name}:
             with contextlib.suppress(NotFoundError):
@@ -342,7 +347,8 @@ class ManifestApplier:
         for position, each in enumerate(manifests):
             if position in file.accepted:
                 continue
-            of, body = each.identity, orjson.dumps(each.body)
+            of = each.identity
+            body = orjson.dumps(each.body)
             if not of.kind.plural:
                 failures.append(no_matches_message(each.line, of.kind.api_version, of.kind.kind))
                 continue
@@ -362,7 +368,8 @@ class ManifestApplier:
 
     async def _recreate_deleted_objects(self, name: str, file: _FileProgress) -> None:
         """Create an add-on's deleted objects again, and record their uids for a later prune."""
-        api, wanted = self._api, [of for of in file.applied if of in (file.named or ())]
+        api = self._api
+        wanted = [of for of in file.applied if of in (file.named or ())]
         try:
             if gone := await addon_objects.find_deleted(api, wanted, self._custom, self._is_cached):
                 uids, refusals = await addon_objects.recreate(

@@ -120,10 +120,8 @@ class FingerprintExchange:
             masters = self._read_masters()
             if len(masters) == 1:
                 return ALONE
-            key, text = (
-                master_entry_key(self.own, MANIFESTS),
-                format_fingerprints(self._own_fingerprints()),
-            )
+            key = master_entry_key(self.own, MANIFESTS)
+            text = format_fingerprints(self._own_fingerprints())
             now_s = self._clock.monotonic()
             if live or self._data.get(key) != text or now_s - self._read_at_s >= READ_S:
                 await self._publish_and_read(key, text)
@@ -139,7 +137,8 @@ class FingerprintExchange:
         if not masters:
             raise UnavailableError(f"{self._names} names no master")
         if key != self._key:
-            self._key, self._listing = key, None
+            self._key = key
+            self._listing = None
         self.own = masters[0]
         return masters
 

@@ -45,7 +45,9 @@ class MeshLeftoverReporter:
     """
 
     def __init__(self, manifests: Path, api: Api, clock: Clock) -> None:
-        self._manifest, self._api, self._clock = manifests / "wherry-mesh.yaml", api, clock
+        self._manifest = manifests / "wherry-mesh.yaml"
+        self._api = api
+        self._clock = clock
         self._problem: str | None = None
 
     def leftovers_message(self) -> str | None:

@@ -123,7 +123,8 @@ def no_matches_message(line: int, api_version: str, kind: str) -> str:
 def _build_manifest(obj: Any, line: int, custom: CustomKinds) -> Manifest:
     if not isinstance(obj, dict):
         raise ManifestError(f"line {line}: expected an object with apiVersion, kind and metadata")
-    version, kind_name = obj.get("apiVersion"), obj.get("kind")
+    version = obj.get("apiVersion")
+    kind_name = obj.get("kind")
     if not (isinstance(version, str) and isinstance(kind_name, str)):
         raise ManifestError(f"line {line}: apiVersion and kind are required")
     kind = _lookup_kind(version, kind_name, custom)

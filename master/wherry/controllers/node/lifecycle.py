@@ -400,9 +400,11 @@ class NodeLifecycleController:
         """
         if not needs_no_execute_taint(node, silent=silent):
             return 0.0
-        now_s, name = self._monotonic(), zone_of(node)
+        now_s = self._monotonic()
+        name = zone_of(node)
         if now_s - self._surveyed_s >= SURVEY_S:
-            self._zones, self._surveyed_s = count_nodes_by_zone(env.caches[NODE].values()), now_s
+            self._zones = count_nodes_by_zone(env.caches[NODE].values())
+            self._surveyed_s = now_s
         last_node, last_s = self._turns.get(name, ("", None))
         if last_node == node.metadata.name:  # its taint was not written
             return 0.0
@@ -415,7 +417,8 @@ class NodeLifecycleController:
         self, node: Node, lease: Lease | None, env: Environment, grace_s: float
     ) -> NodeHeartbeat:
         """Return a node's last heartbeat; one that seems too old is checked with the API server."""
-        name, now_s = node.metadata.name, self._monotonic()
+        name = node.metadata.name
+        now_s = self._monotonic()
         heartbeat = observe_heartbeat(self._heartbeats.get(name), node, lease, now_s)
         if lease is not None and now_s - heartbeat.seen_s >= grace_s:
             live = await env.fetch(LEASE, name, LEASE_NAMESPACE)

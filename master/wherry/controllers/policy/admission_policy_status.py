@@ -37,7 +37,8 @@ class PolicyStatusController:
             policy = await env.fetch_object(VALIDATING_ADMISSION_POLICY, key, "")
         except NotFoundError:
             return NOTHING
-        meta, spec = policy["metadata"], policy["spec"]
+        meta = policy["metadata"]
+        spec = policy["spec"]
         if policy.get("status", {}).get("observedGeneration") == meta["generation"]:
             return NOTHING
         rules = spec["matchConstraints"]["resourceRules"]

@@ -92,7 +92,8 @@ def expected_pod_counts(
     Raises:
         UnknownControllerError: the scale is needed, but a pod's controller is not in `scales`.
     """
-    least, most_missing = budget.spec.min_available, budget.spec.max_unavailable
+    least = budget.spec.min_available
+    most_missing = budget.spec.max_unavailable
     if most_missing is not None:
         total = _total_desired_replicas(pods, scales)
         return ExpectedPodCounts(
@@ -173,7 +174,8 @@ def reconcile(
 
 def _selection_events(budget: DisruptionBudget, pods: Sequence[Pod]) -> Iterable[Emit]:
     """Emit an Event if the budget selects no pod, or one that it cannot count as expected."""
-    ref, spec = reference(POD_DISRUPTION_BUDGET, budget.metadata), budget.spec
+    ref = reference(POD_DISRUPTION_BUDGET, budget.metadata)
+    spec = budget.spec
     if not pods:
         yield Emit(ref, "Normal", "NoPods", "No matching pods found")
     needs_scale = spec.max_unavailable is not None or isinstance(spec.min_available, str)

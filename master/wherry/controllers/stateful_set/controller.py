@@ -277,7 +277,8 @@ def _ensure_desired_pods(this: _StatefulSetSync) -> bool:
 
 
 def _create_pod(this: _StatefulSetSync, ordinal: int) -> None:
-    name, namespace = pod_name(this.sts, ordinal), this.sts.metadata.namespace
+    name = pod_name(this.sts, ordinal)
+    namespace = this.sts.metadata.namespace
     there = [this.claims[n] for _, n in claim_names(this.sts, ordinal) if n in this.claims]
     scaled = this.sts.spec.persistent_volume_claim_retention_policy.when_scaled
     if scaled == DELETE and any(is_owned_by_pod(claim, name) for claim in there):
@@ -306,7 +307,8 @@ def _keeps_current_revision(this: _StatefulSetSync, ordinal: int) -> bool:
     The status may still count that pod, and with Parallel it may have any ordinal. So the status
     decides only while the update is busy with a higher pod.
     """
-    strategy, wanted = this.sts.spec.update_strategy, this.desired_ordinals
+    strategy = this.sts.spec.update_strategy
+    wanted = this.desired_ordinals
     position = ordinal - wanted.start
     if strategy.type != ROLLING_UPDATE or this.current is this.update:
         return False
@@ -318,7 +320,8 @@ def _keeps_current_revision(this: _StatefulSetSync, ordinal: int) -> bool:
 
 
 def _create_claims(this: _StatefulSetSync, ordinal: int) -> None:
-    ref, name = reference(STATEFUL_SET, this.sts.metadata), pod_name(this.sts, ordinal)
+    ref = reference(STATEFUL_SET, this.sts.metadata)
+    name = pod_name(this.sts, ordinal)
     for body in new_claims(this.sts, ordinal):
         claim = body["metadata"]["name"]
         if claim in this.claims:
@@ -378,7 +381,8 @@ def _plan_rolling_update(this: _StatefulSetSync) -> None:
     A pod that is not ready still has its state: a database without a quorum has no ready member. So
     these too are replaced only `maxUnavailable` at a time, and the next waits for the successor.
     """
-    rolling, wanted = this.rolling_update, this.desired_ordinals
+    rolling = this.rolling_update
+    wanted = this.desired_ordinals
     if rolling is None:
         return
     most = max(1, resolve_int_or_percent(rolling.max_unavailable, len(wanted), up=False))
@@ -427,9 +431,11 @@ def _compute_status(this: _StatefulSetSync, *, current: bool) -> StatefulSetStat
 
     `current` is false while the cache lacks the controller's earlier writes.
     """
-    sts, pods = this.sts, this.pods.values()
+    sts = this.sts
+    pods = this.pods.values()
     of = [pod.metadata.labels.get(POD_REVISION) for pod in pods if not pod.metadata.deleting]
-    old, new = this.current.metadata.name, this.update.metadata.name
+    old = this.current.metadata.name
+    new = this.update.metadata.name
     status = StatefulSetStatus(
         observed_generation=sts.metadata.generation if current else sts.status.observed_generation,
         replicas=len(pods),
@@ -495,7 +501,8 @@ class StatefulSetController:
         if isinstance(found, Result):
             return found
         pods, revisions = found
-        namespace, count = sts.metadata.namespace, sts.status.collision_count or 0
+        namespace = sts.metadata.namespace
+        count = sts.status.collision_count or 0
         name = revision_name(sts.metadata, sts.spec.template, count)
         result = reconcile(
             sts,

@@ -116,7 +116,8 @@ def is_owned_by_deleted_set(claim: ObjectMeta, sts: StatefulSet) -> bool:
 
     The garbage collector is about to delete such a claim.
     """
-    owners, own = claim.owner_references, sts.metadata
+    owners = claim.owner_references
+    own = sts.metadata
     return bool(owners) and all(
         (ref.kind, ref.name) == (STATEFUL_SET.kind, own.name) and ref.uid != own.uid
         for ref in owners

@@ -121,7 +121,8 @@ class AttachDetachController:
         """Create and delete the VolumeAttachments of the CSI volume with the unique name `key`."""
         if not env.current:
             return NOTHING
-        caches, before = env.caches, self._unwanted.pop(key, {})
+        caches = env.caches
+        before = self._unwanted.pop(key, {})
         volumes: Sequence[PersistentVolume] = caches[VOLUME].by_index(_BY_DISK.name, key)
         if not volumes or (source := volumes[0].spec.csi) is None:
             return NOTHING
@@ -178,7 +179,8 @@ def _attach_actions(
 ) -> Iterator[Action]:
     nodes = set(actual)
     for pod, volume in sorted(uses, key=lambda use: _pod_age_key(use.pod)):
-        node, name = pod.spec.node_name, volume.metadata.name
+        node = pod.spec.node_name
+        name = volume.metadata.name
         if node in actual and (error := actual[node].status.attach_error):
             message = f'AttachVolume.Attach failed for volume "{name}" : {error.message}'
             yield warning(POD, pod.metadata, _FAILED, message)

@@ -107,7 +107,8 @@ class ClaimBinder:
 
 
 def _bind_actions(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action]:
-    meta, ref = claim.metadata, volume.spec.claim_ref
+    meta = claim.metadata
+    ref = volume.spec.claim_ref
     if ref is None or ref.uid != meta.uid:
         return [patch(VOLUME, volume.metadata, claim_ref_patch(volume, meta))]
     actions: list[Action] = []
@@ -165,7 +166,8 @@ def _bind_to_named_volume(
     claim: PersistentVolumeClaim, volume: PersistentVolume | None
 ) -> list[Action]:
     """Bind a claim to the volume in its `spec.volumeName`, or emit an Event that says why not."""
-    meta, name = claim.metadata, claim.spec.volume_name
+    meta = claim.metadata
+    name = claim.spec.volume_name
     if volume is None:
         return [normal(CLAIM, meta, "FailedBinding", f'persistentvolume "{name}" not found')]
     if volume.names(meta):

@@ -56,7 +56,8 @@ def _create_missing_claims(pod: Pod, caches: Caches) -> Iterator[Action]:
     for volume in pod.spec.volumes:
         if volume.ephemeral is None:
             continue
-        name, about = volume.claim_name(meta), f"ephemeral volume {volume.name}"
+        name = volume.claim_name(meta)
+        about = f"ephemeral volume {volume.name}"
         claim = caches[CLAIM].get(f"{meta.namespace}/{name}")
         if claim is None:
             template = volume.ephemeral.volume_claim_template

@@ -58,7 +58,8 @@ class HoldExpiryController:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Remove the hold annotation from the claim `key` if it was not renewed in time."""
-        claim, now = env.caches[CLAIM].get(key), self._monotonic()
+        claim = env.caches[CLAIM].get(key)
+        now = self._monotonic()
         seen, since = self._seen.pop(key, (None, now))
         if claim is None or (record := record_of(claim.metadata)) is None:
             return NOTHING

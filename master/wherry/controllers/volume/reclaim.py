@@ -95,7 +95,8 @@ async def is_abandoned(volume: PersistentVolume, env: Environment) -> bool:
     A precondition protects an object, but not the data that a driver or a pod deletes. And the
     phase is still Released just after a user has given the volume to another claim.
     """
-    meta, ref = volume.metadata, volume.spec.claim_ref
+    meta = volume.metadata
+    ref = volume.spec.claim_ref
     live = await env.fetch(VOLUME, meta.name)
     if ref is None or live is None or live.metadata.resource_version != meta.resource_version:
         return False
@@ -125,7 +126,8 @@ def _mark_failed_actions(volume: PersistentVolume, reason: str, message: str) ->
 def _sync_claimed_volume(
     volume: PersistentVolume, claim: PersistentVolumeClaim, caches: Caches
 ) -> Result:
-    meta, chosen = volume.metadata, claim.spec.volume_name
+    meta = volume.metadata
+    chosen = claim.spec.volume_name
     if not chosen and (why := mismatch(volume, claim)):
         message = f'Cannot bind PersistentVolume "{meta.name}" to the PVC that it names: {why}'
         event = warning(CLAIM, claim.metadata, "VolumeMismatch", message)
@@ -156,7 +158,8 @@ def _unbind_patch(volume: PersistentVolume) -> Action:
 
 
 def _reclaim(volume: PersistentVolume, caches: Caches, image: str = RECYCLER_IMAGE) -> Result:
-    meta, policy = volume.metadata, volume.spec.persistent_volume_reclaim_policy
+    meta = volume.metadata
+    policy = volume.spec.persistent_volume_reclaim_policy
     if volume.status.phase not in ("Released", "Failed"):
         return Result(_set_phase_actions(volume, "Released"))
     if volume.status.phase == "Failed" or meta.deleting:
@@ -171,7 +174,8 @@ def _reclaim(volume: PersistentVolume, caches: Caches, image: str = RECYCLER_IMA
 
 
 def _recycle(volume: PersistentVolume, caches: Caches, image: str) -> list[Action]:
-    meta, spec = volume.metadata, volume.spec
+    meta = volume.metadata
+    spec = volume.spec
     if not (spec.host_path or spec.nfs):
         return _mark_failed_actions(
             volume, _NOT_RECYCLED, "No recycler plugin found for the volume!"

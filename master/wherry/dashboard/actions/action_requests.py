@@ -59,7 +59,8 @@ def format_command_line(
     line = shlex.join([program, *arguments[:end_of_flags], *flags, *arguments[end_of_flags:]])
     if not stdin:
         return line
-    end, lines = "EOF", stdin.removesuffix("\n").split("\n")
+    end = "EOF"
+    lines = stdin.removesuffix("\n").split("\n")
     while end in lines:
         end += "_"
     return "\n".join([f"{line} <<'{end}'", *lines, end])
@@ -105,7 +106,8 @@ def run_now_request(cron_job: Json, now: float) -> ActionRequest:
 
     It is the equivalent of `kubectl create job --from`.
     """
-    meta, template = cron_job["metadata"], cron_job["spec"]["jobTemplate"]
+    meta = cron_job["metadata"]
+    template = cron_job["spec"]["jobTemplate"]
     name = f"{meta['name'][:44].rstrip('.-')}-manual-{int(now)}"
     given = template.get("metadata") or {}
     owner = {"apiVersion": "batch/v1", "kind": "CronJob", "name": meta["name"], "uid": meta["uid"]}

@@ -131,7 +131,8 @@ async def _run_now_dialog(session: ViewSession, subject: ShownObject) -> None:
 
 
 async def _cordon_dialog(session: ViewSession, subject: ShownObject, *, closed: bool) -> None:
-    obj, verb = subject.obj, "Cordon" if closed else "Uncordon"
+    obj = subject.obj
+    verb = "Cordon" if closed else "Uncordon"
     with confirmation_dialog(session, f"{verb} {_kind_and_name(subject)}?", verb) as asking:
         effect = "no new pods; running pods are not affected" if closed else "new pods again"
         text(f"The scheduler gives the node {effect}.", "w-muted")
@@ -142,7 +143,8 @@ async def _cordon_dialog(session: ViewSession, subject: ShownObject, *, closed: 
 
 
 async def _drain_dialog(session: ViewSession, subject: ShownObject) -> None:
-    node, pods = subject.obj, await writes.list_pods_to_drain(session.api, subject.name)
+    node = subject.obj
+    pods = await writes.list_pods_to_drain(session.api, subject.name)
     flags: set[str] = set()
     needed = [flag for flag in _FLAGS if any(flag in each.needs for each in pods)]
     with confirmation_dialog(
@@ -215,7 +217,8 @@ async def _may_drain(session: ViewSession, subject: ShownObject) -> bool:
 
 
 async def _delete_dialog(session: ViewSession, subject: ShownObject) -> None:
-    obj, kind = subject.obj, subject.kind
+    obj = subject.obj
+    kind = subject.kind
     with confirmation_dialog(
         session, f"Delete {_kind_and_name(subject)}?", "Delete", danger=True
     ) as asking:

@@ -40,7 +40,9 @@ class DryRunReview:
         on_conflict: Callable[[ObjectWriteResult], object] = lambda _: None,
     ) -> None:
         self._session = session
-        self._write, self._written, self._on_conflict = write, written, on_conflict
+        self._write = write
+        self._written = written
+        self._on_conflict = on_conflict
         self._edits = 0
         self._busy = False
         with box("w-card w-review", "section"):

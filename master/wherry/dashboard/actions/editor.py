@@ -31,7 +31,8 @@ async def _show_edit_tab(session: ViewSession, subject: ShownObject) -> None:
 
 
 async def _run_editor(session: ViewSession, subject: ShownObject) -> None:
-    kind, drafts = subject.kind, session.cluster.drafts
+    kind = subject.kind
+    drafts = session.cluster.drafts
     current = await session.get(kind, subject.name, subject.namespace)
     uid = current["metadata"]["uid"]
     earlier = drafts.get(uid)

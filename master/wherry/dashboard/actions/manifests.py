@@ -38,7 +38,8 @@ def objects_from_form(form: DeployForm) -> list[Json]:
     Raises:
         BadRequestError: a field cannot be read.
     """
-    name, namespace = form.name.strip(), form.namespace.strip()
+    name = form.name.strip()
+    namespace = form.namespace.strip()
     if not (name and form.image.strip() and namespace):
         raise BadRequestError("Enter a name, an image and a namespace.")
     port = _parse_whole_number("The port", form.port) if form.port.strip() else None
@@ -114,7 +115,8 @@ def objects_from_yaml(text: str) -> list[Json]:
 def _validate_manifest(value: Any, line: int) -> Json:
     obj = value if isinstance(value, dict) else {}
     meta = obj["metadata"] if isinstance(obj.get("metadata"), dict) else {}
-    name, namespace = meta.get("name"), meta.get("namespace") or "-"
+    name = meta.get("name")
+    namespace = meta.get("namespace") or "-"
     fields = {"apiVersion": obj.get("apiVersion"), "kind": obj.get("kind")}
     fields |= {"metadata.name": name, "metadata.namespace": namespace}
     for field, given in fields.items():

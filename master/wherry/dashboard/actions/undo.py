@@ -113,7 +113,8 @@ async def _execute_undo(
 
 
 def _draw_plan(plan: UndoPlan) -> None:
-    situation, target = plan.situation, plan.situation.target
+    situation = plan.situation
+    target = plan.situation.target
     text(report.headline(situation), tag="p")
     for line in (*report.headline_notes(situation), *report.describe_other_copies(plan)):
         alert_box(line, broken=False)

@@ -71,7 +71,8 @@ async def send_request(api: RestApi, plan: ActionRequest, **query: str) -> tuple
     if plan.method != "DELETE":
         query["fieldManager"] = MANAGER
     path = f"{plan.path}?{urlencode({k: v for k, v in query.items() if v})}".removesuffix("?")
-    body, headers = orjson.dumps(plan.body), {"Content-Type": plan.media}
+    body = orjson.dumps(plan.body)
+    headers = {"Content-Type": plan.media}
     try:
         async with (
             asyncio.timeout(_ANSWER_S),

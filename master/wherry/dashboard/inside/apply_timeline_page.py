@@ -64,7 +64,8 @@ async def _recent_changes(
         earlier = await _changes_between(session, start, end) if start < end else None
         if earlier is None or len(known) + len(earlier) > MAX_CHANGES:
             break
-        known, end = {change.revision: change for change in earlier} | known, start
+        known = {change.revision: change for change in earlier} | known
+        end = start
         if len(group_into_commands(list(known.values()))) >= MAX_COMMANDS:
             break
     return [known[revision] for revision in sorted(known)]
@@ -79,7 +80,9 @@ async def _show_timeline_page(session: ViewSession) -> None:
         return
     until = session.at or recorded.until
     changes = await _recent_changes(session, recorded.since, until)
-    place, objects, drawn = box("w-timeline-page"), dict[int, Json | None](), None
+    place = box("w-timeline-page")
+    objects = dict[int, Json | None]()
+    drawn = None
     while True:
         given = group_into_commands(changes)[:MAX_COMMANDS]
         wanted = session.place.query.get("write")

@@ -45,7 +45,8 @@ async def _show_masters_page(session: ViewSession) -> None:
         detail = "Its store is etcd or in memory, or it is another Kubernetes."
         placeholder("lan", "This cluster does not show its store's members", detail)
         return
-    summary, members = box("w-row w-quorum", role="status"), box("w-members")
+    summary = box("w-row w-quorum", role="status")
+    members = box("w-members")
     with box("w-columns"):
         with card("Elections and failures", "since this page was opened") as journal:
             pass
@@ -62,7 +63,8 @@ async def _show_masters_page(session: ViewSession) -> None:
                     RaftEvent("waiting", f"The dashboard uses {session.api.config.server} now")
                 )
             seen.extendleft((session.now, each) for each in told)
-            before, server = now, session.api.config.server
+            before = now
+            server = session.api.config.server
             with summary.clear():
                 tone, sentence = describe_quorum(now)
                 tone_icon(tone)

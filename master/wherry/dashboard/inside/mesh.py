@@ -33,7 +33,12 @@ MAX_ROWS: Final = 300
 _READINGS: Final = 7
 _ANSWER_BYTES: Final = 8 << 20
 _SIDECARS: Final = "wherry.io/sidecar=true"
-_WIDTH, _HEIGHT, _COLUMN, _ROW, _TRACK, _MARGIN = 150, 44, 270, 76, 20, 36
+_WIDTH = 150
+_HEIGHT = 44
+_COLUMN = 270
+_ROW = 76
+_TRACK = 20
+_MARGIN = 36
 
 
 async def _show_mesh_page(session: ViewSession) -> None:
@@ -88,7 +93,8 @@ async def _scrape_sidecars(
     async def scrape_pod(pod: ObjectMeta) -> None:
         try:
             async with turns, asyncio.timeout(2 * PERIOD_S):
-                path, headers = metrics_path(pod), {"Accept": "text/plain"}
+                path = metrics_path(pod)
+                headers = {"Accept": "text/plain"}
                 raw = await session.api.request(
                     "GET", path, headers=headers, most_bytes=_ANSWER_BYTES
                 )
@@ -161,13 +167,15 @@ def _draw_call_graph(calls: Sequence["TrafficEdge"]) -> None:
     laid_out = arrange_in_columns(pairs)
     column_of = {name: x for x, column in enumerate(laid_out) for name in column}
     far = [pair for pair in pairs if column_of[pair[1]] != column_of[pair[0]] + 1]
-    rows, top = max(map(len, laid_out)), 16 + len(far) * _TRACK
+    rows = max(map(len, laid_out))
+    top = 16 + len(far) * _TRACK
     at = {
         name: (_MARGIN + x * _COLUMN, top + (y + (rows - len(column)) / 2) * _ROW)
         for x, column in enumerate(laid_out)
         for y, name in enumerate(column)
     }
-    width, height = (len(laid_out) - 1) * _COLUMN + _WIDTH + 2 * _MARGIN, top + rows * _ROW - 16
+    width = (len(laid_out) - 1) * _COLUMN + _WIDTH + 2 * _MARGIN
+    height = top + rows * _ROW - 16
     about = "Who calls whom; the table has the figures"
     with box(tag="svg", role="img", aria_label=about, width=width, height=height):
         for pair in pairs:
@@ -194,7 +202,10 @@ def _draw_arrow(
     requests = sum(call.requests_per_s for call in calls)
     connections = sum(call.connections_per_s for call in calls)
     errors = sum(call.errors * call.requests_per_s for call in calls) / (requests or 1)
-    x1, y1, x2, y2 = start[0] + _WIDTH, start[1] + _HEIGHT / 2, end[0], end[1] + _HEIGHT / 2
+    x1 = start[0] + _WIDTH
+    y1 = start[1] + _HEIGHT / 2
+    x2 = end[0]
+    y2 = end[1] + _HEIGHT / 2
     curve = f"M{x1},{y1} C{x1 + 60},{y1} {x2 - 60},{y2} {x2 - 7},{y2}"
     if track is not None:
         curve = (

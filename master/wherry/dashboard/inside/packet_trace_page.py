@@ -79,7 +79,8 @@ async def _show_packet_page(session: ViewSession) -> None:
         for port in container.get("ports") or ()
     ]
     query = session.place.query
-    source, target = query.get("from", sources[0]), query.get("to", targets[0] if targets else "")
+    source = query.get("from", sources[0])
+    target = query.get("to", targets[0] if targets else "")
 
     def on_input_change(name: str, value: str) -> None:
         if value:

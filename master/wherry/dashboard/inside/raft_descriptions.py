@@ -30,7 +30,8 @@ def role_badge(member: Member, raft: Raft) -> tuple[Tone, str]:
 def describe_quorum(raft: Raft) -> tuple[Tone, str]:
     """Return a tone and a sentence on whether Raft has a quorum, and how many may still fail."""
     voters = [member for member in raft.members if not member.learner]
-    up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
+    up = sum(not member.problem for member in voters)
+    needed = len(voters) // 2 + 1
     count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}:"
     if up < needed:
         return "broken", f"{count} the store accepts no writes; pods keep running."

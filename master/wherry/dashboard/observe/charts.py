@@ -54,7 +54,8 @@ _RESOURCES: Final = (
 
 class _Chart:
     def __init__(self, resource: _ChartedResource, subject: ShownObject) -> None:
-        self._resource, self._subject = resource, subject
+        self._resource = resource
+        self._subject = subject
         with box("w-card", "section"):
             with box("w-toolbar"):
                 text(resource.title, tag="h2")
@@ -135,7 +136,8 @@ def _reference_lines(subject: ShownObject, resource: str) -> dict[str, float]:
 
 def _metrics_target(subject: ShownObject) -> tuple[MetricsTarget, tuple[str, ...]]:
     """Return the metrics `MetricsTarget` for an object, and the matching `kubectl top` arguments."""
-    name, namespace = subject.name, subject.namespace
+    name = subject.name
+    namespace = subject.namespace
     if subject.kind == NODE:
         return MetricsTarget(NODE_METRICS, name=name), ("top", "node", name)
     if subject.kind == POD:

@@ -41,7 +41,8 @@ def parse_line(stamped: str, pod: str, container: str) -> ParsedLogLine:
     """Read a line of `kubectl logs --timestamps`."""
     with suppress(ValueError):
         if stamp := _STAMPED.match(stamped):
-            seconds, nanos = int(parse_time(stamp[1] + stamp[3])), (stamp[2] or "").ljust(9, "0")
+            seconds = int(parse_time(stamp[1] + stamp[3]))
+            nanos = (stamp[2] or "").ljust(9, "0")
             return ParsedLogLine(
                 seconds * SECOND + int(nanos), pod, container, sanitize_line(stamped[stamp.end() :])
             )
@@ -77,7 +78,8 @@ class LogSearch:
         """
         if not self.pattern:
             return [text]
-        parts, end = [], 0
+        parts = []
+        end = 0
         for _, match in zip(range(20), self._compiled.finditer(text), strict=False):
             parts += [text[end : match.start()], match.group()]
             end = match.end()
@@ -106,7 +108,8 @@ class LogBuffer:
 
         The clocks of nodes differ a little, so a line that is a moment late counts as the last.
         """
-        new, self._new = self._newest_within_limits(sorted(self._new, key=_TIME)), []
+        new = self._newest_within_limits(sorted(self._new, key=_TIME))
+        self._new = []
         if not new:
             return [], True
         at_end = not self.lines or new[0].time_ns > self.lines[-1].time_ns - _LATE_NS
@@ -116,7 +119,8 @@ class LogBuffer:
         return new, at_end
 
     def _newest_within_limits(self, lines: list[ParsedLogLine]) -> list[ParsedLogLine]:
-        start, room = len(lines), MAX_CHARACTERS
+        start = len(lines)
+        room = MAX_CHARACTERS
         while start > max(len(lines) - MAX_LINES, 0) and room > 0:
             start -= 1
             room -= len(lines[start].text)

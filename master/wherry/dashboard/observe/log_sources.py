@@ -38,7 +38,10 @@ class LogFollower:
     """Streams the logs of a changing set of containers into a `LogBuffer`, with no line twice."""
 
     def __init__(self, api: RestApi, namespace: str, tail: LogBuffer, report: Report) -> None:
-        self._api, self._namespace, self._tail, self._report = api, namespace, tail, report
+        self._api = api
+        self._namespace = namespace
+        self._tail = tail
+        self._report = report
         self._wanted: dict[tuple[str, str], ContainerInfo] = {}
 
     async def run(self, containers: AsyncGenerator[Sequence[ContainerInfo], None]) -> None:
@@ -58,7 +61,9 @@ class LogFollower:
                     reading[key] = tasks.create_task(self._follow_container(key))
 
     async def _follow_container(self, key: tuple[str, str]) -> None:
-        last_ns, finished, source = 0, None, ""
+        last_ns = 0
+        finished = None
+        source = ""
         while container := self._wanted.get(key):
             source = f"{container.pod}/{container.name}"
             if container != finished:

@@ -104,7 +104,8 @@ class _LogScrollArea:
         if rows and self._blocks and (room := _BLOCK_LINES - self._blocks[-1][1]):
             block = self._blocks[-1][0]
             block.props["lines"] = (*block.props["lines"], *rows[:room])
-            self._blocks[-1], rows = (block, len(block.props["lines"])), rows[room:]
+            self._blocks[-1] = (block, len(block.props["lines"]))
+            rows = rows[room:]
         for start in range(0, len(rows), _BLOCK_LINES):
             with self._lines:
                 block = _LogBlock()
@@ -129,7 +130,8 @@ class _LogView:
     """The log view: toolbar, lines and equivalent command; a changed setting restarts reading."""
 
     def __init__(self, session: ViewSession, scope: _LogScope) -> None:
-        self._session, self._scope = session, scope
+        self._session = session
+        self._scope = scope
         live = session.at is None and scope.pods is not None
         modes = {key: title for key, title in _MODES.items() if live or key in _ARCHIVES}
         query = session.place.query
@@ -201,7 +203,9 @@ class _LogView:
                 drawing.cancel()
 
     async def _read_logs(self, tail: LogBuffer) -> WherryError | None:
-        api, namespace, mode = self._session.api, self._scope.namespace, self._settings["logs"]
+        api = self._session.api
+        namespace = self._scope.namespace
+        mode = self._settings["logs"]
         failed = None
         try:
             if mode == "live":
@@ -222,14 +226,16 @@ class _LogView:
         return failed if isinstance(failed, WherryError) else None
 
     async def _watch_containers(self) -> AsyncGenerator[list[ContainerInfo], None]:
-        wanted, scope = self._settings["container"], self._scope
+        wanted = self._settings["container"]
+        scope = self._scope
         following = self._session.list_and_watch(POD, scope.namespace, **(scope.pods or {}))
         async with aclosing(following):
             async for pods in following:
                 yield [c for pod in pods for c in containers_of(pod) if wanted in ("", c.name)]
 
     def _archive_query(self) -> LogQuery:
-        now, at = self._session.now, self._session.at
+        now = self._session.now
+        at = self._session.at
         return replace(
             self._scope.query,
             container=self._settings["container"],
@@ -239,12 +245,16 @@ class _LogView:
         )
 
     async def _draw_lines(self, tail: LogBuffer, reading: asyncio.Task[WherryError | None]) -> None:
-        grep, said, search, new = None, None, LogSearch(""), list[ParsedLogLine]()
+        grep = None
+        said = None
+        search = LogSearch("")
+        new = list[ParsedLogLine]()
         while True:
             await asyncio.sleep(0.2 + len(new) / _DRAWN_PER_S)
             new, at_end = tail.flush()
             if grep != self._settings["grep"] or not at_end:
-                grep, new = self._settings["grep"], tail.lines
+                grep = self._settings["grep"]
+                new = tail.lines
                 search = LogSearch(grep)
                 self._screen.clear()
             self._screen.append(new, search, len(tail.lines))
@@ -279,7 +289,8 @@ class _LogView:
             placeholder("notes", "No lines in this time")
 
     def _command_line(self) -> str:
-        scope, flags = self._scope, self._session.cluster.flags
+        scope = self._scope
+        flags = self._session.cluster.flags
         container = self._settings["container"]
         words = ["-n", scope.namespace, *(("-c", container) if container else ())]
         if self._settings["logs"] in _ARCHIVES:
@@ -303,7 +314,8 @@ class _LogView:
 
 
 async def _show_logs_tab(session: ViewSession, subject: ShownObject) -> None:
-    kind, spec = subject.kind, subject.obj["spec"]
+    kind = subject.kind
+    spec = subject.obj["spec"]
     pods = pod_query(kind, subject.obj) if has_pods(kind, subject.obj) else None
     query = LogQuery(f"{kind.kind}/{subject.name}")
     if kind == SERVICE and pods:

@@ -54,13 +54,15 @@ def pod_query(kind: Kind, obj: Json) -> dict[str, str]:
 
 def containers_of(pod: Json) -> Iterator[ContainerInfo]:
     """Yield a pod's containers from its status, with kubectl's default container first."""
-    meta, status = pod["metadata"], pod.get("status") or {}
+    meta = pod["metadata"]
+    status = pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     names = [each["name"] for each in pod["spec"]["containers"]]
     first = (meta.get("annotations") or {}).get("kubectl.kubernetes.io/default-container", names[0])
     statuses = [each for name in lists for each in status.get(name) or ()]
     for each in sorted(statuses, key=lambda each: each["name"] != first):
-        state, crashed = each.get("state") or {}, "terminated" in (each.get("lastState") or {})
+        state = each.get("state") or {}
+        crashed = "terminated" in (each.get("lastState") or {})
         yield ContainerInfo(
             meta["name"],
             meta["uid"],

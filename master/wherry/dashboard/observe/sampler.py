@@ -90,7 +90,8 @@ class UsageSampler:
     async def _take_sample(self, target: MetricsTarget, series: UsageSeries) -> None:
         used: dict[str, Usage] = {}
         try:
-            used, series.problem = await self._read_usage(target), None
+            used = await self._read_usage(target)
+            series.problem = None
         except NotFoundError:  # a pod that has just started, or no such API
             series.problem = None
         except WherryError as error:

@@ -40,7 +40,8 @@ class _Console:
     """The terminal in the browser, connected to one container at a time."""
 
     def __init__(self, session: ViewSession, namespace: str) -> None:
-        self._session, self._namespace = session, namespace
+        self._session = session
+        self._namespace = namespace
         self._shell: Terminal | None = None
         self._size = (80, 24)
         self._mounted = asyncio.Event()
@@ -62,7 +63,8 @@ class _Console:
         while task and not task.cancelling():
             await self._written.wait()
             self._written.clear()
-            written, self._unshown = self._unshown, ""
+            written = self._unshown
+            self._unshown = ""
             with suppress(TimeoutError):
                 await self._screen.run_method("write", written, timeout=_WRITE_S)
 

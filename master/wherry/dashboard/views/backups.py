@@ -90,7 +90,8 @@ def _show_claims(session: ViewSession, volumes: Sequence[_ClaimSummary], *, back
 
 
 def _claim_row(session: ViewSession, volume: _ClaimSummary) -> Sequence[Cell]:
-    claim, meta = volume.claim, volume.claim.metadata
+    claim = volume.claim
+    meta = volume.claim.metadata
     notes = meta.annotations
     pods = ", ".join(volume.pods[:_NAMED_PODS])
     if len(volume.pods) > _NAMED_PODS:

@@ -72,7 +72,9 @@ async def _read_changes(
         The newest changes as (previous, change) pairs, the total count, and the last change read.
     """
     kept: deque[tuple[Change | None, Change]] = deque(maxlen=MAX_CHANGES)
-    since, token, total = last.time if last else 0.0, "", 0
+    since = last.time if last else 0.0
+    token = ""
+    total = 0
     while True:
         page = await history.changes(
             session.api,

@@ -146,7 +146,8 @@ async def show_home(session: ViewSession) -> None:
                 _node_props(session, p, usage) for p in overview.nodes[:MAX_NODES]
             ]
             more.text = f"{len(overview.nodes) - MAX_NODES} more nodes"
-            more.visible, right.visible = len(overview.nodes) > MAX_NODES, bool(overview.nodes)
+            more.visible = len(overview.nodes) > MAX_NODES
+            right.visible = bool(overview.nodes)
 
 
 async def _read_node_usage(session: ViewSession) -> dict[str, Resources]:

@@ -69,7 +69,8 @@ async def show_overview(session: ViewSession, subject: ShownObject) -> None:
 
 def _show_capacity(node: Json) -> None:
     status = node.get("status") or {}
-    capacity, allocatable = status.get("capacity") or {}, status.get("allocatable") or {}
+    capacity = status.get("capacity") or {}
+    allocatable = status.get("allocatable") or {}
 
     def format_quantity(name: str, quantity: str) -> str:
         return amount_text(name, parse_amount(name, quantity))
@@ -150,7 +151,8 @@ def _metadata_cells(
 
 
 def _show_containers(pod: Json) -> None:
-    status, rows = pod.get("status") or {}, []
+    status = pod.get("status") or {}
+    rows = []
     for field, statuses, note in (
         ("initContainers", "initContainerStatuses", " (init)"),
         ("containers", "containerStatuses", ""),
@@ -184,7 +186,8 @@ def _show_template(spec: Json) -> None:
 
 
 def _spec_cells(container: Json) -> tuple[str, ...]:
-    ports, resources = container.get("ports") or (), container.get("resources") or {}
+    ports = container.get("ports") or ()
+    resources = container.get("resources") or {}
     return (
         container.get("image", ""),
         ", ".join(f"{p['containerPort']}/{p.get('protocol', 'TCP')}" for p in ports),

@@ -97,8 +97,10 @@ class _OwnershipReader:
 
     async def read_trees(self) -> Sequence[TreeNode]:
         """Return the ownership trees that contain the object, one for each of its owners."""
-        subject, cluster = self._subject, self._session.cluster
-        kinds, labels = self._kinds, ""
+        subject = self._subject
+        cluster = self._session.cluster
+        kinds = self._kinds
+        labels = ""
         if cluster.clock.monotonic() >= self._search_at:
             self._search_at = cluster.clock.monotonic() + _SEARCH_EVERY_S
             kinds = {

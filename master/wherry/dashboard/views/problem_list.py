@@ -108,7 +108,8 @@ class ProblemList:
             self._draw_unchecked(found)
 
     def _draw_problem(self, problem: SurveyProblem, since: float | None, *, folds: bool) -> None:
-        session, is_open = self._session, not folds or problem.key in self._opened
+        session = self._session
+        is_open = not folds or problem.key in self._opened
         with box("w-problem w-why"):
             with box("w-grow"):
                 if is_open:

@@ -60,7 +60,8 @@ def _latest_revisions(secrets: Iterable[Json]) -> list[ReleaseRecord]:
 
 
 def _release_row(session: ViewSession, record: ReleaseRecord) -> Sequence[Cell]:
-    meta, revision = record.stored.metadata, record.revision
+    meta = record.stored.metadata
+    revision = record.revision
     summary = ChartSummary("(cannot be read)", "")
     with suppress(BlockedError):
         summary = record.summary()

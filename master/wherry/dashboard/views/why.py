@@ -135,7 +135,8 @@ async def show_why(session: ViewSession, subject: ShownObject) -> None:
 
 
 def _show_details(answer: Answer) -> None:
-    pending, shown = [answer], False
+    pending = [answer]
+    shown = False
     while pending:
         each = pending.pop(0)
         pending += each.because

@@ -22,14 +22,16 @@ _PLUGIN: Final = re.compile(r'plugin type="([a-z]+)|driver name ([a-z]+)\S* not 
 
 def with_node_plugin(answer: Answer, reader: CachedReader) -> Answer:
     """Add the plugin's failing pod on the same node to a pod's answer, or that it has none there."""
-    about, named = answer.about, _PLUGIN.search(answer.cause)
+    about = answer.about
+    named = _PLUGIN.search(answer.cause)
     with suppress(ForbiddenError):
         if (
             named is None
             or (pod := reader.get_object(POD, Pod, about.name, about.namespace)) is None
         ):
             return answer
-        word, node = named[1] or named[2], pod.spec.node_name
+        word = named[1] or named[2]
+        node = pod.spec.node_name
         every = (each.metadata for each in reader.list_objects(DAEMON_SET, Meta))
         sets = {m.key: m for m in every if word in m.name.split("-") and pods_of(m, reader)}
         here = [p for m in sets.values() for p in pods_of(m, reader) if p.spec.node_name == node]

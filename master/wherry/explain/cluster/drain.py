@@ -70,7 +70,8 @@ def _is_ignored_by_drain(pod: Pod) -> bool:
 
 def _drain_blockers(pods: Sequence[Pod], reader: CachedReader) -> Iterator[Answer]:
     for pod in pods:
-        meta, ref = pod.metadata, Ref.of(POD, pod.metadata)
+        meta = pod.metadata
+        ref = Ref.of(POD, pod.metadata)
         if meta.deleting:
             yield explain_pod(pod, reader)
             continue
@@ -103,7 +104,8 @@ def explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
 
 
 def _explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
-    about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
+    about = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata)
+    status = budget.status
     events = reader.events_for(budget.metadata)
     counts = f"{status.current_healthy} of {status.expected_pods} pods are ready, and it requires {status.desired_healthy}"
     if status.disruptions_allowed:
@@ -123,7 +125,8 @@ def _explain_exhausted_budget(
     budget: DisruptionBudget, counts: str, reader: CachedReader
 ) -> Answer:
     """Explain a budget that allows no eviction: that matters once a node of its pods is drained."""
-    about, status = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata), budget.status
+    about = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata)
+    status = budget.status
     answer = Answer(
         about,
         WAITING,

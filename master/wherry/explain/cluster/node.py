@@ -26,7 +26,8 @@ _KEPT: Final = re.compile(r"Blocked|Unconsolidatable|ScaleDownFailed")
 
 def explain_node(node: Node, reader: CachedReader) -> Answer:
     """Explain whether a node takes new pods, or is not ready, cordoned or under pressure."""
-    about, conditions = Ref.of(NODE, node.metadata), node.status.conditions
+    about = Ref.of(NODE, node.metadata)
+    conditions = node.status.conditions
     ready = _ready_condition(node)
     if ready is None or ready.status != "True":
         answer = _explain_not_ready(about, ready, reader)
@@ -81,7 +82,8 @@ def _explain_not_ready(about: Ref, ready: Condition | None, reader: CachedReader
 def _explain_pressure(node: Node, reader: CachedReader) -> Answer | None:
     if not (found := _pressure_conditions(node)):
         return None
-    told, name = "; ".join(f"{c.type}: {c.message or c.reason}" for c in found), node.metadata.name
+    told = "; ".join(f"{c.type}: {c.message or c.reason}" for c in found)
+    name = node.metadata.name
     helps = f"free disk space or memory on {name}"
     helps += reader.choose_advice("; wherry status there shows its disks", "")
     if all(each.type == "NetworkUnavailable" for each in found):
@@ -104,7 +106,8 @@ def explain_outdated_services(node: Node) -> Answer | None:
 def _explain_cordon(node: Node, reader: CachedReader) -> Answer | None:
     if not node.spec.unschedulable:
         return None
-    about, caution = Ref.of(NODE, node.metadata), "the node may be cordoned for maintenance"
+    about = Ref.of(NODE, node.metadata)
+    caution = "the node may be cordoned for maintenance"
     body = {"spec": {"unschedulable": None}}
     uncordon = fix.patch_fix(about, body, reader, "uncordon", str(about), caution=caution)
     cause = "is cordoned, so it gets no new pods"

@@ -47,7 +47,8 @@ def drop_conflicting_fixes(answer: Answer, reader: CachedReader) -> Answer:
 
 
 def _instead_of_removing_finalizer(answer: Answer, reader: CachedReader) -> str:
-    about, meta = answer.about, meta_of(answer.about, reader)
+    about = answer.about
+    meta = meta_of(answer.about, reader)
     if meta is None or "remove the finalizer" not in answer.helps:
         return ""
     if operator := find_operator(about.kind, reader):

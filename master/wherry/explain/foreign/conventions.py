@@ -117,7 +117,8 @@ def is_superseded(failure: Statement, good: Statement) -> bool:
         return False
     if good.name in SUMMARY_TYPES and 0 < failure.generation < good.generation:
         return True
-    bad_name, good_name = _words(failure.name), _words(good.name)
+    bad_name = _words(failure.name)
+    good_name = _words(good.name)
     is_success = _DONE.search(good_name) or good.name in ("Reconciled", "Synced")
     is_same_step = bad_name[:4] == good_name[:4] or _FAILURE.fullmatch(bad_name)
     is_later = 0 < (failure.since or 0) < (good.since or 0)

@@ -68,7 +68,8 @@ def failing_since(events: Sequence[Event], now: float) -> float | None:
         if mentions_failure(f"{each.reason} {each.message}") and _CONFLICT not in each.message
     ]
     last = max(map(last_seen_time, warnings), default=0.0)
-    reasons, mended = {each.reason for each in warnings}, _last_success_time(events)
+    reasons = {each.reason for each in warnings}
+    mended = _last_success_time(events)
     first = last
     for each in events:
         if each.reason in reasons and each.first_seen and last_seen_time(each) >= mended:

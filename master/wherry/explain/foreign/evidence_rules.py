@@ -260,7 +260,8 @@ def _excuse_draining_node(case: _AnswerContext) -> Answer | None:
 
 def _excuse_joining_node(case: _AnswerContext) -> Answer | None:
     """Call a new node `waiting` that is not ready yet: its CNI plugin takes a while to start."""
-    answer, node = case.answer, case.blamed_node()
+    answer = case.answer
+    node = case.blamed_node()
     if node is None or case.reader.is_wherry or _ready_condition(node).status != "False":
         return None
     age_s = case.reader.now - parse_time(node.metadata.creation_timestamp or "1970-01-01T00:00:00Z")
@@ -348,7 +349,9 @@ def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
 
 def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
     """Make a hint of a failed run, or of a part of one, if a later run of its series has succeeded."""
-    answer, about, reader = case.answer, case.answer.about, case.reader
+    answer = case.answer
+    about = case.answer.about
+    reader = case.reader
     is_run = answer.reason == "ConditionFailed" and about.kind not in k.KINDS
     if not (is_run or answer.reason == "JobFailed") or about.kind == k.CRON_JOB:
         return None

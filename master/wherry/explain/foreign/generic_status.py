@@ -97,7 +97,8 @@ def read_status(
     notes = [
         each for each in found if each.said.form == "message" and _is_near(each.said, bad[0].said)
     ]
-    text, is_understood = _describe([*bad, *notes], state), bad[0].meaning != "unknown"
+    text = _describe([*bad, *notes], state)
+    is_understood = bad[0].meaning != "unknown"
     return StatusReport(
         state,
         text if is_understood else f"{text.rstrip('.')} (it is not known whether that is healthy)",
@@ -256,7 +257,8 @@ def _is_notable(found: _Finding, obj: AnyObject, now: float) -> bool:
 def _report_silence(obj: AnyObject, found: Sequence[_Finding]) -> StatusReport:
     """Report on a status that says nothing bad, but may be out of date or say nothing at all."""
     status = obj.status if isinstance(obj.status, dict) else {}
-    seen, generation = status.get("observedGeneration"), obj.metadata.generation or 0
+    seen = status.get("observedGeneration")
+    generation = obj.metadata.generation or 0
     if isinstance(seen, int) and 0 < seen < generation:
         text = f"has a status for generation {seen}, but its spec is at generation {generation}"
         return StatusReport(HINT, text, is_understood=False)

@@ -35,7 +35,8 @@ class _Records(msgspec.Struct):
 def find_stuck_releases(namespace: str, reader: CachedReader, name: str = "") -> Iterator[Answer]:
     """Yield an answer for each pending release in `namespace` ("": all), or for that of `name`."""
     for pending in _list_records(namespace, _PENDING, reader):
-        release, status = pending.labels.get("name", ""), pending.labels["status"]
+        release = pending.labels.get("name", "")
+        status = pending.labels["status"]
         if name not in ("", release):
             continue
         others = _list_records(pending.namespace, f"name={release},status!=superseded", reader)

@@ -114,7 +114,8 @@ def _parse_row(document: object) -> KindRow:
         for pattern in patterns:
             if not (found := _ENTRY.fullmatch(pattern.strip())):
                 raise ValueError(f"expected NAME=VALUE or NAME=VALUE:TEXT, got {pattern!r}")
-            value, text = found["value"].strip(" \"'").lower(), (found["text"] or "").strip()
+            value = found["value"].strip(" \"'").lower()
+            text = (found["text"] or "").strip()
             # Answers print `status.phase`, and a status may also have a field `status`.
             for name in dict.fromkeys((found["name"], _STATUS.sub("", found["name"]))):
                 entries.append(_Entry(name, value, text, key))

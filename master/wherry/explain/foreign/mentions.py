@@ -66,7 +66,8 @@ def _walk(field: str, value: Any, depth: int) -> Iterator[Mention]:
 
 
 def _reference(field: str, entry: Json) -> Iterator[Mention]:
-    name, namespace = entry.get("name"), str(entry.get("namespace") or "")
+    name = entry.get("name")
+    namespace = str(entry.get("namespace") or "")
     if isinstance(name, str) and re.fullmatch(rf"({_NAME})?/{_NAME}", f"{namespace}/{name}"):
         version = str(entry.get("apiVersion") or "")
         group = entry.get("group") or entry.get("apiGroup") or version.rpartition("/")[0]

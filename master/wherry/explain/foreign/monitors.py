@@ -44,7 +44,9 @@ def _describe_miss(
     server: AnyObject, ref: Ref, labels: Mapping[str, str], reader: CachedReader
 ) -> str:
     """Return why `server` does not select an object; "" if it does, or that is unknown."""
-    spec, stem, name = server.spec or {}, KINDS[ref.kind], Ref.of(_PROMETHEUS, server.metadata)
+    spec = server.spec or {}
+    stem = KINDS[ref.kind]
+    name = Ref.of(_PROMETHEUS, server.metadata)
     spaces = spec.get(f"{stem}NamespaceSelector")
     if miss := _compare(spec.get(f"{stem}Selector"), labels):
         return f"{stem}Selector of {name} {miss}"

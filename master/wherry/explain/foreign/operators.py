@@ -83,7 +83,8 @@ def _list_workloads(reader: CachedReader) -> Iterator[_Workload]:
     reader.prefetch_lists(_KINDS, "")
     for kind in _KINDS:
         for obj in _list_json(kind, reader):
-            meta, status = obj["metadata"], obj.get("status", {})
+            meta = obj["metadata"]
+            status = obj.get("status", {})
             pod = obj.get("spec", {}).get("template", {}).get("spec", {})
             yield _Workload(
                 Ref(kind, meta["name"], meta["namespace"], meta.get("uid", "")),

@@ -62,7 +62,8 @@ def custom_owners(
         )
         if above is None or found is None:
             return
-        kind, meta = above, found.metadata
+        kind = above
+        meta = found.metadata
         yield Ref.of(kind, meta), found
 
 

@@ -96,7 +96,8 @@ def _walk(holder: Json, path: str, more: Container[str], depth: int) -> Iterator
 def _fields(fields: Json, path: str, more: Container[str]) -> Iterator[Statement]:
     texts = (_text(value) for name, value in fields.items() if _MESSAGE.fullmatch(name))
     message = _shorten(": ".join(sorted(dict.fromkeys(filter(None, texts)), key=len)))
-    since, item = parse_date(fields.get("lastTransitionTime")), _item_name(fields, path)
+    since = parse_date(fields.get("lastTransitionTime"))
+    item = _item_name(fields, path)
     for name, value in fields.items():
         is_named = path + name in more
         if isinstance(value, bool):
@@ -109,7 +110,8 @@ def _fields(fields: Json, path: str, more: Container[str]) -> Iterator[Statement
         elif _ERROR.fullmatch(name) and (error := _text(value)):
             yield Statement("error", path, name, "", "", error, since, item)
     for name, total in _COUNTS:
-        ready, wanted = fields.get(name), fields.get(total)
+        ready = fields.get(name)
+        wanted = fields.get(total)
         if isinstance(ready, int) and isinstance(wanted, int) and ready < wanted:
             yield Statement("count", path, name, f"{ready} of {wanted}")
     if message:
@@ -127,7 +129,8 @@ def _conditions(holder: Json, path: str) -> Iterator[Statement]:
             value = "" if each.get("status") is None else _text(str(each["status"])).capitalize()
             since = parse_date(each.get("lastTransitionTime"))
             if name not in newest or (since or 0) >= (newest[name].since or 0):
-                reason, message = _text(each.get("reason")), _text(each.get("message"))
+                reason = _text(each.get("reason"))
+                message = _text(each.get("message"))
                 item = _item_name(holder, path)
                 seen = each.get("observedGeneration")
                 generation = seen if isinstance(seen, int) else 0

@@ -68,10 +68,13 @@ def find_complaint(
             helps = _login_advice(
                 manifest, ContainerManifest.from_pod(server.metadata, name, reader)
             )
-            text, is_guess = f"{service} refuses its login", quoted not in own
+            text = f"{service} refuses its login"
+            is_guess = quoted not in own
         elif errors and is_failing:
-            quoted, helps = errors[-1], f"fix the error that {service} reports"
-            text, is_guess = f"{service} logs an error about it", True
+            quoted = errors[-1]
+            helps = f"fix the error that {service} reports"
+            text = f"{service} logs an error about it"
+            is_guess = True
         else:
             continue
         ref = Ref.of(POD, server.metadata)

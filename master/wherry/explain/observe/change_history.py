@@ -96,7 +96,8 @@ def describe_change(ref: Ref, change: Change, reader: CachedReader) -> str:
     text = f"{ref} was {verb} {when} by {change_author(change)}"
     if verb != "changed":
         return text
-    old, new = object_before_change(ref, change, reader), msgspec.json.decode(change.object)
+    old = object_before_change(ref, change, reader)
+    new = msgspec.json.decode(change.object)
     fields: Sequence[str] = change.fields[:_MAX_FIELDS]
     if old is not None and new is not None:
         fields = list(
@@ -126,9 +127,11 @@ def _describe_differences(old: Any, new: Any, path: str, *, private: bool = Fals
     if old == new:
         return
     if isinstance(old, dict | None) and isinstance(new, dict | None):
-        old, new = old or {}, new or {}
+        old = old or {}
+        new = new or {}
         for key in {**new, **old}:
-            below, hidden = f"{path}.{key}".lstrip("."), private or key in _PRIVATE
+            below = f"{path}.{key}".lstrip(".")
+            hidden = private or key in _PRIVATE
             yield from _describe_differences(old.get(key), new.get(key), below, private=hidden)
     elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
         for index, (one, other) in enumerate(zip(old, new, strict=True)):

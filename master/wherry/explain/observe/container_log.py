@@ -193,7 +193,8 @@ def pick_informative_lines(lines: Sequence[str]) -> tuple[str, ...]:
 
     An indented line after the main error continues it, and is kept too.
     """
-    distinct, chosen = _deduplicate_lines(lines), set(last_error_lines(lines))
+    distinct = _deduplicate_lines(lines)
+    chosen = set(last_error_lines(lines))
     main = main_error(distinct)
     chosen.update(then for line, then in pairwise(distinct) if line == main and then[:1].isspace())
     for line in reversed(distinct):

@@ -37,7 +37,8 @@ def without_earlier_lives(changes: Sequence[Change]) -> list[Change]:
     """Drop what happened to an object before a restore of the store brought its uid back."""
     if not any(each.found for each in changes[1:]):
         return list(changes)
-    deleted, returned_at = set[str](), dict[str, int]()
+    deleted = set[str]()
+    returned_at = dict[str, int]()
     for index, each in enumerate(changes):
         if each.found and each.uid in deleted and not is_deletion(each):
             deleted.remove(each.uid)
@@ -55,7 +56,8 @@ def deletion_text(ref: Ref, reader: CachedReader) -> str | UnavailableEvidence:
     if ref.kind.namespaced and (deletion.impersonated or deletion.user).startswith("system:"):
         home = Ref(k.NAMESPACE, ref.namespace)
         if isinstance(its := _recorded_deletion(home, reader), Change):
-            ref, deletion = home, its
+            ref = home
+            deletion = its
     text = describe_change(ref, deletion, reader)
     is_remade = deletion.owner and ref.kind not in _NOT_REMADE
     if reader.is_past or is_remade:

@@ -122,7 +122,8 @@ def find_deleted_workload(service: Service, reader: CachedReader) -> tuple[Ref, 
     History is searched around the last change of the Service's EndpointSlice. Return None if there
     is no such deletion.
     """
-    namespace, selector = service.metadata.namespace, service.spec.selector or {}
+    namespace = service.metadata.namespace
+    selector = service.spec.selector or {}
     ends = [reader.now]
     for one in slices_of(service, reader)[:1]:
         changes = changes_of(

@@ -152,7 +152,8 @@ def find_suspicious_setting(manifest: ContainerManifest) -> Clue | None:
     entries = manifest.container.get("env", ())
     own = [each["name"] for each in entries]
     for index, each in enumerate(entries):
-        name, value = each["name"], each.get("value", "")
+        name = each["name"]
+        value = each.get("value", "")
         if any(other["name"] == name and other != each for other in entries[:index]):
             return Clue(f"env sets {name} twice, and the last value wins", "remove one of the two")
         for found in re.finditer(r"(?<!\$)\$(\(|\{|)(\w+)\}?", value if "\n" not in value else ""):
@@ -238,7 +239,8 @@ def _http_proxy_clues(case: _LogLineContext) -> Iterator[Clue]:
 
 
 def _read_only_clues(case: _LogLineContext) -> Iterator[Clue]:
-    mount, manifest = case.mount, case.manifest
+    mount = case.mount
+    manifest = case.manifest
     if mount is not None and mount.projected:
         yield Clue(
             f"it writes into {mount.path}, and a {mount.type} volume is always read-only",
@@ -270,7 +272,8 @@ def _scratch_volume_fix(manifest: ContainerManifest, path: str) -> Fix | None:
 
 def _permission_denied_clues(case: _LogLineContext) -> Iterator[Clue]:
     manifest = case.manifest
-    mount, user = case.mount, manifest.security_context_field("runAsUser")
+    mount = case.mount
+    user = manifest.security_context_field("runAsUser")
     who = f"it runs as user {user} (runAsUser)" if user else "it may run as a user other than root"
     if mount is not None and mount.projected:
         mode = mount.source.get("defaultMode", 0o644)
@@ -401,7 +404,8 @@ def _missing_capability_clues(case: _LogLineContext) -> Iterator[Clue]:
 
 def _locked_volume_clues(case: _LogLineContext) -> Iterator[Clue]:
     """Yield a clue if another running pod uses one of the container's claims."""
-    me, reader = case.manifest.pod, case.reader
+    me = case.manifest.pod
+    reader = case.reader
     mine = owner_chain(me, reader)
     for claim in filter(None, (each.source.get("claimName") for each in case.manifest.mounts)):
         for pod in pods_using_pvc(ObjectMeta(name=claim, namespace=me.namespace), reader):
@@ -410,10 +414,8 @@ def _locked_volume_clues(case: _LogLineContext) -> Iterator[Clue]:
                 s.state.running for s in pod.status.container_statuses
             ):
                 continue
-            text, theirs = (
-                f"{other} holds the lock on persistentvolumeclaim/{claim}",
-                owner_chain(other, reader),
-            )
+            text = f"{other} holds the lock on persistentvolumeclaim/{claim}"
+            theirs = owner_chain(other, reader)
             if len(mine) == 2 and mine[1].kind == k.DEPLOYMENT and mine[1:] == theirs[1:]:
                 spec = (reader.get_json(k.DEPLOYMENT, mine[1].name, me.namespace) or {}).get(
                     "spec", {}
@@ -466,7 +468,8 @@ def _missing_file_clues(case: _LogLineContext) -> Iterator[Clue]:
 
 def _wrong_sub_path_clues(case: _LogLineContext) -> Iterator[Clue]:
     for mount in (each for each in case.manifest.mounts if each.type in ("configMap", "secret")):
-        sub, name = mount.mount.get("subPath"), mount.path.rpartition("/")[2]
+        sub = mount.mount.get("subPath")
+        name = mount.path.rpartition("/")[2]
         files = _mounted_file_names(mount, case) if sub or "." in name else []
         if not sub and name in files:
             yield Clue(
@@ -503,16 +506,12 @@ def _mounted_file_names(mount: MountedVolume, case: _LogLineContext) -> list[str
 
 
 def _env_variable_clues(case: _LogLineContext) -> Iterator[Clue]:
-    named, env = (
-        _VARIABLE.findall(case.line),
-        resolve_variables(case.manifest, case.namespace, case.reader),
-    )
+    named = _VARIABLE.findall(case.line)
+    env = resolve_variables(case.manifest, case.namespace, case.reader)
     if case.manifest.spec.get("enableServiceLinks", True):
         for service in case.reader.list_objects(k.SERVICE, Service, case.namespace):
-            name, ip = (
-                f"{service.metadata.name.upper().replace('-', '_')}_PORT",
-                service.spec.cluster_ip,
-            )
+            name = f"{service.metadata.name.upper().replace('-', '_')}_PORT"
+            ip = service.spec.cluster_ip
             if name not in env.names and (
                 (name in named and ip != "None") or f"tcp://{ip}:" in case.line
             ):

@@ -33,7 +33,8 @@ _POWERFUL: Final = re.compile(r"secrets|/|role|serviceaccounts|nodes|webhook|cer
 
 def explain_rbac_denial(line: str, manifest: ContainerManifest) -> tuple[str, Remedy] | None:
     """Return the cause and the remedy if `line` says that the pod's account lacks a right."""
-    reader, account = manifest.reader, manifest.spec.get("serviceAccountName") or "default"
+    reader = manifest.reader
+    account = manifest.spec.get("serviceAccountName") or "default"
     found = _REFUSAL.search(line)
     if found is None or found.group(1, 2) != (manifest.pod.namespace, account):
         return None
@@ -69,13 +70,12 @@ def _explain_mismatched_binding(
     A ClusterRoleBinding counts only if its own subject does not exist: a tenant could name an account
     after a powerful one.
     """
-    home, reader = manifest.pod.namespace, manifest.reader
+    home = manifest.pod.namespace
+    reader = manifest.reader
     for ref, (space, name) in granting:
         if name == account != "default":
-            how, helps = (
-                f"{ref} names that account in namespace {space}",
-                f"set the subject's namespace in {ref} to {home}",
-            )
+            how = f"{ref} names that account in namespace {space}"
+            helps = f"set the subject's namespace in {ref} to {home}"
             if ref.kind.namespaced:
                 return how, Remedy(helps)
             with suppress(ForbiddenError):
@@ -110,7 +110,8 @@ def _bound_service_accounts(
         with suppress(ForbiddenError):
             for raw in reader.list_raw(kind, namespace if kind.namespaced else ""):
                 binding = msgspec.json.decode(raw)
-                ref, role = Ref(kind, binding["metadata"]["name"], namespace), binding["roleRef"]
+                ref = Ref(kind, binding["metadata"]["name"], namespace)
+                role = binding["roleRef"]
                 accounts = [
                     r for r in find_references(kind, binding) if r.kind == k.SERVICE_ACCOUNT
                 ]
@@ -126,7 +127,8 @@ def _bound_service_accounts(
 
 
 def _grant_read_fix(account: Ref, resource: str, group: str, reader: CachedReader) -> Fix | None:
-    name, namespace = f"{account.name}-reads-{resource}", account.namespace
+    name = f"{account.name}-reads-{resource}"
+    namespace = account.namespace
     head = {"apiVersion": k.ROLE.api_version, "metadata": {"name": name}}
     role = head | {
         "kind": k.ROLE.kind,

@@ -134,7 +134,8 @@ def _warning_event_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     warnings = [each for each in warnings if "Violation" not in each.reason]  # a policy's audit
     if sum(each.count or 1 for each in warnings) < _OFTEN:
         return
-    last, remedy = warnings[-1], Remedy()
+    last = warnings[-1]
+    remedy = Remedy()
     if last.reason == "Unhealthy":
         container = last.involved_object.field_path.partition("{")[2].rstrip("}")
         manifest = ContainerManifest.from_pod(
@@ -185,10 +186,8 @@ def clue_for(
 def _logged_error_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
     """Yield a hint for an error in a ready pod's log, if it can be explained or keeps coming."""
     for name, lines in logged_errors(pod, reader):
-        errors, manifest = (
-            container_log.last_error_lines(lines),
-            ContainerManifest.from_pod(pod.metadata, name, reader),
-        )
+        errors = container_log.last_error_lines(lines)
+        manifest = ContainerManifest.from_pod(pod.metadata, name, reader)
         clue = clue_for(pod, name, errors, reader)
         if clue is not None and clue.needs_failure:
             continue
@@ -417,7 +416,8 @@ def _config_read_at_start(pod: Json) -> dict[Ref, str]:
 
     The reason is "" for an ordinary volume, whose files are updated.
     """
-    spec, found = pod["spec"], dict[Ref, str]()
+    spec = pod["spec"]
+    found = dict[Ref, str]()
     mounts = [m for c in spec["containers"] for m in c.get("volumeMounts", ()) if "subPath" in m]
     single = tuple(
         f"spec.volumes[{index}]."
@@ -471,10 +471,8 @@ def _pod_churn_hints(ref: Ref, pods: Sequence[Pod], reader: CachedReader) -> Ite
             "when it differs"
         )
     elif not edits and len(deleted) >= 2 * len(pods):
-        why, helps = (
-            f"they were deleted by {_format_change_authors(list(deleted.values()))}",
-            "stop what deletes or evicts them",
-        )
+        why = f"they were deleted by {_format_change_authors(list(deleted.values()))}"
+        helps = "stop what deletes or evicts them"
         helps += f"; wherry history -n {ref.namespace} shows each change"
     else:
         return

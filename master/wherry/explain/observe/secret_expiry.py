@@ -80,7 +80,8 @@ def check_secret_expiry(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterat
 
 def _check_tls_hosts(ingress: Json) -> Iterator[Answer]:
     """Yield a hint if no host of `spec.tls` is a host of `spec.rules`, so that none gets HTTPS."""
-    meta, spec = ingress["metadata"], ingress["spec"]
+    meta = ingress["metadata"]
+    spec = ingress["spec"]
     served = [rule.get("host", "") for rule in spec.get("rules", ())]
     secured = [host for tls in spec.get("tls", ()) for host in tls.get("hosts") or ["*"]]
     if (
@@ -123,7 +124,8 @@ def _expiry_findings(secret: Json, now: float) -> Iterator[Answer]:
         # Of a chain only the first counts; a bundle of authorities may keep old ones.
         chain = _parse_certificates(value)
         for leaf in chain[:1] if key == "tls.crt" or len(chain) == 1 else ():
-            begin, end = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
+            begin = leaf.not_valid_before_utc.timestamp()
+            end = leaf.not_valid_after_utc.timestamp()
             has = f"has a certificate in {key} that"
             state: State = BROKEN if key == "tls.crt" else HINT
             if end < now:

@@ -52,7 +52,8 @@ def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | Unavailable
 
     The user needs the permission to create `pods/portforward`.
     """
-    path, node = sockets_path(pod), pod.spec.node_name
+    path = sockets_path(pod)
+    node = pod.spec.node_name
     raw = reader.request_evidence(
         "sockets", "POST", path, namespace=pod.metadata.namespace, node=node
     )

@@ -66,7 +66,8 @@ def check_volume_usage(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
 def _check_written_files(
     pod: Pod, manifest: ContainerManifest, claims: list[MountedVolume], reader: CachedReader
 ) -> Answer | None:
-    path, meta = f"{pod_path(pod, 'exec')}?{WRITTEN}=true", pod.metadata
+    path = f"{pod_path(pod, 'exec')}?{WRITTEN}=true"
+    meta = pod.metadata
     raw = reader.request_evidence(
         "files", "POST", path, namespace=meta.namespace, node=pod.spec.node_name
     )

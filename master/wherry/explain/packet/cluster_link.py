@@ -68,7 +68,8 @@ def why_not_imported(name: str, namespace: str, reader: CachedReader) -> tuple[s
 
 def why_no_endpoints(service: Service, reader: CachedReader) -> tuple[str, str]:
     """Return (cause, remedy) for why the Service behind a ServiceImport has no endpoints."""
-    name, namespace = service.metadata.labels[IMPORT_LABEL], service.metadata.namespace
+    name = service.metadata.labels[IMPORT_LABEL]
+    namespace = service.metadata.namespace
     about = f"serves serviceimport/{name}, for which no connected cluster has a ready pod"
     for link in _list_cluster_links(reader):
         if not link.connected and any(e.key[0] == f"{namespace}/{name}" for e in link.offers):
@@ -120,7 +121,8 @@ def _cluster_link_steps(
         text = f"no ClusterLink forwards port {port} of {address}"
         yield Step("link", BROKEN, "NotConnected", text, "kubectl get clusterlinks")
         return
-    ref, gateway = Ref.of(CLUSTER_LINK, link.metadata), link.status.gateway.node
+    ref = Ref.of(CLUSTER_LINK, link.metadata)
+    gateway = link.status.gateway.node
     _, peer = link.spec.tunnel_addresses()
     seen, seen_port = (peer, imported.link_port) if client.node == gateway else (address, port)
     egress = network_policy.check_network_policies(

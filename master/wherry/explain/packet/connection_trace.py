@@ -322,7 +322,8 @@ class _ConnectionTracer:
         ]
         if fitting:
             chosen = min(fitting, key=lambda p: p.protocol != "TCP")
-            self._port, self._protocol = chosen.port, chosen.protocol
+            self._port = chosen.port
+            self._protocol = chosen.protocol
             self.other_ports = [p.port for p in fitting if p.port != chosen.port]
         self._protocol = self._protocol or "TCP"
 
@@ -346,7 +347,8 @@ class _ConnectionTracer:
         return self._reader.get_json(POD, pod.metadata.name, pod.metadata.namespace) or {}
 
     def _build_connection(self) -> Connection:
-        meta, request = self._service.metadata if self._service else None, self._request
+        meta = self._service.metadata if self._service else None
+        request = self._request
         service = self._reader.get_json(SERVICE, meta.name, meta.namespace) if meta else None
         return Connection(
             self._pod_json(self._pod),
@@ -362,7 +364,8 @@ class _ConnectionTracer:
         self, named: Sequence[Destination], known: ConnectionEnd | None = None
     ) -> Iterator[Step]:
         """Yield the trace steps after DNS: add-ons such as the sidecar, Service, each endpoint."""
-        destinations, connection = named, self._build_connection()
+        destinations = named
+        connection = self._build_connection()
         for name, leave in load_addon_hooks("leave").items():
             try:
                 route = leave(connection, self._read)
@@ -395,12 +398,11 @@ class _ConnectionTracer:
 
         Return the step, and the endpoints that the packet may be sent to.
         """
-        reader, node, ref = (
-            self._reader,
-            self._pod.spec.node_name,
-            Ref.of(SERVICE, service.metadata),
-        )
-        source, family = address_of(self._pod, to.address), family_of(to.address)
+        reader = self._reader
+        node = self._pod.spec.node_name
+        ref = Ref.of(SERVICE, service.metadata)
+        source = address_of(self._pod, to.address)
+        family = family_of(to.address)
         if family_of(source) != family:
             text = f"the pod has no {family} address, and {ref} has {to.address}"
             return Step("service", BROKEN, "NoAddress", text, "compare its ipFamilies", (ref,)), []
@@ -489,7 +491,8 @@ class _ConnectionTracer:
     def _trace_endpoint(
         self, server: ConnectionEnd, port: int, connection: Connection
     ) -> Iterator[Step]:
-        reader, pod = self._reader, self._pod
+        reader = self._reader
+        pod = self._pod
         client = ConnectionEnd(address_of(pod, server.address), pod)
         if (
             server.pod is None
@@ -551,7 +554,8 @@ class _ConnectionTracer:
         return Step("port", WAITING, "OutsideCluster", text)
 
     def _port_step(self, pod: Pod, port: int) -> Step:
-        ref, asked = Ref.of(POD, pod.metadata), f"{port}/{self._protocol}"
+        ref = Ref.of(POD, pod.metadata)
+        asked = f"{port}/{self._protocol}"
         step = partial(Step, "port", objects=(ref,), node=pod.spec.node_name)
         if not any(each.state.running for each in pod.status.container_statuses):
             cause = root_cause(explain_pod(pod, self._reader))

@@ -88,7 +88,8 @@ def host_alias_overrides(found: LookupResult, pod: Pod, reader: CachedReader) ->
     """Return a trace step for each name of the found Service that `hostAliases` override."""
     if found.service is None:
         return []
-    meta, ref = pod.metadata, Ref.of(SERVICE, found.service.metadata)
+    meta = pod.metadata
+    ref = Ref.of(SERVICE, found.service.metadata)
     names = [ref.name] if ref.namespace == meta.namespace else []
     names += [f"{ref.name}.{ref.namespace}", f"{ref.name}.{ref.namespace}.svc"]
     whole = reader.get_object(POD, agent.Pod, meta.name, meta.namespace) or agent.Pod()
@@ -235,7 +236,9 @@ def _unknown_name_step(name: str, pod: Pod, reader: CachedReader) -> Step:
     first, namespace, *_ = (*split_labels(name), pod.metadata.namespace, "")
     inside = "." not in name or ".svc." in f"{name}." or name.rstrip(".").endswith(DOMAIN)
     if name.count(".") == 1 and reader.get_if_permitted(POD, Meta, first, pod.metadata.namespace):
-        inside, namespace = True, pod.metadata.namespace  # as in `db-0.db`
+        # As in `db-0.db`.
+        inside = True
+        namespace = pod.metadata.namespace
     if not inside and not (
         name.count(".") == 1 and reader.get_if_permitted(NAMESPACE, Meta, namespace)
     ):
@@ -251,7 +254,8 @@ def _unknown_name_step(name: str, pod: Pod, reader: CachedReader) -> Step:
         )
     with suppress(ForbiddenError):
         for other in reader.list_objects(SERVICE, Meta, fields=f"metadata.name={first}"):
-            there, ref = other.metadata.namespace, Ref.of(SERVICE, other.metadata)
+            there = other.metadata.namespace
+            ref = Ref.of(SERVICE, other.metadata)
             helps = f"connect to {first}.{there}, or {first}.{there}.svc.{DOMAIN}"
             return _dns_step(
                 BROKEN, "NameNotFound", f"{text}: {ref} is in namespace {there}", helps, ref

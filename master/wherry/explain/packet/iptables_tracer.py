@@ -110,7 +110,9 @@ class IptablesTracer:
         """Run the branch `first` through a chain; results without a verdict fell off its end."""
         going = [first]
         for text in self._chains[chain]:
-            rule, ways, going = _parse(text), going, []
+            rule = _parse(text)
+            ways = going
+            going = []
             for way in ways:
                 chance = rule.match_probability(way.packet, self._local)
                 if chance < 1:

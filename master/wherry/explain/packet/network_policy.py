@@ -106,7 +106,8 @@ def check_network_policies(
     `dns` says that `server` is the cluster's DNS.
     """
     own, peer = (client, server) if direction == EGRESS else (server, client)
-    stage, node = direction.lower(), own.node
+    stage = direction.lower()
+    node = own.node
     if own.pod is None or not (
         found := find_isolating_policies(own.pod, direction, reader, peer.pod, server.address * dns)
     ):
@@ -152,7 +153,9 @@ def _denied_step(
     dns: bool,
 ) -> Step:
     """Return the step for a connection that none of the policies `found` allows."""
-    (protocol, port), stage, node = target, direction.lower(), pod.spec.node_name
+    (protocol, port) = target
+    stage = direction.lower()
+    node = pod.spec.node_name
     told = "; ".join(
         f"{each.ref} {_format_allow_rules(each, direction)}" for each in found[:_MAX_NAMED]
     )
@@ -174,10 +177,12 @@ def _allow_policy_fix(
     stage: str, own: Pod, peer: Pod | None, ports: list[Json], reader: CachedReader
 ) -> Fix | None:
     """Return a further NetworkPolicy that allows just this connection; without `peer`, to anywhere."""
-    labels, rule = fix.stable_pod_labels(own.metadata.labels), {"ports": ports}
+    labels = fix.stable_pod_labels(own.metadata.labels)
+    rule = {"ports": ports}
     whom = "any address"
     if peer is not None:
-        space, theirs = peer.metadata.namespace, fix.stable_pod_labels(peer.metadata.labels)
+        space = peer.metadata.namespace
+        theirs = fix.stable_pod_labels(peer.metadata.labels)
         if not theirs or peer.spec.host_network:
             return None
         selectors = {

@@ -178,7 +178,8 @@ class ContainerDiagnoser:
 
     def find_problem(self) -> ContainerProblem | None:
         """Return the container's problem, None if it has none."""
-        status, state = self._status, self._status.state
+        status = self._status
+        state = self._status.state
         if state.waiting is not None:
             return self._explain_waiting(state.waiting.reason, state.waiting.message)
         if state.terminated is not None:
@@ -189,7 +190,8 @@ class ContainerDiagnoser:
         if state.running is None:
             return None
         # A container that fails has this problem in each phase, also while it runs again.
-        last, unready = status.last_state.terminated, not status.ready
+        last = status.last_state.terminated
+        unready = not status.ready
         if last and (
             is_crash_looping(status, self._now) or (unready and self._uptime_s < STARTING_S)
         ):
@@ -220,7 +222,8 @@ class ContainerDiagnoser:
         return self._now - parse_time(began) if began else float("inf")
 
     def _explain_unready(self) -> ContainerProblem:
-        name, again = self._status.name, _PROBED.format(self._node)
+        name = self._status.name
+        again = _PROBED.format(self._node)
         said = _last_event_message(self._events, "Unhealthy", "Readiness probe")
         if not said or self._status.started is False:
             said = _last_event_message(self._events, "Unhealthy", "Startup probe") or said
@@ -246,7 +249,9 @@ class ContainerDiagnoser:
         )
 
     def _explain_waiting(self, reason: str, message: str) -> ContainerProblem:
-        status, name, node = self._status, self._name, self._node
+        status = self._status
+        name = self._name
+        node = self._node
         match reason:
             case "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull":
                 found = _explain_image_error(
@@ -282,7 +287,8 @@ class ContainerDiagnoser:
                 return found.with_remedy(start_remedy(f"{reason}: {message}", self._manifest, node))
 
     def _explain_starting(self) -> ContainerProblem:
-        node, name = self._node, self._name
+        node = self._node
+        name = self._name
         # The node pulls images only after it has mounted the volumes and made the sandbox.
         pulls = [last_seen_time(each) for each in self._events if each.reason == "Pulling"]
         failures = [each for each in self._events if each.reason in _BEFORE_START]
@@ -299,17 +305,16 @@ class ContainerDiagnoser:
         ).with_remedy(tiny_memory_limit_remedy(self._manifest))
 
     def _explain_pre_start_failure(self, event: Event) -> ContainerProblem:
-        (what, usual), node = _BEFORE_START[event.reason], self._node
+        (what, usual) = _BEFORE_START[event.reason]
+        node = self._node
         known = start_remedy(event.message, self._manifest, node)
         why = "a memory limit is too small" if tiny_memory_limit_remedy(self._manifest) else what
         passing = not known.text or "Multi-Attach" in event.message
         if not known.text and "rpc error" in event.message and "Volume" in event.message:
             usual = "correct what the volume's CSI driver reports"
         if "To start without the files: " in event.message:
-            usual, passing = (
-                "bring the files back, or start without them, as that message says",
-                False,
-            )
+            usual = "bring the files back, or start without them, as that message says"
+            passing = False
         return ContainerProblem(
             event.reason,
             f"{self._name} cannot be created, because {why}: {strip_runtime_prefixes(event.message)}",
@@ -322,7 +327,8 @@ class ContainerDiagnoser:
         self, end: ContainerStateTerminated, how_often: str
     ) -> ContainerProblem:
         """Explain a container's termination by its reason and exit code."""
-        manifest, limit = self._manifest, self._manifest.memory_limit
+        manifest = self._manifest
+        limit = self._manifest.memory_limit
         ended = f"{self._name} exits with code {end.exit_code}{how_often}"
         found = partial(ContainerProblem, container=self._status.name)
         if end.reason == "OOMKilled":
@@ -370,7 +376,8 @@ class ContainerDiagnoser:
             ended += f" ({end.reason})"
         elif end.exit_code == KILLED:
             return self._explain_kill(how_often)
-        known, logs = _EXIT_HELPS.get(end.exit_code), self._logs_command()
+        known = _EXIT_HELPS.get(end.exit_code)
+        logs = self._logs_command()
         helps = f"{known or 'check its output'}: {logs}"
         return found("ContainerExited", ended, helps, logs="" if known else logs)
 
@@ -409,7 +416,8 @@ class ContainerDiagnoser:
         return ""
 
     def _logs_command(self) -> str:
-        meta, status = self._pod.metadata, self._status
+        meta = self._pod.metadata
+        status = self._status
         again = status.last_state.terminated is not None and status.state.terminated is None
         previous = " --previous" if again else ""
         return f"kubectl logs -n {meta.namespace} {meta.name} -c {status.name}{previous}"

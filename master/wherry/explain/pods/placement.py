@@ -65,7 +65,8 @@ MAX_REASONS: Final = 3
 
 def explain_unscheduled_pod(pod: Pod, reader: CachedReader) -> Answer:
     """Explain why a pending pod has not been scheduled to a node."""
-    about, spec = Ref.of(POD, pod.metadata), pod.spec
+    about = Ref.of(POD, pod.metadata)
+    spec = pod.spec
     if spec.scheduling_gates:
         gates = ", ".join(gate.name for gate in spec.scheduling_gates)
         return Answer(
@@ -168,7 +169,8 @@ def _unscheduled_message(pod: Pod) -> str:
 def _explain_by_filtering(
     pod: Pod, info: PodInfo, cache: SchedulerCache, who: ResponsibleScheduler, reader: CachedReader
 ) -> Answer:
-    about, total = Ref.of(POD, pod.metadata), len(cache.nodes)
+    about = Ref.of(POD, pod.metadata)
+    total = len(cache.nodes)
     if not total:
         helps = reader.choose_advice("add a node: 'wherry docs machines' shows how", "add a node")
         return Answer(about, BROKEN, "NoNodes", "is Pending: the cluster has no nodes", helps)
@@ -194,11 +196,9 @@ def _explain_fitting_pod(
     pod: Pod, node: str, claim: str, who: ResponsibleScheduler, reader: CachedReader
 ) -> Answer:
     """Explain a pending pod that fits on `node`; `claim` is one that still waits for its volume."""
-    about, said, absent = (
-        Ref.of(POD, pod.metadata),
-        _unscheduled_message(pod),
-        missing_leader.missing_leader_message(who.lease, reader),
-    )
+    about = Ref.of(POD, pod.metadata)
+    said = _unscheduled_message(pod)
+    absent = missing_leader.missing_leader_message(who.lease, reader)
     if claim:
         helps = f"check the provisioner of persistentvolumeclaim/{claim}"
         cause = f"waits until its PVC {claim} has a volume for node {node}"
@@ -341,7 +341,8 @@ def _fits_without(
 
 def _old_replica_uids(pod: Pod, reader: CachedReader) -> list[str]:
     """Return the uids of the pods in the other ReplicaSets of `pod`'s Deployment."""
-    above, namespace = owner_chain(Ref.of(POD, pod.metadata), reader), pod.metadata.namespace
+    above = owner_chain(Ref.of(POD, pod.metadata), reader)
+    namespace = pod.metadata.namespace
     if [each.kind for each in above] != [REPLICA_SET, DEPLOYMENT]:
         return []
     sets = {

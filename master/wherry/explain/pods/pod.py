@@ -75,7 +75,8 @@ def describe_unavailable_node(name: str, reader: CachedReader) -> str:
 
 
 def _explain_terminating(pod: Pod, reader: CachedReader) -> Answer:
-    meta, node = pod.metadata, pod.spec.node_name
+    meta = pod.metadata
+    node = pod.spec.node_name
     about = Ref.of(POD, meta)
     silent = describe_unavailable_node(node, reader) if node else ""
     ended = pod.finished or all(s.state.terminated for s in pod.status.container_statuses)
@@ -122,7 +123,8 @@ def _lost_node_fix(node: str, reader: CachedReader) -> Fix | None:
 
 
 def _explain_finished(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
-    about, status = Ref.of(POD, pod.metadata), pod.status
+    about = Ref.of(POD, pod.metadata)
+    status = pod.status
     if status.phase == "Succeeded":
         return Answer(about, FINE, "Completed", "has completed: all containers succeeded")
     if status.reason or status.message:
@@ -163,7 +165,8 @@ _FAILURES: Final = (
 
 
 def _explain_scheduled(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
-    about, node = Ref.of(POD, pod.metadata), pod.spec.node_name
+    about = Ref.of(POD, pod.metadata)
+    node = pod.spec.node_name
     silent = describe_unavailable_node(node, reader)
     if silent:
         owner = pod.metadata.controller
@@ -220,7 +223,8 @@ def _excuse_if_sibling_ready(
 
     The unready pod may then be a standby.
     """
-    owner, meta = pod.metadata.controller, pod.metadata
+    owner = pod.metadata.controller
+    meta = pod.metadata
     if owner is None or not found.probe.startswith("Readiness probe failed"):
         return found
     with suppress(ForbiddenError):
@@ -247,7 +251,8 @@ def _ready_template_keys(pod: Pod) -> list[str]:
 
 def _is_retrying_job_pod(pod: Pod) -> bool:
     """Tell whether `pod` belongs to a Job and has restarted so rarely that it may yet succeed."""
-    owner, statuses = pod.metadata.controller, pod.status.container_statuses
+    owner = pod.metadata.controller
+    statuses = pod.status.container_statuses
     restarts = max(
         (s.restart_count for s in (*statuses, *pod.status.init_container_statuses)), default=0
     )
@@ -309,7 +314,9 @@ def _explain_partly_completed(pod: Pod) -> Answer | None:
 
 def _explain_readiness_gates(pod: Pod, reader: CachedReader) -> Answer:
     """Explain a pod whose containers have no problem, by its readiness gates and conditions."""
-    meta, node, conditions = pod.metadata, pod.spec.node_name, pod.status.conditions
+    meta = pod.metadata
+    node = pod.spec.node_name
+    conditions = pod.status.conditions
     spec = (reader.get_json(POD, meta.name, meta.namespace) or {}).get("spec", {})
     true = {c.type for c in conditions if c.status == "True"}
     gates = [each["conditionType"] for each in spec.get("readinessGates", ())]

@@ -23,10 +23,8 @@ def refused_login_remedy(error: str, manifest: ContainerManifest) -> str:
     """Return the remedy if a pull is refused despite existing pull Secrets, else ""."""
     if not _REFUSAL.search(error) or "x509" in error:
         return ""
-    registry, secrets = (
-        _image_registry(manifest.container.get("image", "")),
-        dict[str, Json | None](),
-    )
+    registry = _image_registry(manifest.container.get("image", ""))
+    secrets = dict[str, Json | None]()
     for name in filter(None, (e.get("name") for e in manifest.spec.get("imagePullSecrets", ()))):
         try:
             if found := manifest.reader.get_json(SECRET, name, manifest.pod.namespace):

@@ -28,10 +28,8 @@ def _shared_hint(answer: Answer, exposure: str) -> Answer:
 
 def explain_gateway_address(answer: Answer, status: object) -> Answer | None:
     """Say that a Gateway of Wherry lacks its own address or shares one; None if neither is so."""
-    place, message = (
-        _condition(status, sharing.CONDITION),
-        _condition(status, "Programmed").get("message", ""),
-    )
+    place = _condition(status, sharing.CONDITION)
+    message = _condition(status, "Programmed").get("message", "")
     if message.endswith(sharing.HOW_TO_GET_ONE):
         lack = message.removesuffix(f"; {sharing.HOW_TO_GET_ONE}")
         cause = f"needs its own address, because {place.get('message')}, but {lack}"

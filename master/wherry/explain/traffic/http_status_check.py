@@ -174,7 +174,8 @@ class _RouteDiagnoser:
         self, controller: str, log: access_log.AccessLog
     ) -> tuple[list[LoggedRequest], list[LoggedRequest]]:
         """Return the route's own requests, and those for its hosts that matched no rule."""
-        ref, since = self._ref, self._last_change_time()
+        ref = self._ref
+        since = self._last_change_time()
         owners = {f"{ref.kind.kind}_{ref.namespace}_{ref.name}"}
         if controller == access_log.NGINX:
             owners = {
@@ -240,7 +241,8 @@ class _RouteDiagnoser:
         last = next(each for each in reversed(failed) if each.status == status)
         fitting = (each for each in self._backends if last.path.startswith(each.prefix))
         backend = max(fitting, key=lambda each: len(each.prefix), default=None)
-        total, remedy = len(recent), self._status_code_remedy(last, backend)
+        total = len(recent)
+        remedy = self._status_code_remedy(last, backend)
         is_unanswered = status in (502, 503) and not (last.by_pod or last.is_response_refused)
         if len(failed) < total and is_unanswered:
             remedy = Remedy(_SOME_FAIL)  # the others show that port and protocol are right
@@ -293,7 +295,8 @@ class _RouteDiagnoser:
         return replace(answer, error=error)
 
     def _status_code_remedy(self, request: LoggedRequest, backend: _Backend | None) -> Remedy:
-        status, is_ingress = request.status, self._ref.kind == k.INGRESS
+        status = request.status
+        is_ingress = self._ref.kind == k.INGRESS
         if backend and is_ingress and status in (400, 502, 503):
             is_encrypted = self._notes.get(_PROTOCOL, "").upper() in ("HTTPS", "GRPCS")
             if backend.looks_encrypted and not is_encrypted and status != 503:

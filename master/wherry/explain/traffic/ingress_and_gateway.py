@@ -164,7 +164,8 @@ def _recompute_with_controller(answer: Answer, ingress: Json, reader: CachedRead
         cause = f"shares its host: {message}"
         return replace(answer, state=HINT, reason="SharedHost", cause=cause, helps=_UNSHARE)
     for message in (text for word, text in warnings if word == "IgnoredAnnotation"):
-        cause, helps = f"ignores annotations ({message})", "remove or correct them"
+        cause = f"ignores annotations ({message})"
+        helps = "remove or correct them"
         return replace(answer, state=HINT, reason="IgnoredAnnotation", cause=cause, helps=helps)
     meta = ingress["metadata"]
     events = reader.events_for(
@@ -355,7 +356,8 @@ def _compare_with_listeners(
     route: AnyObject, parent: Json, reasons: set[str], reader: CachedReader
 ) -> str:
     """Show the route's value beside the Gateway's, if the two must match; otherwise return ""."""
-    ref, own = parent.get("parentRef") or {}, route.metadata.namespace
+    ref = parent.get("parentRef") or {}
+    own = route.metadata.namespace
     if not ref.get("name"):
         return ""
     gateway = reader.get_if_permitted(GATEWAY, AnyObject, ref["name"], ref.get("namespace", own))

@@ -164,7 +164,8 @@ def ingress_warnings(ingress: Json, reader: CachedReader) -> list[tuple[str, str
     to `missing_references.py`, which says more about them.
     """
     meta = ingress["metadata"]
-    namespace, classes = meta["namespace"], _ingress_classes(reader)
+    namespace = meta["namespace"]
+    classes = _ingress_classes(reader)
     hosts = frozenset(rule.get("host", "") for rule in ingress["spec"].get("rules") or [{}])
 
     def index_related_ingresses() -> dict[str, dict[str, views.Ingress]]:

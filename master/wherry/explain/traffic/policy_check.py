@@ -31,7 +31,8 @@ _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 def check_network_policy(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer]:
     """Yield hints on a NetworkPolicy: selectors matching nothing, wrong ports, blocked DNS."""
-    meta, spec = obj["metadata"], obj.get("spec", {})
+    meta = obj["metadata"]
+    spec = obj.get("spec", {})
     about = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
     own = _pods_matching_selector(spec.get("podSelector", {}), about.namespace, reader)
     if not own:
@@ -140,7 +141,8 @@ def _explain_unmatched_peer(
     peer: Json, namespace: str, reader: CachedReader
 ) -> tuple[str, str] | None:
     """Return (cause, remedy) if a NetworkPolicy peer's selectors match nothing, else None."""
-    pods, spaces = peer.get("podSelector"), peer.get("namespaceSelector")
+    pods = peer.get("podSelector")
+    spaces = peer.get("namespaceSelector")
     names = [namespace]
     if spaces is not None:
         matches = msgspec.convert(spaces, LabelSelector).compiled().matches

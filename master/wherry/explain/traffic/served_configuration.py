@@ -20,7 +20,8 @@ from wherry.explain.reader import CachedReader
 def explain_unserved(answer: Answer, reader: CachedReader) -> Answer | None:
     """Say why HAProxy does not serve the Ingress or HTTPRoute of `answer` as it is; else None."""
     found = reader.get_if_permitted(CONFIG_MAP, IngressConfigMap, CONFIG_MAP_NAME, NAMESPACE)
-    state, about = parse_state(found.data if found else {}), answer.about
+    state = parse_state(found.data if found else {})
+    about = answer.about
     if outdated := state.describe_outdated():
         cause, helps = outdated
         pods = Ref(DAEMON_SET, NAME, NAMESPACE)

@@ -69,7 +69,8 @@ _WORKLOADS: Final[tuple[tuple[Kind, type[View], Callable[[Any, CachedReader], An
 
 def explain_service(service: Service, reader: CachedReader) -> Answer:
     """Say where a Service leads, or why it has no endpoints."""
-    meta, spec = service.metadata, service.spec
+    meta = service.metadata
+    spec = service.spec
     about = Ref.of(SERVICE, meta)
     if spec.type == "ExternalName" and parse_address(spec.external_name):
         cause = f"has the IP address {spec.external_name} as externalName, which DNS treats as a host name"
@@ -185,7 +186,8 @@ def _explain_unmatched_port(service: Service, reader: CachedReader) -> Answer | 
     lacking = [port for port in service.spec.ports if port.name not in names]
     if not lacking or service.spec.cluster_ip == "None" or IMPORT_LABEL in service.metadata.labels:
         return None
-    port, about = lacking[0], Ref.of(SERVICE, service.metadata)
+    port = lacking[0]
+    about = Ref.of(SERVICE, service.metadata)
     cause = f"has no endpoints for port {port.port}: "
     if not service.spec.selector:
         cause += f"its Endpoints or EndpointSlice have no port named {port.name!r}"
@@ -226,7 +228,8 @@ def _local_traffic_policy_hint(
     service: Service, found: Sequence[Backend], reader: CachedReader
 ) -> Answer | None:
     """Return a hint if a traffic policy Local drops what arrives at nodes without one of the pods."""
-    spec, about = service.spec, Ref.of(SERVICE, service.metadata)
+    spec = service.spec
+    about = Ref.of(SERVICE, service.metadata)
     is_external = spec.type == "NodePort" and spec.external_traffic_policy == "Local"
     if not found or not (is_external or spec.internal_traffic_policy == "Local"):
         return None
@@ -298,7 +301,8 @@ def _explain_not_listening(
         not reader.can_fetch_evidence or service.spec.cluster_ip == "None"
     ):  # its ports are a formality
         return UnavailableEvidence()
-    samples, unknown = _one_pod_per_controller(found), None
+    samples = _one_pod_per_controller(found)
+    unknown = None
     deaf: list[tuple[ServicePort, Pod, int, sockets.NotListening]] = []
     hearing: list[tuple[ServicePort, Pod]] = []
     for port, pod, number in (each for each in found if any(each[1] is one for one in samples)):
@@ -314,7 +318,8 @@ def _explain_not_listening(
     if not deaf:
         return unknown
     port, pod, number, why = deaf[0]
-    state, ref = why.state, Ref.of(POD, pod.metadata)
+    state = why.state
+    ref = Ref.of(POD, pod.metadata)
     remedy = Remedy(why.helps)
     if others := [each for served, each in hearing if served is port]:
         remedy = selectors.narrow_selector_remedy(
@@ -366,7 +371,8 @@ def _is_spare_port(
 
 
 def _explain_no_backends(service: Service, reader: CachedReader) -> Answer:
-    about, spec = Ref.of(SERVICE, service.metadata), service.spec
+    about = Ref.of(SERVICE, service.metadata)
+    spec = service.spec
     if service.metadata.key in _WITHOUT_PODS and not spec.selector:
         return Answer(about, FINE, "Ready", _WITHOUT_PODS[service.metadata.key])
     if IMPORT_LABEL in service.metadata.labels:
@@ -391,13 +397,15 @@ def _explain_pending_address(service: Service, reader: CachedReader) -> Answer |
     """Explain a LoadBalancer Service that waits for its address; None if it does not wait."""
     if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
         return None
-    why, helps = "no controller has assigned one", _load_balancer_advice(service, reader)
+    why = "no controller has assigned one"
+    helps = _load_balancer_advice(service, reader)
     name = service.spec.load_balancer_class
     whole = reader.get_json(SERVICE, service.metadata.name, service.metadata.namespace) or {}
     if refusal := condition_of(service):
         why = refusal.message
     elif told := describe_bad_conditions(AnyObject(status=whole.get("status")).conditions):
-        why, helps = "; ".join(told), "correct what its load balancer's controller reports"
+        why = "; ".join(told)
+        helps = "correct what its load balancer's controller reports"
     elif name and reader.is_wherry:
         why = f"no controller serves its loadBalancerClass {name}"
     elif name:
@@ -406,7 +414,8 @@ def _explain_pending_address(service: Service, reader: CachedReader) -> Answer |
     # A node port would pass by a VPN's or an address list's access control.
     if ports and not (name or whole.get("spec", {}).get("loadBalancerSourceRanges")):
         helps += f", or use its node port {', '.join(ports)} on any node's address"
-    about, cause = Ref.of(SERVICE, service.metadata), f"has no external address: {why}"
+    about = Ref.of(SERVICE, service.metadata)
+    cause = f"has no external address: {why}"
     own = whole.get("spec", {}).get("externalIPs")
     answer = Answer(
         about, HINT if own and not refusal else BROKEN, "NoExternalAddress", cause, helps
@@ -482,7 +491,8 @@ def _explain_no_matching_pods(
     service: Service, selector: Mapping[str, str], reader: CachedReader
 ) -> Answer:
     """Explain a selector that matches no pod. It is a fault if it seems meant for a pod that exists."""
-    meta, wanted = service.metadata, selectors.format_labels(selector)
+    meta = service.metadata
+    wanted = selectors.format_labels(selector)
     about = Ref.of(SERVICE, meta)
     living = [pod for pod in reader.list_objects(POD, Pod, meta.namespace) if not pod.finished]
     unserved = _pods_without_service(living, meta.namespace, reader)
@@ -645,7 +655,8 @@ def _explain_blocked_by_policy(
 def _explain_wrong_target_port(
     service: Service, port: ServicePort, pod: Pod, number: int, reader: CachedReader
 ) -> Answer:
-    meta, selector = service.metadata, service.spec.selector or {}
+    meta = service.metadata
+    selector = service.spec.selector or {}
     cause = (
         f"sends port {port.port} to targetPort {number}/{port.protocol}, which no container of "
         f"pod/{pod.metadata.name} declares: it has {format_declared_ports(pod)}"

@@ -79,7 +79,8 @@ def explain_autoscaler(hpa: HorizontalPodAutoscaler, reader: CachedReader) -> An
 
 
 def _explain_by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) -> Answer:
-    about, spec = Ref.of(HORIZONTAL_POD_AUTOSCALER, hpa.metadata), hpa.spec
+    about = Ref.of(HORIZONTAL_POD_AUTOSCALER, hpa.metadata)
+    spec = hpa.spec
     target = f"{spec.scale_target_ref.kind.lower()}/{spec.scale_target_ref.name}"
     if not conditions:
         return Answer(about, WAITING, "NotObserved", "has not been processed by its controller yet")
@@ -103,7 +104,8 @@ def _explain_active_hpa(
     about: Ref, target: str, replicas: int, conditions: list[Condition]
 ) -> Answer:
     keeps = f"keeps {target} at {replicas} replicas"
-    limited, able = find(conditions, "ScalingLimited"), find(conditions, "AbleToScale")
+    limited = find(conditions, "ScalingLimited")
+    able = find(conditions, "AbleToScale")
     if limited is not None and limited.status == "True":
         if limited.reason == "TooManyReplicas":
             cause = f"{keeps}, its maxReplicas, although the metrics ask for more"

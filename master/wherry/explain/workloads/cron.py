@@ -33,11 +33,13 @@ _WARNINGS: Final = {
 
 def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     """Explain when a CronJob creates its next Job or why not, and whether its last Job failed."""
-    meta, spec = cron.metadata, cron.spec
+    meta = cron.metadata
+    spec = cron.spec
     last = cron.status.last_schedule_time
     past = f"the last Job was due at {last}" if last else "it has not run yet"
     if spec.suspend:
-        ref, cause = Ref.of(CRON_JOB, meta), f"is suspended, and creates no Jobs; {past}"
+        ref = Ref.of(CRON_JOB, meta)
+        cause = f"is suspended, and creates no Jobs; {past}"
         resume = fix.patch_fix(ref, {"spec": {"suspend": False}}, reader)
         return Answer(ref, HINT, "Suspended", cause, "set spec.suspend to false", fix=resume)
     jobs = jobs_of(meta, reader)

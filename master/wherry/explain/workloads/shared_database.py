@@ -32,7 +32,8 @@ def check_shared_database(kind: k.Kind, obj: Json, reader: CachedReader) -> Iter
 
     It is a hint if they may be no servers, may have folders of their own, or only keep snapshots.
     """
-    meta, spec = obj["metadata"], obj["spec"].get("template", {}).get("spec", {})
+    meta = obj["metadata"]
+    spec = obj["spec"].get("template", {}).get("spec", {})
     ref = Ref(kind, meta["name"], meta["namespace"], meta.get("uid", ""))
     for container in spec.get("containers", ()) if obj["spec"].get("replicas", 1) > 1 else ():
         if not (image := _IMAGE.fullmatch(container.get("image", ""))):

@@ -408,7 +408,8 @@ def _has_standbys(r: _Rollout, pods: Sequence[Answer]) -> bool:
 
 
 def _describe_progress(r: _Rollout, since: str) -> str:
-    wanted, min_ready_s = r.deployment.replicas, r.deployment.spec.min_ready_seconds
+    wanted = r.deployment.replicas
+    min_ready_s = r.deployment.spec.min_ready_seconds
     if r.stale:
         return f"is rolling out{since}: {r.ready_count} of {wanted} new pods are ready, and old pods left: {len(r.stale)}"
     text = f"has made no progress{since}" if since else "is not fully available"
@@ -486,10 +487,8 @@ def _explain_by_pods(
     because = explain_unhealthy_pods(pods, reader)
     progress = "is rolling out" if ready == wanted else "is not fully available"
     if (present := sum(not pod.finished for pod in pods)) > wanted and ready >= wanted and not more:
-        progress, count = (
-            "has more pods than it needs",
-            f"{present} instead of {wanted}, {ready} of them ready",
-        )
+        progress = "has more pods than it needs"
+        count = f"{present} instead of {wanted}, {ready} of them ready"
     refusal = pod_creation_error(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = (
@@ -530,7 +529,8 @@ def pod_creation_error(meta: ObjectMeta, reader: CachedReader) -> str:
 def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
     """Say which pod a StatefulSet waits for."""
     pods = pods_of(ss.metadata, reader)
-    status, strategy = ss.status, ss.spec.update_strategy
+    status = ss.status
+    strategy = ss.spec.update_strategy
     outdated = status.current_revision != status.update_revision
     more = ""
     if outdated and status.updated_replicas < ss.replicas:
@@ -606,7 +606,8 @@ def _with_skipped_node(answer: Answer, pods: Sequence[Pod], reader: CachedReader
     others = [node for node in reader.list_objects(NODE, Node) if node.metadata.name not in served]
     if not others or not pods:
         return answer
-    node, tolerations = others[0], pods[0].spec.tolerations
+    node = others[0]
+    tolerations = pods[0].spec.tolerations
     hard = (taint for taint in node.spec.taints if taint.effect != "PreferNoSchedule")
     taint = next((t for t in hard if not any(each.tolerates(t) for each in tolerations)), None)
     why = (
@@ -622,7 +623,9 @@ def _with_skipped_node(answer: Answer, pods: Sequence[Pod], reader: CachedReader
 
 def explain_job(job: Job, reader: CachedReader) -> Answer:
     """Say why a Job has not completed, or how it ended."""
-    meta, status, spec = job.metadata, job.status, job.spec
+    meta = job.metadata
+    status = job.status
+    spec = job.spec
     pods = pods_of(meta, reader)
     counts = f"{status.succeeded} succeeded, {status.failed} failed, {status.active} active"
     tell = partial(build_workload_answer, JOB, meta, reader, pods)

@@ -134,7 +134,8 @@ class Rewriter:
     def _rewrite_call(
         self, node: Expr, checked: CheckedExpression, traced: Mapping[int, CelType]
     ) -> None:
-        function, operands = node.call.function, tree.children(node)
+        function = node.call.function
+        operands = tree.children(node)
         if function == "_+_" and tree.is_accumulator(operands[0]):
             return  # the engine appends in place, and the loop has paid
         types = [checked.type_of(operand) for operand in operands]
@@ -161,7 +162,8 @@ class Rewriter:
         """Return the CEL text for a call that involves a list of the type `set` or `map`."""
         operands = "__0, __1"
         if function in ("_==_", "_!=_") and all(each.name == "optional_type" for each in types):
-            operands, typ = "[?__0], [?__1]", CelType("list", (typ,))
+            operands = "[?__0], [?__1]"
+            typ = CelType("list", (typ,))
         elif any("optional_type" in str(each) for each in types):  # Python cannot receive them
             return _call_text(function, types)
         self.types.append(typ)
@@ -203,7 +205,8 @@ def _apply_template(node: Expr, text: str, operands: list[Expr]) -> None:
 
     `NATIVE` stands for the node's own operation. Each operand is evaluated once.
     """
-    native, parts = copy_tree(node), {}
+    native = copy_tree(node)
+    parts = {}
     places = tree.children(native)
     for index, operand in reversed(list(enumerate(operands))):
         name = f"__{index}"
@@ -229,7 +232,8 @@ def _rewrite_select(node: Expr, checked: CheckedExpression) -> None:
 def _charge_loop(node: Expr, body: int) -> None:
     """Make a loop pay for its elements before it runs; `body` is the cost of one."""
     price = cost.COLLECT if tree.builds_list(node) else cost.LOOP
-    charge, over = f"__charge('{price}', [size(__0), {body}])", node.loop.iter_range
+    charge = f"__charge('{price}', [size(__0), {body}])"
+    over = node.loop.iter_range
     replace_with_template(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
 
 
@@ -290,7 +294,8 @@ def _operand_sizes_text(function: str, operands: list[Expr], types: list[CelType
     if function == "lists.range":
         return "__0 + 0"  # fails for any other type, which Python may not survive
     sized = ".list" if function == "@in" else ".string, .list, .map, .bytes"
-    texts, most = [], []
+    texts = []
+    most = []
     for index, (operand, typ) in enumerate(zip(operands, types, strict=True)):
         known = tree.literal_size(operand) if typ.name in (*_SIZED, "dyn") else 0
         measure = f"type(__{index}) in [{sized}] ? size(__{index}) : 0"

@@ -102,7 +102,8 @@ def type_check(
         CompileError: its syntax or its types are wrong.
     """
     words = frozenset(IDENTIFIER.findall(text))
-    messages, source = _ProtobufTypes(words), text
+    messages = _ProtobufTypes(words)
+    source = text
     named = {name: CelType("type", (CelType(typ),)) for name, typ in TYPE_NAMES.items()}
     if patches:
         messages.add_patch_types(engine.parse(text))
@@ -204,11 +205,14 @@ class _ProtobufTypes:
             case "message_type":
                 return self._types.get(typ.message_type) or CelType(typ.message_type)
             case "list_type":
-                name, params = "list", [typ.list_type.elem_type]
+                name = "list"
+                params = [typ.list_type.elem_type]
             case "map_type":
-                name, params = "map", [typ.map_type.key_type, typ.map_type.value_type]
+                name = "map"
+                params = [typ.map_type.key_type, typ.map_type.value_type]
             case "abstract_type":
-                name, params = typ.abstract_type.name, list(typ.abstract_type.parameter_types)
+                name = typ.abstract_type.name
+                params = list(typ.abstract_type.parameter_types)
             case other:
                 name = "null_type" if other == "null" else name
         return CelType(name, tuple(map(self.from_engine_type, params)))
@@ -246,7 +250,8 @@ class _ProtobufTypes:
             entry.options.map_entry = True
             self._add_field(entry, "key", 1, STRING)
             self._add_field(entry, "value", 2, values)
-            field.label, field.type_name = Field.LABEL_REPEATED, f".{message.name}.{name}"
+            field.label = Field.LABEL_REPEATED
+            field.type_name = f".{message.name}.{name}"
 
     def _add_field(self, message: DescriptorProto, word: str, number: int, typ: CelType) -> Field:
         kind = _SCALARS.get(typ.name, Field.TYPE_MESSAGE)

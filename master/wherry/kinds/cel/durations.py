@@ -22,7 +22,8 @@ def duration_ns(text: str) -> int:
         raise ValueError("invalid duration")
     total = 0
     for whole, fraction, unit in re.findall(_PART, text):
-        size, digits = _UNITS_NS[unit], fraction[:18]
+        size = _UNITS_NS[unit]
+        digits = fraction[:18]
         total += int(whole or 0) * size + int(int(digits or 0) * (size / 10 ** len(digits)))
     total = -total if text.startswith("-") else total
     if total not in INT64:

@@ -141,7 +141,8 @@ class Program:
             except ExpressionError as error:
                 if not (evaluation.is_long or isinstance(error, IterationError)):
                     raise
-            evaluation.spent, evaluation.is_unrolled = self._least, True
+            evaluation.spent = self._least
+            evaluation.is_unrolled = True
             return engine.evaluate(self._unrolled_program, activation.native)
         finally:
             _running.reset(token)

@@ -66,7 +66,8 @@ def check_in_steps(path: str, schema: Schema, stored: bytes = b"") -> Iterator[l
         if count % PLACES_PER_STEP == 0:
             yield []
         for index, source in enumerate(place.type.schema.get(KEYWORD, ())):
-            at, rule = f"{place.path}.{KEYWORD}[{index}]", ValidationRule(source, place.type)
+            at = f"{place.path}.{KEYWORD}[{index}]"
+            rule = ValidationRule(source, place.type)
             wrong = list(check_fields(at, source, place.type.schema))
             yield wrong or list(_check_expressions(at, rule, place, costs, stored))
     total = sum(costs.values())
@@ -99,7 +100,8 @@ def check_fields(at: str, source: Schema, schema: Schema) -> Iterator[Cause]:
 
     `at` is the rule's field path. `schema` need not be structural.
     """
-    text, message = source.get("rule", ""), source.get("message", "")
+    text = source.get("rule", "")
+    message = source.get("message", "")
     if not text.strip():
         yield fields.required(f"{at}.rule", "rule is not specified")
     elif message.isspace():

@@ -49,7 +49,8 @@ def _is_constant(node: Expr) -> bool:
 
 
 def _check_conversion(checked: CheckedExpression, node: Expr) -> None:
-    function, [argument] = node.call.function, node.call.args
+    function = node.call.function
+    [argument] = node.call.args
     is_text = argument.constant.HasField("string_value")
     try:
         if is_text and function in SPELLINGS:
@@ -89,7 +90,8 @@ def _format_call_errors(checked: CheckedExpression, node: Expr) -> Iterator[tupl
                 yield node, f"could not parse formatting clause: {why}"
             elif clause != "s" and name not in ("dyn", *go_compatibility.CLAUSE_TYPES[clause]):
                 yield argument, f"error during formatting: {_WRONG_TYPE[clause]}, was given {name}"
-        wanted, given = len(clauses), len(arguments.create_list.elements)
+        wanted = len(clauses)
+        given = len(arguments.create_list.elements)
         if given < wanted:
             yield node, f"index {given} out of range"
         elif given > wanted:
@@ -101,7 +103,8 @@ def _mixed_type_errors(
     checked: CheckedExpression, nodes: Sequence[Expr]
 ) -> Iterator[tuple[Expr, str]]:
     for node in nodes[1:]:
-        first, other = _element_type(checked, nodes[0]), _element_type(checked, node)
+        first = _element_type(checked, nodes[0])
+        other = _element_type(checked, node)
         if _types_differ(first, other) or any(
             one.HasField("constant") and _is_untyped(checked, two)
             for one, two in ((nodes[0], node), (node, nodes[0]))

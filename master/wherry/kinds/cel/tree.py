@@ -34,7 +34,8 @@ def children(node: Expr) -> list[Expr]:
 
 def walk(node: Expr) -> Iterator[Expr]:
     """Return all nodes of a CEL tree, children first; the caller may overwrite each node."""
-    found, stack = [], [node]
+    found = []
+    stack = [node]
     while stack:
         found.append(stack.pop())
         stack += children(found[-1])

@@ -31,7 +31,8 @@ def infer_list_types(checked: CheckedExpression) -> dict[int, CelType]:
     def visit(node: Expr, scope: Mapping[str, CelType]) -> CelType:
         if node.HasField("loop"):
             loop = node.loop
-            over, first = visit(loop.iter_range, scope), visit(loop.accu_init, scope)
+            over = visit(loop.iter_range, scope)
+            first = visit(loop.accu_init, scope)
             inner = {**scope, loop.accu_var: first, loop.iter_var: DYN}
             if loop.iter_var2 or over.name == "list":
                 inner[loop.iter_var2 or loop.iter_var] = over.element_type

@@ -69,7 +69,8 @@ def _accumulating_operator(step: Expr) -> str:
 
 def _split_loop_into_slices(node: Expr) -> None:
     waive_copy_cost(node)
-    inner, over = copy_tree(node), copy_tree(node.loop.iter_range)
+    inner = copy_tree(node)
+    over = copy_tree(node.loop.iter_range)
     end = f"(__i + 1) * {_SLICE}"
     part = f"__all.slice(__i * {_SLICE}, {end} < size(__all) ? {end} : size(__all))"
     replace_with_template(inner.loop.iter_range, part)
@@ -81,11 +82,9 @@ def _unroll_loop(node: Expr, operator: str) -> None:
     waive_copy_cost(node)
     outer = copy_tree(node)
     loop = outer.loop
-    over, first, step = (
-        copy_tree(loop.iter_range),
-        copy_tree(loop.accu_init),
-        copy_tree(loop.loop_step),
-    )
+    over = copy_tree(loop.iter_range)
+    first = copy_tree(loop.accu_init)
+    step = copy_tree(loop.loop_step)
     accumulator = Expr()
     accumulator.ident.name = loop.accu_var
     inner = step.call.args[1] if step.call.function == "_?_:_" else step

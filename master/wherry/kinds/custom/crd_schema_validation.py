@@ -101,7 +101,8 @@ def check_schema(written: SubmittedSchema) -> list[Cause]:
 
 def precheck_schema(written: SubmittedSchema) -> Iterator[None]:
     """Check a CRD's schema in short steps, and cache the errors for `check_schema`."""
-    checked, key = _checked.get(), (written.path, written.has_status)
+    checked = _checked.get()
+    key = (written.path, written.has_status)
     if key in checked:
         return
     wrong: list[Cause] = []
@@ -118,7 +119,8 @@ def _check_in_steps(written: SubmittedSchema) -> Iterator[list[Cause]]:
 
     The stages are keywords, structure, defaults and CEL rules; an error can skip the later stages.
     """
-    path, schema = written.path, written.schema
+    path = written.path
+    schema = written.schema
     at_root = list(_check_root_with_status(path, schema)) if written.has_status else []
     if schema.get("nullable"):
         at_root.append(fields.forbidden(f"{path}.nullable", "nullable cannot be true at the root"))
@@ -222,7 +224,8 @@ def _junctor_branches(schema: Schema) -> Iterator[tuple[str, Schema]]:
 def _require_keyword_value(
     path: str, schema: Schema, word: str, wanted: str, why: str
 ) -> Iterator[Cause]:
-    found, detail = schema.get(word), f"must be {wanted} {why}"
+    found = schema.get(word)
+    detail = f"must be {wanted} {why}"
     if not found:
         yield fields.required(f"{path}.{word}", detail)
     elif found != wanted:
@@ -356,7 +359,8 @@ def _check_meta_properties(path: str, schema: Schema) -> Iterator[Cause]:
 
 
 def _check_list_type(path: str, schema: Schema) -> Iterator[Cause]:
-    listed, items = schema.get(LIST_TYPE), schema.get("items")
+    listed = schema.get(LIST_TYPE)
+    items = schema.get("items")
     if schema.get(LIST_KEYS):
         yield from _require_keyword_value(
             path, schema, LIST_TYPE, "map", f"if {LIST_KEYS} is non-empty"
@@ -368,7 +372,8 @@ def _check_list_type(path: str, schema: Schema) -> Iterator[Cause]:
             yield fields.required(f"{path}.items", f"must have a schema if {LIST_TYPE} is map")
     if listed not in ("map", "set") or not isinstance(items, dict):
         return
-    at, in_set = f"{path}.items", f"as item of a list with {LIST_TYPE}=set"
+    at = f"{path}.items"
+    in_set = f"as item of a list with {LIST_TYPE}=set"
     if items.get("nullable"):
         yield fields.forbidden(f"{at}.nullable", f"cannot be nullable when {LIST_TYPE} is {listed}")
     if listed == "map":
@@ -383,11 +388,13 @@ def _check_list_type(path: str, schema: Schema) -> Iterator[Cause]:
 
 
 def _check_list_map_keys(path: str, keys: list[str], items: Schema) -> Iterator[Cause]:
-    listed, since = f"{path}.{LIST_KEYS}", f"this property is in {LIST_KEYS}, so it"
+    listed = f"{path}.{LIST_KEYS}"
+    since = f"this property is in {LIST_KEYS}, so it"
     if len(set(keys)) < len(keys):
         yield fields.invalid(listed, keys, "must not contain duplicate entries")
     for name in keys:
-        at, key = f"{path}.items.properties[{name}]", items.get("properties", {}).get(name)
+        at = f"{path}.items.properties[{name}]"
+        key = items.get("properties", {}).get(name)
         if key is None:
             yield fields.invalid(listed, keys, "entries must all be names of item properties")
         elif key.get("type") in ("array", "object"):

@@ -57,7 +57,8 @@ def parse(path: str) -> Find:
     """
     if len(path) > _LONGEST or path.count("..") > 1:
         raise ValueError("the path is too complex")
-    steps, rest = [], path.strip()
+    steps = []
+    rest = path.strip()
     while rest:
         found = re.match(_STEP, rest)
         if found is None or found.lastgroup is None:
@@ -79,9 +80,11 @@ def syntax_error(path: str) -> str:
 
     client-go accepts more paths than `parse` can evaluate.
     """
-    token, at = re.compile(_LEXEME), 0
+    token = re.compile(_LEXEME)
+    at = 0
     while at < len(path) and path[at] != "}":
-        found, first = token.match(path, at), path[at]
+        found = token.match(path, at)
+        first = path[at]
         if found is None:
             unknown = f"unrecognized character in action: U+{ord(first):04X} '{first}'"
             return _UNCLOSED.get(first, unknown)
@@ -102,7 +105,9 @@ def find_in_schema(schema: Any, path: str, *, brackets: bool = True) -> tuple[st
     Raises:
         ValueError: `path` is malformed, or the schema has no such field.
     """
-    field, written, at = re.compile(_FIELD), "", 0
+    field = re.compile(_FIELD)
+    written = ""
+    at = 0
     while at < len(path):
         if path[at] == "[" and not brackets:
             raise ValueError("array notation is not allowed")
@@ -114,9 +119,11 @@ def find_in_schema(schema: Any, path: str, *, brackets: bool = True) -> tuple[st
         found = field.match(path, at)
         name = found and (found[1] or re.sub(r"\\(.)", r"\1", found[2]))
         if properties := schema.get("properties"):
-            written, schema = f"{written}.{name}", properties.get(name)
+            written = f"{written}.{name}"
+            schema = properties.get(name)
         else:
-            written, schema = f"{written}[{name}]", schema.get("additionalProperties")
+            written = f"{written}[{name}]"
+            schema = schema.get("additionalProperties")
         if found is None or not isinstance(schema, dict):
             raise ValueError("does not refer to a valid field")
         at = found.end()
@@ -160,7 +167,8 @@ def _compile_filter(text: str) -> Find:
     find = parse(path)
     if not compared:
         return lambda value: (item for item in _children(value) if list(find(item)))
-    compare, literal = _COMPARISONS[compared[0]], compared[1].strip()
+    compare = _COMPARISONS[compared[0]]
+    literal = compared[1].strip()
     wanted = literal[1:-1] if literal.startswith("'") else orjson.loads(literal)
     if not isinstance(wanted, str | int | float):
         raise ValueError(f"cannot compare with {literal}")  # noqa: TRY004  # the text is wrong

@@ -151,7 +151,8 @@ def storage_resource(crd: Object) -> Resource:
 
 def served_resources(crd: Object) -> list[Resource]:
     """Return one `Resource` for each served version of an established CRD."""
-    spec, stored = crd["spec"], storage_resource(crd)
+    spec = crd["spec"]
+    stored = storage_resource(crd)
     accepted = spec["names"] | {"shortNames": ()} | crd["status"].get("acceptedNames", {})
     entries = {_kind_for_version(spec, entry["name"]): entry for entry in spec["versions"]}
     schemas = {

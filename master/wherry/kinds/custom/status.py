@@ -59,8 +59,10 @@ def reconcile(crd: Object, taken: Iterable[Object], *, now: float) -> Object:
 
 
 def _accept_names(crd: Object, taken: Iterable[Object]) -> tuple[Object, Verdict]:
-    wanted, had = crd["spec"]["names"], crd.get("status", {}).get("acceptedNames", {})
-    accepted, verdict = dict(wanted), (True, "NoConflicts", "no conflicts found")
+    wanted = crd["spec"]["names"]
+    had = crd.get("status", {}).get("acceptedNames", {})
+    accepted = dict(wanted)
+    verdict = (True, "NoConflicts", "no conflicts found")
     others = () if wanted == had else tuple(taken)
     for rivals in _RIVALS:
         used = {name for other in others for field in rivals for name in _name_set(other, field)}

@@ -145,14 +145,16 @@ def _check_array(schema: Schema, path: str, value: list[Any], old: Any) -> Itera
     yield from _check_size(
         path, len(value), schema.get("minItems", 0), schema.get("maxItems"), "items"
     )
-    items, keys = schema.get("items", {}), schema.get(LIST_KEYS)
+    items = schema.get("items", {})
+    keys = schema.get(LIST_KEYS)
     if schema.get(LIST_TYPE) not in ("map", "set"):
         for index, item in enumerate(value):
             yield from validate(items, f"{path}[{index}]", item)
         return
     paired = old if isinstance(old, list) else ()
     olds = {canonical_json(_list_item_key(item, keys)): item for item in paired}
-    was_unique, seen = len(olds) == len(paired), set()
+    was_unique = len(olds) == len(paired)
+    seen = set()
     for index, item in enumerate(value):
         key = canonical_json(_list_item_key(item, keys))
         before = olds.get(key, ABSENT) if keys else ABSENT
@@ -170,10 +172,12 @@ def _list_item_key(item: Any, keys: list[str] | None) -> Any:
 
 
 def _check_object(schema: Schema, path: str, value: dict[str, Any], old: Any) -> Iterator[Cause]:
-    least, most = schema.get("minProperties", 0), schema.get("maxProperties")
+    least = schema.get("minProperties", 0)
+    most = schema.get("maxProperties")
     if least or most is not None:
         yield from _check_size(path, len(value), least, most, "properties")
-    properties, values = schema.get("properties", {}), schema.get("additionalProperties")
+    properties = schema.get("properties", {})
+    values = schema.get("additionalProperties")
     olds = old if isinstance(old, dict) else {}
     prefix = path and f"{path}."
     for name, item in value.items():

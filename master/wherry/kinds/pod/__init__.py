@@ -108,13 +108,15 @@ class PodStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Refuse changes of a pod's immutable spec fields and annotations."""
-        now, was = _pod_annotations(new), _pod_annotations(old)
+        now = _pod_annotations(new)
+        was = _pod_annotations(old)
         wrong = validate_annotations_update(now, was) if now != was else []
         return wrong + update.validate_update(new["spec"], old.get("spec", {}))
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
         """Check an update of a Pod's status, and any annotations that the update changes."""
-        now, was = _pod_annotations(new), _pod_annotations(old)
+        now = _pod_annotations(new)
+        was = _pod_annotations(old)
         wrong: list[Cause] = []
         if now != was:
             wrong += validate_annotations_update(now, was)

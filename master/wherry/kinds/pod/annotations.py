@@ -103,7 +103,8 @@ def validate_profiles(path: str, annotations: Mapping[str, str], spec: Object) -
     of_pod = spec.get("securityContext", {})
     said = [(path, of_pod, "seccomp", SECCOMP)]
     for at, container in containers_with_paths(path, spec):
-        name, own = container.get("name", ""), container.get("securityContext", {})
+        name = container.get("name", "")
+        own = container.get("securityContext", {})
         said.append((at, own, "seccomp", SECCOMP_OF + name))
         if spec.get("os", {}).get("name") != "windows":
             said.append((at, of_pod | own, "appArmor", APP_ARMOR + name))

@@ -51,7 +51,8 @@ def pod_state(pod: dict[str, Any], now: float) -> PodState:
         pod: The decoded pod.
         now: Epoch seconds, for the time of the last restart.
     """
-    spec, status = pod.get("spec", {}), pod.get("status", {})
+    spec = pod.get("spec", {})
+    status = pod.get("status", {})
     word = status.get("reason") or status.get("phase") or "Pending"
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("reason") == "SchedulingGated":
@@ -61,7 +62,8 @@ def pod_state(pod: dict[str, Any], now: float) -> PodState:
     word, initializing, sidecars_ready = _init_containers_status(word, spec, status, restarts)
     ready = sidecars_ready
     if not initializing or _is_initialized(status):
-        restarts.total, restarts.last = restarts.restartable_total, restarts.restartable_last
+        restarts.total = restarts.restartable_total
+        restarts.last = restarts.restartable_last
         word, containers_ready = _containers_status(word, status, restarts)
         ready += containers_ready
     word = _status_with_deletion(word, pod)
@@ -99,7 +101,8 @@ def _init_containers_status(
         sidecar = container.get("name") in sidecars
         restarts.add(container, restartable=sidecar)
         state = container.get("state") or {}
-        terminated, waiting = _terminated_state(state), state.get("waiting") or {}
+        terminated = _terminated_state(state)
+        waiting = state.get("waiting") or {}
         if "terminated" in state and not terminated.get("exitCode"):
             continue
         if sidecar and container.get("started"):
@@ -119,7 +122,8 @@ def _is_initialized(status: dict[str, Any]) -> bool:
 
 
 def _containers_status(word: str, status: dict[str, Any], restarts: _Restarts) -> tuple[str, int]:
-    running, ready = False, 0
+    running = False
+    ready = 0
     for container in reversed(status.get("containerStatuses") or ()):
         restarts.add(container, restartable=False)
         state = container.get("state") or {}
@@ -161,7 +165,8 @@ def _restarts_text(restarts: _Restarts, now: float) -> str:
 
 def _pod_cells(obj: Obj, now: float) -> list[Any]:
     state = pod_state(obj, now)
-    spec, status = obj.get("spec", {}), obj.get("status", {})
+    spec = obj.get("spec", {})
+    status = obj.get("status", {})
     ips = [entry.get("ip") for entry in status.get("podIPs") or ()]
     gates = [gate.get("conditionType") for gate in spec.get("readinessGates") or ()]
     met = {c.get("type") for c in status.get("conditions") or () if c.get("status") == "True"}

@@ -136,7 +136,8 @@ def _check_ports(path: str, ports: list[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, port in enumerate(ports):
-        at, name = f"{path}[{index}]", port.get("name", "")
+        at = f"{path}[{index}]"
+        name = port.get("name", "")
         if name:
             reasons = names.check(f"{at}.name", name, names.port_name_errors)
             if not reasons and name in taken:
@@ -159,7 +160,8 @@ def _check_resize_policy(path: str, policies: list[Object], restart_policy: str)
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, policy in enumerate(policies):
-        name, action = policy.get("resourceName", ""), policy.get("restartPolicy", "")
+        name = policy.get("resourceName", "")
+        action = policy.get("restartPolicy", "")
         if name in seen:
             wrong.append(fields.duplicate(f"{path}[{index}]", name))
         seen.add(name)
@@ -240,7 +242,8 @@ def _check_value_from(path: str, source: Object, value: str) -> list[Cause]:
     wrong: list[Cause] = []
     kinds = [kind for kind in _SOURCES if kind in source]
     for kind in kinds:
-        at, ref = f"{path}.{kind}", source[kind]
+        at = f"{path}.{kind}"
+        ref = source[kind]
         if kind == "fieldRef":
             wrong += check_field_ref(at, ref, ENV_FIELDS)
         elif kind == "resourceFieldRef":
@@ -402,7 +405,8 @@ def validate_handlers(path: str, container: Object, grace_s: int) -> list[Cause]
 def _check_probe(path: str, probe: Object, name: str, grace_s: int) -> list[Cause]:
     wrong = _check_handler(path, probe, _PROBE_HANDLERS, grace_s)
     wrong += check_not_negative(path, probe, *_SECONDS)
-    at, grace = f"{path}.terminationGracePeriodSeconds", probe.get("terminationGracePeriodSeconds")
+    at = f"{path}.terminationGracePeriodSeconds"
+    grace = probe.get("terminationGracePeriodSeconds")
     if grace is not None and grace <= 0:
         wrong.append(fields.invalid(at, grace, POSITIVE))
     if name == "readinessProbe":
@@ -418,7 +422,8 @@ def _check_handler(path: str, handler: Object, known: tuple[str, ...], grace_s: 
     kinds = [kind for kind in known if kind in handler]
     if not kinds:
         return [fields.required(path, "must specify a handler type")]
-    at, body = f"{path}.{kinds[0]}", handler[kinds[0]]
+    at = f"{path}.{kinds[0]}"
+    body = handler[kinds[0]]
     wrong = _CHECKS[kinds[0]](at, body, grace_s)
     return wrong + [
         fields.forbidden(f"{path}.{kind}", "may not specify more than 1 handler type")
@@ -471,7 +476,8 @@ _NO_BLOCK = "can only use volume source type of PersistentVolumeClaim or Ephemer
 
 def validate_mounts(path: str, container: Object, volumes: Mapping[str, Object]) -> list[Cause]:
     """Check `volumeMounts` and `volumeDevices` of the container at the field path `path`."""
-    mounts, devices = container.get("volumeMounts", []), container.get("volumeDevices", [])
+    mounts = container.get("volumeMounts", [])
+    devices = container.get("volumeDevices", [])
     if not mounts and not devices:
         return []
     names = {device.get("name", "") for device in devices}
@@ -480,7 +486,8 @@ def validate_mounts(path: str, container: Object, volumes: Mapping[str, Object])
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, mount in enumerate(mounts):
-        at, where = f"{path}.volumeMounts[{index}]", mount.get("mountPath", "")
+        at = f"{path}.volumeMounts[{index}]"
+        where = mount.get("mountPath", "")
         name = mount.get("name", "")
         wrong += _check_volume_reference(at, name, volumes)
         if not where:
@@ -522,7 +529,8 @@ def _check_mount_options(path: str, at: str, mount: Object, *, privileged: bool)
     if propagation == "Bidirectional" and not privileged:
         detail = "Bidirectional mount propagation is available only to privileged containers"
         wrong.append(fields.forbidden(f"{mounts}.mountPropagation", detail))
-    recursive, place = mount.get("recursiveReadOnly"), f"{mounts}.recursiveReadOnly"
+    recursive = mount.get("recursiveReadOnly")
+    place = f"{mounts}.recursiveReadOnly"
     wrong += check_optional_enum(mounts, mount, "recursiveReadOnly", _RECURSIVE)
     if recursive in ("Enabled", "IfPossible"):
         if not mount.get("readOnly"):
@@ -540,7 +548,9 @@ def _check_volume_devices(
     names: set[str] = set()
     paths: set[str] = set()
     for index, device in enumerate(devices):
-        at, name, where = f"{path}[{index}]", device.get("name", ""), device.get("devicePath", "")
+        at = f"{path}[{index}]"
+        name = device.get("name", "")
+        where = device.get("devicePath", "")
         if not name:
             wrong.append(fields.required(f"{at}.name"))
         if name in names:

@@ -57,7 +57,8 @@ def validate_user_and_devices(sort: str, statuses: list[Object], spec: Object) -
     """
     wrong: list[Cause] = []
     for index, status in enumerate(statuses):
-        at, user = f"status.{sort}Statuses[{index}]", status.get("user", {}).get("linux")
+        at = f"status.{sort}Statuses[{index}]"
+        user = status.get("user", {}).get("linux")
         if user is not None and spec.get("os", {}).get("name") == "windows":
             wrong.append(fields.forbidden(f"{at}.user.linux", "cannot be set for a windows pod"))
         elif user is not None:
@@ -84,7 +85,8 @@ def _check_device_health(path: str, reports: list[Object], resources: Object | N
     """
     wrong: list[Cause] = []
     for index, report in enumerate(reports):
-        at, name = f"{path}[{index}]", report.get("name", "")
+        at = f"{path}[{index}]"
+        name = report.get("name", "")
         if resources is not None and (why := _unrequested_resource_error(name, resources)):
             wrong.append(fields.invalid(f"{at}.name", name, why))
         wrong += _HEALTH(at, report)

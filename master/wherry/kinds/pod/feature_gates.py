@@ -25,7 +25,8 @@ def drop_gated_fields(spec: Object, old: Object) -> None:
 def drop_gated_fields_at(path: str, obj: Object, old: Object) -> None:
     """Drop feature-gated fields from the pod spec at a dotted path; `old` is {} for a creation."""
     for name in path.split("."):
-        obj, old = obj.get(name, {}), old.get(name, {})
+        obj = obj.get(name, {})
+        old = old.get(name, {})
     drop_gated_fields(obj, old)
 
 

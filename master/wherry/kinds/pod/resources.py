@@ -118,7 +118,8 @@ def validate_resources(
     limits = _parse_amounts(f"{path}.limits", resources.get("limits", {}), wrong, check_name)
     requests = _parse_amounts(f"{path}.requests", resources.get("requests", {}), wrong, check_name)
     for name, request in requests.items():
-        shown, limit = resources["requests"][name], limits.get(name)
+        shown = resources["requests"][name]
+        limit = limits.get(name)
         if limit is None:
             if not may_overcommit(name):
                 wrong.append(fields.required(f"{path}.limits", _NO_LIMIT))
@@ -138,7 +139,8 @@ def _check_claims(path: str, wanted: list[Object], claims: Collection[str]) -> l
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, claim in enumerate(wanted):
-        at, name = f"{path}[{index}]", claim.get("name", "")
+        at = f"{path}[{index}]"
+        name = claim.get("name", "")
         if not name:
             wrong.append(fields.required(at))
             continue
@@ -152,7 +154,8 @@ def _check_claims(path: str, wanted: list[Object], claims: Collection[str]) -> l
 
 def _check_claim_unique(at: str, claim: Object, taken: set[str]) -> list[Cause]:
     """Refuse a container's second reference to the same ResourceClaim or request."""
-    name, request = claim["name"], claim.get("request", "")
+    name = claim["name"]
+    request = claim.get("request", "")
     if name in taken:
         return [fields.duplicate(at, name)]
     key = f"{name}/{request}" if request else name
@@ -179,7 +182,8 @@ def _parse_amounts(
     parsed = parse_quantities(path, resources, wrong)
     for name in odd:
         if name in parsed:
-            at, shown = f"{path}[{name}]", resources[name]
+            at = f"{path}[{name}]"
+            shown = resources[name]
             wrong += check_whole_number(at, name, shown, parsed[name])
             if name.startswith(HUGE) and not _is_hugepage_multiple(name, parsed[name]):
                 detail = f"{shown} is not positive integer multiple of {name}"
@@ -200,7 +204,8 @@ _SUPPORTED = ("cpu", HUGE, "memory")
 def default_pod_level(spec: Object) -> None:
     """Default pod-level `resources` from the containers' totals, and then requests from limits."""
     resources = spec["resources"]
-    limits, requests = resources.get("limits", {}), resources.get("requests", {})
+    limits = resources.get("limits", {})
+    requests = resources.get("requests", {})
     pages = {
         name: shown
         for name, (_, shown) in _peak_container_totals(spec, "limits").items()

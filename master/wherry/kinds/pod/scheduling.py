@@ -21,7 +21,8 @@ _KEY_OPERATORS = {"matchLabelKeys": "In", "mismatchLabelKeys": "NotIn"}
 
 def validate_node_selector(path: str, selector: Object) -> list[Cause]:
     """Check a NodeSelector, which needs at least one valid entry in `nodeSelectorTerms`."""
-    terms, at = selector.get("nodeSelectorTerms", []), f"{path}.nodeSelectorTerms"
+    terms = selector.get("nodeSelectorTerms", [])
+    at = f"{path}.nodeSelectorTerms"
     if not terms:
         return [fields.required(at, "must have at least one node selector term")]
     return [
@@ -42,7 +43,8 @@ def _check_node_selector_term(path: str, term: Object, *, strict: bool = True) -
             wrong += names.check(f"{at}.values[{number}]", value, names.label_value_errors)
     for index, requirement in enumerate(term.get("matchFields", ())):
         at = f"{path}.matchFields[{index}]"
-        operator, values = requirement.get("operator", ""), requirement.get("values", [])
+        operator = requirement.get("operator", "")
+        values = requirement.get("values", [])
         if operator not in ("In", "NotIn"):
             wrong.append(
                 fields.invalid(f"{at}.operator", operator, "not a valid selector operator")
@@ -62,7 +64,8 @@ def _check_node_selector_term(path: str, term: Object, *, strict: bool = True) -
 
 
 def _check_node_requirement(path: str, requirement: Object) -> list[Cause]:
-    operator, values = requirement.get("operator", ""), requirement.get("values", [])
+    operator = requirement.get("operator", "")
+    values = requirement.get("values", [])
     if operator not in _OPERATORS:
         return [fields.invalid(f"{path}.operator", operator, "not a valid selector operator")]
     if operator in ("In", "NotIn") and not values:
@@ -165,7 +168,8 @@ def check_preemption(path: str, policy: str) -> list[Cause]:
 
 def validate_toleration(path: str, toleration: Object) -> list[Cause]:
     """Check a toleration's `key`, `operator`, `value`, `effect` and `tolerationSeconds`."""
-    key, operator = toleration.get("key", ""), toleration.get("operator", "")
+    key = toleration.get("key", "")
+    operator = toleration.get("operator", "")
     effect = toleration.get("effect", "")
     wrong: list[Cause] = []
     if key:
@@ -218,7 +222,8 @@ def _check_spread_constraint(path: str, spread: Object, *, repeated: bool) -> li
     if repeated:
         where = f"{path}.{{topologyKey, whenUnsatisfiable}}"
         wrong.append(fields.duplicate(where, f"{{{key}, {when}}}"))
-    domains, at = spread.get("minDomains"), f"{path}.minDomains"
+    domains = spread.get("minDomains")
+    at = f"{path}.minDomains"
     if domains is not None:
         if domains <= 0:
             wrong.append(fields.invalid(at, domains, "must be greater than zero"))

@@ -52,7 +52,8 @@ def containers_with_paths(path: str, spec: Object) -> Iterator[tuple[str, Object
 
 def validate_pod_security(path: str, spec: Object) -> list[Cause]:
     """Check the pod-level `securityContext` of the spec at `path`."""
-    context, at = spec.get("securityContext", {}), f"{path}.securityContext"
+    context = spec.get("securityContext", {})
+    at = f"{path}.securityContext"
     wrong = check_unix_id(at, context, "fsGroup", "runAsUser", "runAsGroup") if context else []
     for index, group in enumerate(context.get("supplementalGroups", ())):
         entry = f"supplementalGroups[{index}]"
@@ -70,7 +71,8 @@ def _check_sysctls(path: str, sysctls: list[Object], spec: Object) -> list[Cause
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, each in enumerate(sysctls):
-        at, name = f"{path}[{index}].name", each.get("name", "")
+        at = f"{path}[{index}].name"
+        name = each.get("name", "")
         if not name:
             wrong.append(fields.required(at))
         elif len(name) > 253 or not _SYSCTL.fullmatch(name):
@@ -114,7 +116,8 @@ def _check_profile_type(path: str, kind: str, field: str) -> list[Cause]:
 
 
 def _check_seccomp_profile(path: str, profile: Object) -> list[Cause]:
-    kind, at = profile.get("type", ""), f"{path}.localhostProfile"
+    kind = profile.get("type", "")
+    at = f"{path}.localhostProfile"
     wrong = _check_profile_type(path, kind, "seccompProfile")
     if kind != "Localhost":
         if "localhostProfile" in profile:
@@ -128,7 +131,8 @@ def _check_seccomp_profile(path: str, profile: Object) -> list[Cause]:
 
 
 def _check_app_armor_profile(path: str, profile: Object) -> list[Cause]:
-    kind, at = profile.get("type", ""), f"{path}.localhostProfile"
+    kind = profile.get("type", "")
+    at = f"{path}.localhostProfile"
     text = profile.get("localhostProfile")
     if kind != "Localhost":
         if text is not None and kind in _PROFILES:

@@ -49,7 +49,8 @@ _DNS_POLICIES = ("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None")
 def validate_template(path: str, template: Object) -> list[Cause]:
     """Check a pod template of any workload."""
     meta = template.get("metadata", {})
-    labels, annotations = meta.get("labels", {}), meta.get("annotations", {})
+    labels = meta.get("labels", {})
+    annotations = meta.get("annotations", {})
     spec = template.get("spec", {})
     wrong = names.check_labels(f"{path}.labels", labels)
     wrong += names.check_annotations(f"{path}.annotations", annotations)
@@ -68,7 +69,8 @@ def validate_long_running_template(path: str, template: Object, owner: str) -> l
     wrong = validate_template(path, template)
     spec = template.get("spec", {})
     if spec.get("restartPolicy", "Always") != "Always":
-        at, policy = f"{path}.spec.restartPolicy", spec["restartPolicy"]
+        at = f"{path}.spec.restartPolicy"
+        policy = spec["restartPolicy"]
         wrong.append(fields.unsupported(at, policy, ["Always"]))
     if spec.get("activeDeadlineSeconds") is not None:
         detail = f"activeDeadlineSeconds in {owner} is not Supported"
@@ -174,7 +176,8 @@ def _check_scheduling_gates(path: str, gates: list[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, gate in enumerate(gates):
-        at, name = f"{path}[{index}]", gate.get("name", "")
+        at = f"{path}[{index}]"
+        name = gate.get("name", "")
         wrong += names.check(at, name, names.qualified_name_errors)
         if name in seen:
             wrong.append(fields.duplicate(at, name))
@@ -215,7 +218,8 @@ _REST = RuleTable(
 def _check_resource_claims(path: str, claims: list[Object], wrong: list[Cause]) -> set[str]:
     found: set[str] = set()
     for index, claim in enumerate(claims):
-        at, name = f"{path}[{index}]", claim.get("name", "")
+        at = f"{path}[{index}]"
+        name = claim.get("name", "")
         if not name:
             wrong.append(fields.required(f"{at}.name"))
         elif name in found:
@@ -294,7 +298,8 @@ def _check_host_network(path: str, spec: Object, *, is_pod: bool) -> list[Cause]
 
 def _check_dns_config(path: str, spec: Object) -> list[Cause]:
     """Check a pod spec's `dnsConfig`, which `dnsPolicy: None` requires."""
-    config, at = spec.get("dnsConfig"), f"{path}.dnsConfig"
+    config = spec.get("dnsConfig")
+    at = f"{path}.dnsConfig"
     if spec.get("dnsPolicy") == "None":
         if config is None:
             detail = "must provide `dnsConfig` when `dnsPolicy` is None"
@@ -313,7 +318,8 @@ def _max_items_test(most: int, what: str) -> FieldTest:
 
 
 def _check_search_list_length(path: str, searches: list[str]) -> list[Cause]:
-    most, length = 2048, len(" ".join(searches))
+    most = 2048
+    length = len(" ".join(searches))
     detail = f"must not have more than {most} characters (including spaces) in the search list"
     return [fields.invalid(path, searches, detail)] if length > most else []
 
@@ -367,7 +373,8 @@ def validate_ephemeral_containers(
     wrong: list[Cause] = []
     taken: set[str] = set()
     for index, container in enumerate(ephemeral):
-        at, name = f"{path}[{index}]", container.get("name", "")
+        at = f"{path}[{index}]"
+        name = container.get("name", "")
         wrong += validate_common(at, container, pod)
         wrong += check_image(at, container)
         if name in others or name in taken:

@@ -33,7 +33,8 @@ _CONDITIONS = RuleTable(
 
 def validate_status(new: Object, old: Object) -> list[Cause]:
     """Return the errors in an update of a pod's status."""
-    status, was = new.get("status", {}), old.get("status", {})
+    status = new.get("status", {})
+    was = old.get("status", {})
     spec = new.get("spec", {})
     wrong = _CONDITIONS("status", status)
     nominated = status.get("nominatedNodeName")
@@ -59,7 +60,8 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
 
 def default_pod_ips(status: Object) -> None:
     """Make a pod's `podIP` and `podIPs[0]` agree; if they differ, `podIP` wins."""
-    ip, first = status.get("podIP"), status.get("podIPs", [{}])[0].get("ip")
+    ip = status.get("podIP")
+    first = status.get("podIPs", [{}])[0].get("ip")
     if ip and ip != first:
         status["podIPs"] = [{"ip": ip}]
     elif first:
@@ -104,7 +106,8 @@ def _check_claim_statuses(statuses: list[Object], spec: Object) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, each in enumerate(statuses):
-        at, name = f"status.resourceClaimStatuses[{index}].name", each.get("name", "")
+        at = f"status.resourceClaimStatuses[{index}].name"
+        name = each.get("name", "")
         if name not in wanted:
             detail = "must match the name of an entry in `spec.resourceClaims`"
             wrong.append(fields.invalid(at, name, detail))
@@ -131,7 +134,8 @@ def _forbid_invalid_restart(sort: str, status: Object, was: Object, spec: Object
     containers = {each.get("name"): each for each in spec.get(f"{sort}s", ())}
     wrong: list[Cause] = []
     for index, each in enumerate(was[field]):
-        ended, name = each.get("state", {}).get("terminated"), each.get("name")
+        ended = each.get("state", {}).get("terminated")
+        name = each.get("name")
         if ended is None or name not in running or _has_restart_all_rule(spec):
             continue
         if not _should_restart(containers.get(name, {}), policy, ended.get("exitCode", 0)):

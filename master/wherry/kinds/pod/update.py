@@ -17,7 +17,8 @@ _FORBIDDEN = (
 def validate_update(new: Object, old: Object) -> list[Cause]:
     """Return the errors in a change of a pod's spec, most of whose fields are immutable."""
     for field in ("containers", "initContainers"):
-        now, was = new.get(field, ()), old.get(field, ())
+        now = new.get(field, ())
+        was = old.get(field, ())
         if len(now) != len(was):
             detail = "pod updates may not add or remove containers"
             return [fields.forbidden(f"spec.{field}", detail)]
@@ -85,7 +86,8 @@ def _only_adds_requirements(new: Object, old: Object) -> bool:
 
 def _check_deadline_update(new: Object, old: Object) -> list[Cause]:
     path = "spec.activeDeadlineSeconds"
-    was, is_ = old.get("activeDeadlineSeconds"), new.get("activeDeadlineSeconds")
+    was = old.get("activeDeadlineSeconds")
+    is_ = new.get("activeDeadlineSeconds")
     if is_ == was:
         return []
     if is_ is None:

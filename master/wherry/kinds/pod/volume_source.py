@@ -155,7 +155,9 @@ def check_iscsi_portal(path: str, name: str, source: Object) -> list[Cause]:
 
 
 def _check_fibre_channel(path: str, source: Object) -> list[Cause]:
-    targets, ids, at = source.get("targetWWNs", []), source.get("wwids", []), f"{path}.targetWWNs"
+    targets = source.get("targetWWNs", [])
+    ids = source.get("wwids", [])
+    at = f"{path}.targetWWNs"
     if not targets and not ids:
         detail = "must specify either targetWWNs or wwids, but not both"
         return [fields.required(at, detail)]
@@ -171,7 +173,8 @@ _FIBRE = RuleTable(_LUN)
 
 
 def _check_azure_disk_uri(path: str, source: Object) -> list[Cause]:
-    managed, uri = source.get("kind") == "Managed", source.get("diskURI", "")
+    managed = source.get("kind") == "Managed"
+    uri = source.get("diskURI", "")
     if uri.startswith("/subscriptions/" if managed else "https://"):
         return []
     return [fields.unsupported(f"{path}.diskURI", uri, [_MANAGED if managed else _BLOB])]
@@ -192,7 +195,8 @@ def _check_quobyte_registry(path: str, source: Object) -> list[Cause]:
 
 
 def _check_flocker(path: str, source: Object) -> list[Cause]:
-    name, uuid = source.get("datasetName", ""), source.get("datasetUUID", "")
+    name = source.get("datasetName", "")
+    uuid = source.get("datasetUUID", "")
     wrong: list[Cause] = []
     if not name and not uuid:
         wrong.append(fields.required(path, "one of datasetName and datasetUUID is required"))

@@ -124,7 +124,8 @@ def _node_affinity_warnings(path: str, affinity: Object) -> list[str]:
     for index, term in enumerate(wishes.get(_REQUIRED, {}).get("nodeSelectorTerms", ())):
         found += node_selector_term_warnings(f"{path}.{_REQUIRED}.nodeSelectorTerms[{index}]", term)
     for index, wish in enumerate(wishes.get(_PREFERRED, ())):
-        at, term = f"{path}.{_PREFERRED}[{index}].preference", wish.get("preference", {})
+        at = f"{path}.{_PREFERRED}[{index}].preference"
+        term = wish.get("preference", {})
         found += node_selector_term_warnings(at, term) + label_value_warnings(at, term)
     return found
 
@@ -141,12 +142,14 @@ def _topology_spread_warnings(path: str, spreads: list[Object]) -> list[str]:
 
 
 def _annotation_warnings(path: str, annotations: Object, spec: Object) -> list[str]:
-    at, context = f"{path}metadata.annotations", spec.get("securityContext", {})
+    at = f"{path}metadata.annotations"
+    context = spec.get("securityContext", {})
     found = [f"{at}[{key}]: {why}" for key, why in _ANNOTATIONS.items() if key in annotations]
     if SECCOMP in annotations and "seccompProfile" not in context:
         found.append(f"{at}[{SECCOMP}]: {_NO_SECCOMP}")
     for _, container in _containers_with_paths("", spec):
-        name, own = container.get("name", ""), container.get("securityContext", {})
+        name = container.get("name", "")
+        own = container.get("securityContext", {})
         if f"{SECCOMP_OF}{name}" in annotations and "seccompProfile" not in own:
             found.append(f"{at}[{SECCOMP_OF}{name}]: {_NO_SECCOMP}")
         armed = "appArmorProfile" in own or (path and "appArmorProfile" in context)
@@ -240,8 +243,10 @@ def _port_warnings(ports: list[tuple[str, Object]]) -> list[str]:
 
 def _port_conflict_warnings(at: str, port: Object, other_at: str, other: Object) -> list[str]:
     """Warn if two definitions of one container port are duplicate, overlapping or ambiguous."""
-    ip, other_ip = port.get("hostIP", ""), other.get("hostIP", "")
-    number, other_number = port.get("hostPort", 0), other.get("hostPort", 0)
+    ip = port.get("hostIP", "")
+    other_ip = other.get("hostIP", "")
+    number = port.get("hostPort", 0)
+    other_number = other.get("hostPort", 0)
     if ip == other_ip and number == other_number:
         how = "duplicate"
     elif not number or not other_number:

@@ -70,7 +70,9 @@ def validate_host_process(
     path: str, spec: Object, containers: Iterable[tuple[str, Object]]
 ) -> list[Cause]:
     """Require Windows `hostProcess` for all containers or none, and with it `hostNetwork`."""
-    of_pod, wrong, chosen = _get_host_process(spec), [], set()
+    of_pod = _get_host_process(spec)
+    wrong = []
+    chosen = set()
     for at, container in containers:
         own = _get_host_process(container)
         if None not in (own, of_pod) and own != of_pod:

@@ -41,7 +41,8 @@ def canonical_ip_errors(text: str) -> Sequence[str]:
 def strict_cidr_errors(text: str) -> Sequence[str]:
     """Return the errors in a CIDR; leading zeros, IPv4-mapped IPv6 and host bits are refused."""
     plain = _strip_leading_zeros(text)
-    network, address = parse_cidr(plain), parse_ip(plain.rpartition("/")[0])
+    network = parse_cidr(plain)
+    address = parse_ip(plain.rpartition("/")[0])
     if network is None:
         return (CIDR_TEXT,)
     if plain != text:

@@ -23,7 +23,8 @@ def validate_conditions(path: str, conditions: list[Object]) -> list[Cause]:
     wrong: list[Cause] = []
     seen: set[str] = set()
     for index, condition in enumerate(conditions):
-        at, kind = f"{path}[{index}]", condition.get("type", "")
+        at = f"{path}[{index}]"
+        kind = condition.get("type", "")
         if kind in seen:
             wrong.append(fields.duplicate(f"{at}.type", kind))
         seen.add(kind)
@@ -33,7 +34,8 @@ def validate_conditions(path: str, conditions: list[Object]) -> list[Cause]:
 
 def _check_condition(path: str, condition: Object) -> list[Cause]:
     wrong = names.check(f"{path}.type", condition.get("type", ""), names.qualified_name_errors)
-    status, reason = condition.get("status", ""), condition.get("reason", "")
+    status = condition.get("status", "")
+    reason = condition.get("reason", "")
     if status not in _STATUSES:
         wrong.append(fields.unsupported(f"{path}.status", status, _STATUSES))
     observed = condition.get("observedGeneration", 0)

@@ -319,9 +319,11 @@ def _check_owner_references(owners: list[dict[str, Any]]) -> list[Cause]:
     """Check `ownerReferences`; as in Kubernetes, error paths have no index."""
     path = "metadata.ownerReferences"
     wrong: list[Cause] = []
-    first, several = "", False
+    first = ""
+    several = False
     for owner in owners:
-        version, kind = owner.get("apiVersion", ""), owner.get("kind", "")
+        version = owner.get("apiVersion", "")
+        kind = owner.get("kind", "")
         if not version.rpartition("/")[2]:
             detail = "version must not be empty"
             wrong.append(fields.invalid(f"{path}.apiVersion", version, detail))

@@ -15,7 +15,8 @@ def validate_label_selector(path: str, selector: Object) -> list[Cause]:
 
 
 def _check_requirement(path: str, requirement: Object) -> list[Cause]:
-    operator, values = requirement.get("operator", ""), requirement.get("values", [])
+    operator = requirement.get("operator", "")
+    values = requirement.get("values", [])
     wrong: list[Cause] = []
     if operator in ("In", "NotIn"):
         if not values:

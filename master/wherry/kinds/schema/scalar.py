@@ -163,7 +163,8 @@ def _time_error(text: str, layout: str) -> str:
         rest = rest[found.end() :]
     if rest:
         return f'{quoted}: extra text: "{rest}"'
-    month, day = int(text[5:7]), int(text[8:10])
+    month = int(text[5:7])
+    day = int(text[8:10])
     for name, inside in (
         ("month", 1 <= month <= 12),
         ("day", 1 <= day <= 31),

@@ -94,7 +94,8 @@ class TypeCheckCompiler:
                 _SCHEMA_OR[name], self.check_for_definition(JSON_SCHEMA, owner)
             )
         if "properties" in definition or name == _EMPTY_STRUCT:
-            properties, zeros = definition.get("properties", {}), self._zeros.for_type(name)
+            properties = definition.get("properties", {})
+            zeros = self._zeros.for_type(name)
             written = [
                 (key, _go_zero_value(properties[key], self._definitions))
                 for key in zeros.written
@@ -121,10 +122,8 @@ class TypeCheckCompiler:
             return None, self._compile_list(schema["items"], owner)
         if kind == "object" and "additionalProperties" in schema:
             values = schema["additionalProperties"]
-            zero, wrong = (
-                _go_zero_value(values, self._definitions),
-                _mismatch_check(owner, go_type_of(schema)),
-            )
+            zero = _go_zero_value(values, self._definitions)
+            wrong = _mismatch_check(owner, go_type_of(schema))
             return None, _compile_map(self.compile_field(values, owner), zero, wrong)
         return _compile_scalar(kind, schema.get("format", ""), owner)
 

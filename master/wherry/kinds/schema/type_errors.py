@@ -85,7 +85,8 @@ def go_type_of(schema: dict[str, Any]) -> str:
     if "$ref" in schema:
         parts = schema["$ref"].split(".")
         return f"{parts[-2]}.{parts[-1]}"
-    kind, form = schema.get("type"), schema.get("format", "")
+    kind = schema.get("type")
+    form = schema.get("format", "")
     if kind == "integer":
         return form or "int64"
     if kind == "array":

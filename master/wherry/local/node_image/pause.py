@@ -14,14 +14,16 @@ def _pack_tar(files: dict[str, bytes]) -> bytes:
     with tarfile.open(fileobj=packed, mode="w") as tar:
         for name, data in files.items():
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(data), 0o755
+            entry.size = len(data)
+            entry.mode = 0o755
             tar.addfile(entry, io.BytesIO(data))
     return packed.getvalue()
 
 
 def build_pause_image(catatonit: bytes) -> bytes:
     """Return an archive as of `docker save`, of an image that runs catatonit in its pause mode."""
-    layer, machine = _pack_tar({"pause": catatonit}), platform.machine()
+    layer = _pack_tar({"pause": catatonit})
+    machine = platform.machine()
     config = {
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
         "os": "linux",

@@ -117,7 +117,8 @@ async def _add_stream(
 @contextmanager
 def _atomic_output_file(path: Path) -> Iterator[IO[bytes]]:
     """Yield a locked temporary file beside `path`; on success, sync it and rename it to `path`."""
-    prefix, suffix = f".{path.name}.", ".wherry-part"
+    prefix = f".{path.name}."
+    suffix = ".wherry-part"
     for other in path.parent.glob(f"{glob.escape(prefix)}*{suffix}"):
         with suppress(OSError), other.open("r+b") as left:
             fcntl.flock(left, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -138,7 +139,9 @@ def _atomic_output_file(path: Path) -> Iterator[IO[bytes]]:
 
 def _tar_header(name: str, size: int, at_s: int) -> bytes:
     info = tarfile.TarInfo(name)
-    info.size, info.mtime, info.mode = size, at_s, 0o600
+    info.size = size
+    info.mtime = at_s
+    info.mode = 0o600
     return info.tobuf(tarfile.GNU_FORMAT)  # one block, whatever the size
 
 

@@ -92,10 +92,8 @@ def reencrypt(
 ) -> Iterator[Put]:
     """Yield the writes that store each value as `new` would; one that `old` cannot read stays."""
     for kv in kvs:
-        prefix, writer = (
-            encryption_prefix(kv.value),
-            next(iter(new.providers_for_key(kv.key)), IdentityProvider()),
-        )
+        prefix = encryption_prefix(kv.value)
+        writer = next(iter(new.providers_for_key(kv.key)), IdentityProvider())
         if not kv.value or not (prefix or writer.prefix):
             continue
         with suppress(ConfigError):

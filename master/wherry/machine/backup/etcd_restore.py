@@ -63,7 +63,8 @@ async def inspect_etcd(
     """
     try:
         async with etcd_key_copy.open_etcd(datastore) as etcd:
-            found, store = await etcd_key_copy.read_record(etcd), None
+            found = await etcd_key_copy.read_record(etcd)
+            store = None
             serving = await _live_api_servers(etcd, port)
             if found is not None and found.id:
                 store = await read_store(etcd, readers, found.id, "etcd")

@@ -59,7 +59,8 @@ def ask_old_masters(
     with _backup_tls_files(saved) as of_backup:
         certificates = [TlsFiles.for_identity(directory, "apiserver"), *of_backup]
         answers = asyncio.run(old_cluster.probe_endpoints(endpoints, certificates))
-        majority, stores = old_cluster.describe_running_quorum(answers, len(endpoints)), []
+        majority = old_cluster.describe_running_quorum(answers, len(endpoints))
+        stores = []
         for endpoint, answer in sorted(answers.items()):
             if not isinstance(answer, ProbedStore):
                 continue

@@ -190,7 +190,8 @@ def _choose_files(
     host: ClusterHost,
     keys: EncryptionConfigFile | None,
 ) -> RestoredFiles:
-    contents, files = archive.contents, dict(archive.files)
+    contents = archive.contents
+    files = dict(archive.files)
     if keys and keys.path:
         files.pop(contents.named.get(str(encryption.config_path(contents.flags)), ""), None)
         if keys.path.is_relative_to(directory):
@@ -264,10 +265,8 @@ def _read_current_stores(
 
     Without this master's, the etcd that the backup names and copies of the store are read too.
     """
-    own_etcd, saved_etcd = (
-        read_masters(directory).datastore,
-        Datastore.from_flags(archive.contents.flags),
-    )
+    own_etcd = read_masters(directory).datastore
+    saved_etcd = Datastore.from_flags(archive.contents.flags)
     is_target = bool(own_etcd) and own_etcd == target.datastore
     own = None if is_target else current_state.read_objects(directory, readers)
     found = [own, *remote]

@@ -78,7 +78,9 @@ def perform_restore(prepared: PreparedRestore) -> RestoreOutcome:
     Raises:
         ConfigError: its plan has a refusal, or the directory is in use or cannot be written.
     """
-    directory, request, host = prepared.directory, prepared.request, prepared.host
+    directory = prepared.directory
+    request = prepared.request
+    host = prepared.host
     raise_refusal(prepared.plan, force=request.force)
     outdated = retired_credentials.OUTDATED if request.keep_credentials else ()
     apply_writes(prepared.origin.state, [*prepared.writes, *outdated])
@@ -108,7 +110,9 @@ def _replace_store_and_files(prepared: PreparedRestore) -> tuple[int, list[Path]
     Return the number of keys, the directories to which the old files and the old store were moved,
     and the notes about settings. These are steps 2 to 7 of the module's docstring.
     """
-    directory, target, origin = prepared.directory, prepared.target, prepared.origin
+    directory = prepared.directory
+    target = prepared.target
+    origin = prepared.origin
     keys = origin.state.live_key_count
     store = directory / "store"
     for path in (store, *(directory / name for name in REPLACED)):

@@ -46,7 +46,8 @@ def retired_credentials(archive: BackupArchive, cluster: str, directory: Path) -
     """
     if read_pin(pin_file(directory / "store.sock")) != cluster:
         return {}
-    held, saved = held_fingerprints(directory), fingerprints_in(archive.files)
+    held = held_fingerprints(directory)
+    saved = fingerprints_in(archive.files)
     later = {
         name
         for name in held.values()

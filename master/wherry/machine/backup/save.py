@@ -144,7 +144,8 @@ def _check_output_file(file: Path, directory: Path) -> None:
 def _collect_files(
     file: Path, directory: Path, include: Sequence[Path], warn: Warn
 ) -> BackupFileCollection:
-    start, etcd = last_known_start(directory), read_masters(directory).datastore.flags
+    start = last_known_start(directory)
+    etcd = read_masters(directory).datastore.flags
     found = BackupFileCollection(directory, replace(start, flags={**start.flags, **etcd}))
     for path in include:
         found.add(path.resolve(), ", which --include names")
@@ -162,7 +163,8 @@ async def _write_store_and_files(
 ) -> BackupContents:
     files = found.files
     if datastore := read_masters(directory).datastore:
-        name, parts = last_settings(directory).name, {SNAPSHOT: _export_etcd(datastore, directory)}
+        name = last_settings(directory).name
+        parts = {SNAPSHOT: _export_etcd(datastore, directory)}
     elif in_use(directory / "store"):
         name, masters, parts = await _read_running_store(directory, file, warn)
         files = _with_masters(files, masters)
@@ -266,7 +268,9 @@ async def _read_running_store(
     directory: Path, file: Path, warn: Warn
 ) -> tuple[str, Sequence[ClusterHost], _Parts]:
     """Return the running store member's name, the masters that it knows, and its snapshot."""
-    endpoint, network, rng = f"unix://{directory / 'store.sock'}", SocketNetwork(), SystemRandom()
+    endpoint = f"unix://{directory / 'store.sock'}"
+    network = SocketNetwork()
+    rng = SystemRandom()
     client = StoreClient([endpoint], network, rng)
     try:
         name = (await client.status()).name

@@ -26,7 +26,8 @@ def ensure_front_proxy(pki: Path, *, now_s: float) -> bool:
     Returns:
         False if the directory cannot be written: the master then runs without them.
     """
-    pairs, subject = KeyPairFiles(pki), Subject(_CLIENT)
+    pairs = KeyPairFiles(pki)
+    subject = Subject(_CLIENT)
     try:
         if pairs.is_valid(_CLIENT, subject, pairs.read(_CA), now_s=now_s):
             return True

@@ -23,7 +23,8 @@ from wherry.pki.request import validity
 from wherry.pki.subject import Subject
 
 log = logging.getLogger(__name__)
-EARLIEST, LATEST = 0.7, 0.9
+EARLIEST = 0.7
+LATEST = 0.9
 LOOK_S: Final = 3600.0
 """The longest time between two checks of the certificates, because clocks and files may be
 changed by hand."""

@@ -19,13 +19,15 @@ def validity_period(certificates: Iterable[bytes]) -> tuple[float, float]:
 
     Certificates that cannot be parsed are ignored.
     """
-    begin_s, end_s = float("-inf"), float("inf")
+    begin_s = float("-inf")
+    end_s = float("inf")
     for certificate in certificates:
         try:
             first_s, last_s = validity(certificate)
         except ValueError:
             continue
-        begin_s, end_s = max(begin_s, first_s), min(end_s, last_s)
+        begin_s = max(begin_s, first_s)
+        end_s = min(end_s, last_s)
     return begin_s, end_s
 
 

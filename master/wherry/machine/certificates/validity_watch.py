@@ -53,7 +53,9 @@ async def keep_certificates_issued(cluster: ClusterInitOptions, clock: Clock) ->
 
     Its processes notice that the files changed.
     """
-    loop, pki, said = asyncio.get_running_loop(), cluster.directory / "pki", ""
+    loop = asyncio.get_running_loop()
+    pki = cluster.directory / "pki"
+    said = ""
     while True:
         began_s = loop.time()
         begin_s, end_s = validity_period(

@@ -46,11 +46,9 @@ _MAX_BYTES: Final = 512 << 10
 
 def tls_of(datastore: Datastore) -> TlsFiles | None:
     """Return the client's files, or None for an etcd on loopback without TLS."""
-    cert, key, ca = (
-        datastore.datastore_certfile,
-        datastore.datastore_keyfile,
-        datastore.datastore_cafile,
-    )
+    cert = datastore.datastore_certfile
+    key = datastore.datastore_keyfile
+    ca = datastore.datastore_cafile
     return TlsFiles(cert, key, ca) if cert and key and ca else None
 
 
@@ -136,15 +134,19 @@ async def replace_all_keys(
         await write([DeleteRange(begin, end) for begin, end in parts if begin < end])
     if free_room is not None:
         await free_room()
-    lease, count = await etcd.lease_grant(_LEASE_S), 0
-    batch, size = list[Put](), 0
+    lease = await etcd.lease_grant(_LEASE_S)
+    count = 0
+    batch = list[Put]()
+    size = 0
     async for kvs in keys:
         for kv in kvs:
             if len(batch) == _MAX_OPS or size + len(kv.value) > _MAX_BYTES:
                 await write(batch)
-                batch, size = [], 0
+                batch = []
+                size = 0
             batch.append(Put(kv.key, kv.value, lease if kv.lease else 0))
-            size, count = size + len(kv.value), count + 1
+            size = size + len(kv.value)
+            count = count + 1
     await write(batch)
     await write([record.to_put_op()])
     return count

@@ -41,7 +41,8 @@ def estimate_bytes(kvs: Iterable[KeyValue]) -> int:
 
 async def query_quota_and_alarm(datastore: Datastore, needed_bytes: int) -> EtcdQuota:
     """Return the smallest quota of the members that answer, and whether an alarm is raised."""
-    tls, addresses = tls_of(datastore), datastore.addresses()
+    tls = tls_of(datastore)
+    addresses = datastore.addresses()
     members = await asyncio.gather(*(probe_member(address, tls) for address in addresses))
     living = [each.address for each in members if not each.failure]
     quotas = await asyncio.gather(*(_read_quota_metric(each, tls) for each in living))

@@ -59,7 +59,8 @@ class Datastore:
         Raises:
             ConfigError: an endpoint is no URL of etcd, or does not fit the files.
         """
-        found, files = [], len(self.flags) - 1
+        found = []
+        files = len(self.flags) - 1
         for text in self.datastore_endpoint.replace(",", " ").split() or [""]:
             scheme, host, port = _split_endpoint(text)
             if scheme == "https" and files != len(FILES):

@@ -23,7 +23,8 @@ ANSWER_S: Final = 5.0
 
 async def probe_etcd(datastore: Datastore, directory: Path) -> EtcdStatus:
     """Ask each endpoint for its state, and try it with a certificate of the cluster's authority."""
-    tls, addresses = tls_of(datastore), datastore.addresses()
+    tls = tls_of(datastore)
+    addresses = datastore.addresses()
     ours = tls and replace(TlsFiles.for_identity(directory, "proxy"), ca=tls.ca)
     members, accepted = await asyncio.gather(
         asyncio.gather(*(probe_member(address, tls) for address in addresses)),

@@ -57,8 +57,10 @@ class EtcdMasterRegistration:
             await self._etcd.close()
 
     async def _sync_registration(self) -> str | None:
-        machine, etcd = self._machine, self._etcd
-        pin, own = pin_file(machine.directory / "store.sock"), machine.datastore_id
+        machine = self._machine
+        etcd = self._etcd
+        pin = pin_file(machine.directory / "store.sock")
+        own = machine.datastore_id
         found = await etcd_key_copy.read_record(etcd)
         if found is None and not read_pin(pin):
             await etcd.txn(
@@ -78,7 +80,8 @@ class EtcdMasterRegistration:
             )
         write_pin(pin, own)
         if machine.host not in (masters := await etcd_key_copy.read_hosts(etcd)):
-            name, address = machine.host.name.encode(), machine.host.address.encode()
+            name = machine.host.name.encode()
+            address = machine.host.address.encode()
             await etcd.txn((), [Put(etcd_key_copy.MASTERS + name, address)])
             masters = await etcd_key_copy.read_hosts(etcd)
         if masters != self._masters:

@@ -71,7 +71,8 @@ async def move_to_etcd(
 
 
 async def _has_moved(directory: Path, etcd: Store) -> bool:
-    found, order = await etcd_key_copy.read_record(etcd), read_move_order(directory)
+    found = await etcd_key_copy.read_record(etcd)
+    order = read_move_order(directory)
     if read_masters(directory).datastore:
         if found is None or found.id != cluster_id(directory):
             raise ConfigError(
@@ -94,7 +95,8 @@ class _DatastoreMove:
         self._timeout_s = timeout_s
 
     async def run(self, datastore: Datastore, now_s: float) -> None:
-        store, source = self._store, (await self._store.status()).cluster
+        store = self._store
+        source = (await self._store.status()).cluster
         for _ in range(int(2 * LEASE_S / _LOOK_S)):  # the order of a command that was killed
             if (
                 not (await store.range(Range(datastore_move_keys.ORDER))).kvs
@@ -204,7 +206,8 @@ class _DatastoreMove:
 async def _wait_until_serving(
     directory: Path, etcd: Store, names: Sequence[str], timeout_s: float
 ) -> None:
-    port, waiting = read_masters(directory).ports["secure"], set(names)
+    port = read_masters(directory).ports["secure"]
+    waiting = set(names)
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while waiting:

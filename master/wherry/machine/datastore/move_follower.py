@@ -56,10 +56,8 @@ class MoveFollower:
 
     async def _advance_move(self) -> MoveOrder | None:
         """Take the next step; return the order if it is done."""
-        known, everything = (
-            read_move_order(self._machine.directory),
-            Range(datastore_move_keys.PREFIX, prefix_end(datastore_move_keys.PREFIX)),
-        )
+        known = read_move_order(self._machine.directory)
+        everything = Range(datastore_move_keys.PREFIX, prefix_end(datastore_move_keys.PREFIX))
         if known and (known.done or (known.stop and await _is_copy_in_use(known))):
             return known
         found = {kv.key: kv for kv in (await self._store.range(everything, serializable=True)).kvs}
@@ -74,7 +72,8 @@ class MoveFollower:
     async def _answer_order(self, given: KeyValue) -> None:
         from wherry.machine.datastore import etcd_key_copy  # late: gRPC
 
-        order, problem = msgspec.json.decode(given.value, type=MoveOrder), ""
+        order = msgspec.json.decode(given.value, type=MoveOrder)
+        problem = ""
         try:
             self._save_order(order)
             if order.stop:

@@ -44,8 +44,10 @@ def check_store(machine: MachineConfig) -> None:
     Raises:
         ConfigError: the objects are in etcd and the flags name none, or the other way round.
     """
-    directory, was = machine.directory, read_masters(machine.directory).datastore
-    store, order = directory / "store", read_move_order(directory)
+    directory = machine.directory
+    was = read_masters(machine.directory).datastore
+    store = directory / "store"
+    order = read_move_order(directory)
     if was and not machine.datastore:
         back = SetFlags(service_of(directory), was.flags)
         raise ConfigError(

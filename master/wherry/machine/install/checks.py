@@ -129,7 +129,8 @@ def _check_disk_space(wanted: DesiredInstallation, facts: MachineFacts) -> _Foun
 
 
 def _check_data_dir(wanted: DesiredInstallation, facts: MachineFacts) -> _Found:
-    record, names = facts.installed.record, facts.installed.data
+    record = facts.installed.record
+    names = facts.installed.data
     if is_used_data_directory(names) or (record and Path(record.data_dir) == wanted.data_dir):
         return
     if taken := sorted(filter(is_ours, names)):

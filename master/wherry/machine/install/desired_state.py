@@ -61,7 +61,8 @@ def desired_installation(given: Values, *, joining: bool = False) -> DesiredInst
     Raises:
         ConfigError, click.UsageError: `wherry up` would refuse the resulting flags.
     """
-    own, data_dir = _installed_flags(), data_directory(given)
+    own = _installed_flags()
+    data_dir = data_directory(given)
     kept = merge_machine_yaml(own, data_dir)
     if given.get(ENDPOINT) == "":
         given = {**dict.fromkeys(FILES, ""), **given}
@@ -86,7 +87,8 @@ def desired_installation(given: Values, *, joining: bool = False) -> DesiredInst
     if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
         raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")
     machine = machine_of(settings, data_dir, address or "127.0.0.1")
-    host, ranges = machine.host, ClusterRanges(machine.cluster_cidr, machine.service_cidr)
+    host = machine.host
+    ranges = ClusterRanges(machine.cluster_cidr, machine.service_cidr)
     _check_process_flags(machine, settings)
     pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
     last = preflight.last_ranges(data_dir) if "master" in roles else None

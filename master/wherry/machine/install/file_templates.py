@@ -131,7 +131,8 @@ def containerd_config(
     data_dir: Path, *, systemd_cgroup: bool, restrict_oom: bool, pause_image: str = PAUSE_IMAGE
 ) -> str:
     """Return a `containerd.toml` for containerd 1.6 to 2 that shares no state with another one."""
-    root, cri = data_dir / "containerd", 'plugins."io.containerd.grpc.v1.cri"'
+    root = data_dir / "containerd"
+    cri = 'plugins."io.containerd.grpc.v1.cri"'
     return f"""\
 {CONTAINERD_HEAD}version = 2
 root = {_toml_string(root)}

@@ -71,7 +71,8 @@ def initial_record(installed: Installed, data_dir: Path, node: InstalledNode | N
 
 def plan_install(wanted: DesiredInstallation, facts: MachineFacts) -> list[Step]:
     """Return the ordered steps that install or upgrade Wherry as `wanted` on this machine."""
-    software, installed = facts.software, facts.installed
+    software = facts.software
+    installed = facts.installed
     record = _updated_record(wanted, facts)
     steps: list[Step] = [SaveRecord(record), *_software_steps(wanted, facts, record)]
     current = upgrade.current_environment(installed)
@@ -131,7 +132,8 @@ def _wait_ready_step(
     before: Sequence[Step],
 ) -> WaitReady:
     """Return the `WaitReady` step, including the steps that undo `before` if the start fails."""
-    installed, new = facts.installed, facts.software
+    installed = facts.installed
+    new = facts.software
     back: list[Step] = []
     undone: list[str] = []
     afterwards: list[Step] = []
@@ -247,7 +249,8 @@ def _restart_runtime(facts: MachineFacts) -> RestartService:
 def _files_to_install(
     wanted: DesiredInstallation, facts: MachineFacts
 ) -> Iterator[tuple[Path, str, int]]:
-    systemd, data = facts.installed.systemd, wanted.data_dir
+    systemd = facts.installed.systemd
+    data = wanted.data_dir
     for path in (paths.LAUNCHER, paths.COMMAND):
         yield path, file_templates.render_launcher(facts.software.directory), 0o755
     if wanted.has_own_runtime:

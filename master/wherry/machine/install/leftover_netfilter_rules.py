@@ -18,7 +18,8 @@ def iptables_removal_input(saved: Saved) -> list[str]:
     The plug-in portmap has a chain for each pod with a hostPort, named in a comment by the pod's
     network. Its other chains are shared with Podman and nerdctl, and go only with the last user.
     """
-    ours, shared = ["FLANNEL-", "WHERRY-"], False
+    ours = ["FLANNEL-", "WHERRY-"]
+    shared = False
     for rule in saved.get(Chain("nat", "CNI-HOSTPORT-DNAT"), ()):
         if 'name: \\"wherry\\"' in rule:
             ours.append(rule.rpartition(" -j ")[2])

@@ -66,7 +66,8 @@ def plan_removal(record: Record, installed: Installed, *, purge: bool) -> list[S
 
 
 def _node_removal_steps(record: Record, installed: Installed) -> Iterator[Step]:
-    node, data = record.node, Path(record.data_dir)
+    node = record.node
+    data = Path(record.data_dir)
     if node is None:
         return
     own = node.endpoint == paths.OWN_ENDPOINT

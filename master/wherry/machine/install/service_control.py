@@ -106,7 +106,8 @@ class DetachedServices:
     def restart(self, name: str, command: Sequence[str]) -> None:
         """Stop the service `name`, and start `command` as a detached process in a new session."""
         self.stop(name)
-        pid_file, log = self._pid_file(name), self._log_file(name)
+        pid_file = self._pid_file(name)
+        log = self._log_file(name)
         for path in (pid_file, log):
             path.parent.mkdir(parents=True, exist_ok=True)
         # The process writes the file itself, so none runs that the file does not name.

@@ -44,7 +44,8 @@ def standby_dns(arguments: Sequence[str], state_dir: Path) -> Iterator[None]:
     with tempfile.TemporaryDirectory(prefix="wherry-dns-") as scratch:
         for file in state_dir.glob("*.json"):
             shutil.copy(file, scratch)
-        log, port = Path(scratch, "log"), _free_port()
+        log = Path(scratch, "log")
+        port = _free_port()
         own = ("--no-redirect", f"--state-dir={scratch}", f"--health-port={port}")
         with log.open("w") as output:
             process = subprocess.Popen(  # noqa: S603  # no shell

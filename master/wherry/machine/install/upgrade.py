@@ -75,13 +75,15 @@ def rollback_target(installed: Installed) -> Path:
     Raises:
         ConfigError: there is none, or it cannot read the store.
     """
-    record, current = installed.record, current_environment(installed)
+    record = installed.record
+    current = current_environment(installed)
     if record is None or Path(record.previous) not in installed.environments:
         raise ConfigError(
             f"{paths.LIB} has no earlier copy to go back to: run 'wherry install' of the version "
             "that you want"
         )
-    earlier, data_dir = Path(record.previous), Path(record.data_dir)
+    earlier = Path(record.previous)
+    data_dir = Path(record.data_dir)
     if current and (
         why := why_rollback_impossible(installed, earlier, installed.release_of(current), data_dir)
     ):

@@ -49,7 +49,8 @@ def plan_software_copy() -> SoftwareEnvironment:
     """Plan the root-owned copy of the running Wherry: its directory, Python and packages."""
     python, abi = _find_root_owned_python()
     own = metadata.requires("wherry") or []
-    required, extras = requirements_for_extras(own, [""]), requirements_for_extras(own, EXTRAS)
+    required = requirements_for_extras(own, [""])
+    extras = requirements_for_extras(own, EXTRAS)
     same = abi == sysconfig.get_config_var("SOABI")
     content = hashlib.sha256(f"{python} {abi} {own} {release.format_file()}".encode())
     for source, name in wherry_package_files():
@@ -227,7 +228,8 @@ def requirements_for_extras(requirements: Iterable[str], extras: Sequence[str]) 
     """
     found = []
     for requirement in map(Requirement, requirements):
-        marker, requirement.marker = requirement.marker, None
+        marker = requirement.marker
+        requirement.marker = None
         if marker is None or marker.evaluate({"extra": ""}):
             wanted = "" in extras
         else:

@@ -43,7 +43,8 @@ def join_cluster(
             ipaddress.ip_address(address)
         except ValueError as error:
             raise ConfigError(f"--address: {error}") from error
-    parsed, master = parse_token(token), "master" in roles
+    parsed = parse_token(token)
+    master = "master" in roles
     if master and not parsed.key:
         raise ConfigError(
             "this token can only join a node; create a master token on a master: wherry token "

@@ -149,7 +149,8 @@ class JoinMaster:
 
     async def _fetch_shared_files(self, ca: bytes) -> dict[str, bytes]:
         """Fetch and decrypt the files that all masters share."""
-        ident, url = self._token.ident, self._server.address.url
+        ident = self._token.ident
+        url = self._server.address.url
         api = self._server.token_client(ca, self._token.bearer)
         again = "create a new one on a master: wherry token create --role master"
         try:

@@ -63,7 +63,8 @@ def decrypt_files(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
     """
     try:
         whole = base64.b64decode(sealed, validate=True)
-        nonce, rest = whole[:NONCE_BYTES], whole[NONCE_BYTES:]
+        nonce = whole[:NONCE_BYTES]
+        rest = whole[NONCE_BYTES:]
         found = orjson.loads(AESGCM(key).decrypt(nonce, rest, token_id.encode()))
         files = {name: base64.b64decode(data, validate=True) for name, data in found.items()}
     except (InvalidTag, ValueError, binascii.Error) as error:

@@ -46,7 +46,8 @@ async def refuse_taken_name(api: CreateGetApi, name: str, *, timeout_s: float = 
 
 def why_name_taken(node: Mapping[str, Any]) -> str:
     """Return an error message if `node` is Ready, so that its name is taken; otherwise ""."""
-    name, status = node["metadata"]["name"], node.get("status") or {}
+    name = node["metadata"]["name"]
+    status = node.get("status") or {}
     ready = {"Ready": "True"}.items() <= {
         condition["type"]: condition["status"] for condition in status.get("conditions") or ()
     }.items()

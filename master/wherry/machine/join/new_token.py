@@ -114,8 +114,10 @@ async def _create_secret(
     directory: Path, cluster: ClusterFile, secret: Mapping[str, Any]
 ) -> ApiServerAddress:
     """Create `secret` through this master's API server or another's; return the address used."""
-    pki, body = directory / "pki", orjson.dumps(secret)
-    port, lost = cluster.ports["secure"], []
+    pki = directory / "pki"
+    body = orjson.dumps(secret)
+    port = cluster.ports["secure"]
+    lost = []
     async for master in masters_to_ask(directory, cluster):
         address = ApiServerAddress(master.address, port)
         api = RestClientFactory(address).certificate_client(

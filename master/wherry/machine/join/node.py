@@ -179,14 +179,16 @@ class JoinNode:
         The requests use the node's new certificate.
         """
         file = f"agent-{host.name}"
-        certificate, key = self._pairs.path(file, "crt"), self._pairs.path(file, "key")
+        certificate = self._pairs.path(file, "crt")
+        key = self._pairs.path(file, "key")
         api = self._server.certificate_client(ca, certificate, key)
         try:
             found = orjson.loads(await api.get(ENDPOINTS, "kubernetes", "default"))
             ranges = await _fetch_ip_ranges(api)
         except StatusError as error:
             raise ConfigError(f"cannot ask for the masters' addresses: {error}") from error
-        server, addresses = self._server.address.host, endpoint_addresses(found)
+        server = self._server.address.host
+        addresses = endpoint_addresses(found)
         if behind := await self._address_behind(server, port):
             # The name stands for that address, so the node follows a master that gets another.
             addresses = [server, *(each for each in addresses if each != behind)]

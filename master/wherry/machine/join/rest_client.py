@@ -51,7 +51,8 @@ def parse_address(text: str) -> ApiServerAddress:
     """
     try:
         parts = urlsplit(text if "//" in text else f"https://{_bracket_bare_ipv6(text)}")
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError as error:
         raise ConfigError(f"cannot read server {text!r}: {error}") from error
     if parts.scheme != "https" or not host or parts.path not in ("", "/"):
@@ -120,7 +121,8 @@ class RestClientFactory:
             UnavailableError: no answer.
             StatusError: a refusal.
         """
-        url, timeout_s = self.address.url, self._timeout_s
+        url = self.address.url
+        timeout_s = self._timeout_s
         api = RestApi(
             config, timeout_s=timeout_s, connect_s=timeout_s, least_tls=ssl.TLSVersion.TLSv1_3
         )

@@ -42,7 +42,8 @@ def download_kubectl(hosts: Sequence[RegistryHost]) -> bytes:
     Raises:
         ConfigError: none has; the message has the reason of each.
     """
-    machine, reasons = os.uname().machine, []
+    machine = os.uname().machine
+    reasons = []
     for host in hosts:
         try:
             return _download_from(_Repository(host), _ARCHITECTURES.get(machine, machine))

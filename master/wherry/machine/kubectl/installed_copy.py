@@ -19,7 +19,8 @@ def install_copy(mirror: str) -> None:
         hosts = parse_hosts(file_templates.render_mirror_hosts(mirror), REGISTRY, paths.CERTS)
     else:
         hosts = registry_hosts(paths.CERTS, REGISTRY)
-    program, new = download_kubectl(hosts), paths.KUBECTL_COPY.with_suffix(".new")
+    program = download_kubectl(hosts)
+    new = paths.KUBECTL_COPY.with_suffix(".new")
     try:
         atomic_write(new, program, mode=0o755)
         if client_version(new) is None:

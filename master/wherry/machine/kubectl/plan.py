@@ -21,7 +21,8 @@ def kubectl_step(
     wanted: DesiredInstallation, facts: MachineFacts, record: Record
 ) -> InstallKubectl | WriteFile | None:
     """Return the step that provides kubectl; None if the owner has one."""
-    found, at_launcher = facts.kubectl, facts.installed.files.get(paths.KUBECTL)
+    found = facts.kubectl
+    at_launcher = facts.installed.files.get(paths.KUBECTL)
     if found and not found.is_managed:
         return None
     if at_launcher and not record.has_written(paths.KUBECTL, at_launcher):

@@ -19,7 +19,8 @@ def find_kubectl(record: Record | None) -> KubectlProgram | None:
     """Return the program that `kubectl` runs, behind Wherry's launcher if there is one."""
     if record and _is_own_launcher(record):
         behind = (path for path in (paths.KUBECTL_COPY, paths.PACKAGED_KUBECTL) if path.exists())
-        path, is_managed = next(map(str, behind), None), True
+        path = next(map(str, behind), None)
+        is_managed = True
     else:
         path = shutil.which("kubectl", path=paths.SYSTEM_PATH) or shutil.which("kubectl")
         # Releases up to 0.5.0 installed the distribution's package, without a launcher.

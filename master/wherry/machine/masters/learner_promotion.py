@@ -115,7 +115,8 @@ class StoreMembership:
             ConfigError: this machine was removed from the masters.
         """
         while True:
-            store, masters = self._connect(self._masters), self._masters
+            store = self._connect(self._masters)
+            masters = self._masters
             try:
                 while True:
                     wait_s = await self._reconcile_membership(store)
@@ -201,7 +202,9 @@ class StoreMembership:
             log.info("the masters are %s", ", ".join(m.name for m in masters))
             self._masters = masters
             self._remember(masters)
-        self._missing, self._said, self._refused = 0, "", None
+        self._missing = 0
+        self._said = ""
+        self._refused = None
         self._votes.set()
         self._backoff.reset()
 

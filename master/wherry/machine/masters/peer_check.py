@@ -43,7 +43,8 @@ def peer_problem(
         member: The other master among this cluster's members; None while the own store is down.
         socket: Of the own store.
     """
-    who, remove = f"{master.name} ({master.address})", ""
+    who = f"{master.name} ({master.address})"
+    remove = ""
     if member is not None:
         command = f"wherry store member remove {member.id:x} --socket {shlex.quote(str(socket))}"
         remove = f", or remove it for good: '{command}'"
@@ -130,9 +131,11 @@ class PeerMasterChecker:
         ]
         own, *answers = await asyncio.gather(*(probe(one, self._network) for one in endpoints))
         if isinstance(own, ProbedStore):
-            cluster, members = own.status.cluster, {one.name: one for one in own.members}
+            cluster = own.status.cluster
+            members = {one.name: one for one in own.members}
         else:
-            cluster, members = read_pin(pin_file(self._socket)), {}
+            cluster = read_pin(pin_file(self._socket))
+            members = {}
         if 2 * answers.count(ProbeFailure.OTHER_AUTHORITY) > len(others):
             # This master may be the one that is wrong, so removing the others is no advice.
             return {

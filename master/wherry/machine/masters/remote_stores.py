@@ -101,7 +101,8 @@ async def masters_to_ask(directory: Path, cluster: ClusterFile) -> AsyncIterator
 
     A restored master has the cluster's certificates, so its API server would accept a request.
     """
-    name, own = last_settings(directory).name, _cluster_id(directory)
+    name = last_settings(directory).name
+    own = _cluster_id(directory)
     tls = TlsFiles.for_identity(directory, "admin")
     for master in sorted(cluster.masters, key=lambda master: master.name != name):
         if own and master.name != name:

@@ -76,17 +76,20 @@ class ProgramWatcher:
         """Refresh once the files have stayed the same for one look, and no package manager runs."""
         now = asyncio.get_running_loop().time
         seen: Stamps | None = None
-        handled, retry_at = _stamp_files(None) if _are_plugin_copies_current() else None, now()
+        handled = _stamp_files(None) if _are_plugin_copies_current() else None
+        retry_at = now()
         while self._has_containerd:
             pid = find_listener(paths.SOCKET)
             self._containerd = find_replaced_program(pid) if pid else None
-            before, seen = seen, _stamp_files(self._containerd)
+            before = seen
+            seen = _stamp_files(self._containerd)
             is_due = seen != handled or (self._failure and now() >= retry_at)
             if is_due and seen == before and not is_package_manager_running():
                 code, said = await _run_refresh_script()
                 if code != BUSY:
                     self._failure = (said or f"exit code {code}") if code else ""
-                    handled, retry_at = seen, now() + RETRY_S
+                    handled = seen
+                    retry_at = now() + RETRY_S
                 if code == 0 and said:
                     log.warning("%s", said)
                     continue

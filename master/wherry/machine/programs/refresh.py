@@ -54,7 +54,8 @@ def refresh_programs() -> str:
             f"{program} was replaced, so new pods may not start. {paths.RUNTIME_SERVICE} was not "
             f"restarted, because the new program fails with {paths.CONTAINERD_CONFIG}: {error}"
         ) from error
-    services, name = services_of(Path(record.data_dir)), paths.RUNTIME_SERVICE
+    services = services_of(Path(record.data_dir))
+    name = paths.RUNTIME_SERVICE
     services.restart(name, file_templates.runtime_command(str(program)))
     if not _await_cri(paths.OWN_ENDPOINT, lambda: services.has_failed(name)):
         raise ConfigError(f"{name} does not start with {version}: {services.log_tail(name)}")
@@ -63,7 +64,8 @@ def refresh_programs() -> str:
 
 def try_containerd(program: Path) -> None:
     """Raise `ConfigError` unless `program` serves the CRI with the installation's settings."""
-    config, log = _TRIAL / "containerd.toml", _TRIAL / "log"
+    config = _TRIAL / "containerd.toml"
+    log = _TRIAL / "log"
     shutil.rmtree(_TRIAL, ignore_errors=True)
     _TRIAL.mkdir(mode=0o700)
     with ExitStack() as stack:

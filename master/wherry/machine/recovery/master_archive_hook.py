@@ -22,7 +22,8 @@ async def send_master_archive(
         UnavailableError: the store does not answer.
     """
     check_master(directory)
-    file, now_s = await asyncio.to_thread(directory.resolve) / ARCHIVE, int(clock.now())
+    file = await asyncio.to_thread(directory.resolve) / ARCHIVE
+    now_s = int(clock.now())
     if file.parent.is_symlink():
         raise ConfigError(f"{file.parent} is a link, but each backup empties it: remove the link")
     lacks: list[str] = []

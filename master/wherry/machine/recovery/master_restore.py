@@ -116,7 +116,8 @@ def prepare_master(
 
     The master keeps its saved address if this machine has it and `request` names none.
     """
-    directory, newest = wanted.data_dir, asyncio.run(newest_archive(recovery))
+    directory = wanted.data_dir
+    newest = asyncio.run(newest_archive(recovery))
     say(f"fetch the masters' archive {newest.id[:8]} from {redact_location(recovery.location)}")
     now = SystemClock().now()
     if ahead := [
@@ -156,7 +157,8 @@ def restore_master(
     recovery: RecoveryFile, prepared: PreparedRestore, say: Callable[[str], None]
 ) -> None:
     """Write the restore of `prepare_master`."""
-    directory, address = prepared.directory, prepared.host.address
+    directory = prepared.directory
+    address = prepared.host.address
     try:
         atomic_write(stage_marker_file(directory, Stage.RECOVERING), recovery.cluster.encode())
         done = perform_restore(prepared)

@@ -89,7 +89,8 @@ def rehearsal_flags(saved: Values) -> Values:
 def rewrite_for_rehearsal(file: Path, address: str) -> None:
     """Replace the archive `file` with that of a rehearsal on the machine that has `address`."""
     with open_archive(file) as archive:
-        contents, files = archive.contents, dict(archive.files)
+        contents = archive.contents
+        files = dict(archive.files)
         header, state = load_snapshot(archive.store, SNAPSHOT)
         if LOG in archive.store.file_names():
             header = offline_state_copy.replay(state, header.cluster, archive.store, LOG)

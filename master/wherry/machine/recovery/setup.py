@@ -92,7 +92,8 @@ async def set_up_backups(
     newest = {run.uid: run for run in found if run.record}
     unsaved = []
     for meta in (claim.metadata for claim in claims):
-        run, is_noted = newest.get(meta.uid), backup.LAST in backup.own_annotations(meta)
+        run = newest.get(meta.uid)
+        is_noted = backup.LAST in backup.own_annotations(meta)
         if is_noted != (run is not None):
             patch = orjson.dumps({"metadata": {"annotations": _backup_annotations(run)}})
             with suppress(NotFoundError):

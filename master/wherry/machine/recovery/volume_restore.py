@@ -51,7 +51,8 @@ async def restore_volumes(
         ConfigError: some were not restored.
     """
     settings = last_settings(directory)
-    here, address = settings.name, settings.address
+    here = settings.name
+    address = settings.address
     async with RestApi(load(directory / "admin.kubeconfig")) as api:
         await write_secrets(api, recovery, {})  # the owner may have moved the location
         others = [n for n in await _list_objects(api, kinds.NODE) if n["metadata"]["name"] != here]
@@ -75,7 +76,8 @@ async def restore_volumes(
         await _wait_for_node(api, here)
         world = await _read_cluster_state(api)
         for key, claim in world.claims.items():
-            meta, volume = claim.metadata, world.bound_volume(claim)
+            meta = claim.metadata
+            volume = world.bound_volume(claim)
             if volume is None or world.node_with_files(volume) in spared:
                 continue
             if backup.has_only_dumps(meta) and backup.LAST in meta.annotations:
@@ -178,7 +180,8 @@ async def _taint_out_of_service(api: Api, node: Json) -> None:
 async def _await_restore_task(
     api: Api, task: backup.BackupTask, say: Callable[[str], None]
 ) -> bool:
-    meta, said = task.metadata, ""
+    meta = task.metadata
+    said = ""
     claim = f"PVC {meta.namespace}/{task.spec.claim}"
     while not task.ended:
         await asyncio.sleep(_LOOK_S)

@@ -45,7 +45,8 @@ async def list_node_progress(
     """Return each Node's rotation progress, except for masters, whose agents rotate with them."""
     found = []
     async for node in _list_paged(api, NODE):
-        meta, status = node["metadata"], node.get("status", {})
+        meta = node["metadata"]
+        status = node.get("status", {})
         port = status.get("daemonEndpoints", {}).get("kubeletEndpoint", {}).get("Port")
         addresses = {each["address"] for each in status.get("addresses", ())}
         if any(
@@ -107,7 +108,8 @@ async def renew_secret_tokens(api: Api, signing_key: bytes) -> None:
     The controller manager then fills in new ones.
     """
     async for secret in _list_paged(api, SECRET, fields=_ACCOUNT_SECRETS):
-        meta, token = secret["metadata"], secret.get("data", {}).get("token")
+        meta = secret["metadata"]
+        token = secret.get("data", {}).get("token")
         if token and not _is_signed_by(token, signing_key):
             body = {
                 "metadata": {"resourceVersion": meta["resourceVersion"]},

@@ -27,7 +27,8 @@ def format_closing_message(
         secrets: Whether each Secret with a ServiceAccount token has a new one.
     """
     directory = service.directory
-    data_dir, nodes = f"--data-dir {directory}", ", ".join(behind)
+    data_dir = f"--data-dir {directory}"
+    nodes = ", ".join(behind)
     tasks: list[str] = []
     result = ""
     match credential:

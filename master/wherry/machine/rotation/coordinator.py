@@ -175,7 +175,8 @@ class RotationCoordinator:
     async def _begin(
         self, credential: RotatedCredential, options: RotationOptions
     ) -> RotationState:
-        skipped, algorithm = options.skipped, options.algorithm
+        skipped = options.skipped
+        algorithm = options.algorithm
         if credential is RotatedCredential.SERVICE_ACCOUNT and not algorithm:
             algorithm = read_signing_keys(self._pairs.path("sa", "key"))[0].public.algorithm
         if unknown := skipped and set(skipped) - {n.name for n in await self._node_progress()}:
@@ -274,11 +275,9 @@ class RotationCoordinator:
         return action
 
     async def _advance_nodes(self, state: RotationState) -> RotationWait | None:
-        nodes, order, ca = (
-            await self._node_progress(),
-            state.without_secrets(),
-            self._pairs.read("ca"),
-        )
+        nodes = await self._node_progress()
+        order = state.without_secrets()
+        ca = self._pairs.read("ca")
         ordered = {
             n.name for n in nodes if verify_and_decode(n.order.encode(), RotationState, ca) == order
         }
@@ -296,7 +295,9 @@ class RotationCoordinator:
         return next_for_nodes(state, in_turn)
 
     async def _change_objects(self, state: RotationState) -> RotationWait | None:
-        api, credential, step = self._api, state.credential, state.step
+        api = self._api
+        credential = state.credential
+        step = state.step
         if step in (RotationStep.PREPARE, RotationStep.RETIRE):
             # A master's token holds the old keys, and every token the hash of the old authority.
             only = credential is RotatedCredential.SERVICE_ACCOUNT
@@ -355,7 +356,8 @@ class RotationCoordinator:
 
     async def _down_masters(self, masters: Sequence[ClusterHost]) -> set[str]:
         """Return the masters whose store does not answer, or whose API server is not ready."""
-        pairs, tls = self._pairs, TlsFiles.for_identity(self._directory, "apiserver")
+        pairs = self._pairs
+        tls = TlsFiles.for_identity(self._directory, "apiserver")
         cluster = ClusterFile(tuple(masters), read_masters(self._directory).flags)
 
         async def is_ready(master: ClusterHost) -> bool:
@@ -400,7 +402,8 @@ async def open_rotation(
     Raises:
         ConfigError: no master runs there, or it lacks the CA key.
     """
-    socket, pairs = directory / "store.sock", KeyPairFiles(directory / "pki")
+    socket = directory / "store.sock"
+    pairs = KeyPairFiles(directory / "pki")
     await _wait_for_restart(directory, socket)
     datastore = read_masters(directory).datastore
     if not datastore and not os.access(socket, os.W_OK):

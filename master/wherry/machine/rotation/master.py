@@ -138,7 +138,8 @@ class MasterRotation:
         if not (self.problem or self._file.exists() or await self._records.has_local_state()):
             return
         found = await self._records.read()
-        state, name = found.state, self._machine.host.name
+        state = found.state
+        name = self._machine.host.name
         if not found.revision:
             await (
                 self.retired.sync_and_compare()
@@ -194,7 +195,8 @@ class MasterRotation:
             )
         if self._changed != state.completion_marker:
             apply_step_to_master(self._machine.directory, state, secret, self._clock.now())
-            self._changed, self._restarted = state.completion_marker, set()
+            self._changed = state.completion_marker
+            self._restarted = set()
         await restart_all(self._machine, state.step_requirements.restarts, self._restart_once)
         if state.step is RotationStep.RETIRE:
             await self._verify_old_credential_refused(state.credential, record)
@@ -202,7 +204,8 @@ class MasterRotation:
 
     def _removed_fingerprints(self, state: RotationState) -> dict[str, str]:
         """Return the fingerprints of what this rotation has removed from the files so far."""
-        record, held = self._read_local_state(state), held_fingerprints(self._machine.directory)
+        record = self._read_local_state(state)
+        held = held_fingerprints(self._machine.directory)
         before = record.held.items() if record else ()
         return {key: name for key, name in before if name == state.credential and key not in held}
 
@@ -217,7 +220,8 @@ class MasterRotation:
         ca = KeyPair(self._pairs.read("ca"), self._pairs.read("ca", "key"))
         if not certificate_matches_key(ca.certificate, ca.key):
             raise ConfigError(f"{self._pairs.path('ca', 'key')} is not the key of ca.crt")
-        token, old = "", KeyPair(b"", b"")
+        token = ""
+        old = KeyPair(b"", b"")
         if state.credential is RotatedCredential.TOKEN:
             token = parse_token(read_text(self._machine.directory / token_files.JOIN)).bearer
         if state.credential is RotatedCredential.CA:
@@ -250,7 +254,8 @@ class MasterRotation:
 
         It adds itself again when it starts. A lone API server stays in.
         """
-        address, port = self._machine.host.address, self._machine.ports["secure"]
+        address = self._machine.host.address
+        port = self._machine.ports["secure"]
         key = _SERVING + f"{address}:{port}".encode()
         with suppress(WherryError):
             serving = await self._store.range(Range(_SERVING, prefix_end(_SERVING)))

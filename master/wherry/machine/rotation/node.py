@@ -67,7 +67,8 @@ class NodeRotation:
             await self._api.close()
 
     async def _watch_own_node(self, api: Api) -> None:
-        name, changed = self._machine.host.name, asyncio.Event()
+        name = self._machine.host.name
+        changed = asyncio.Event()
         own = Informer(api, NODE, Node, fields=f"metadata.name={name}", rng=self._rng)
         own.add_listener(lambda _old, _new: changed.set())
         async with asyncio.TaskGroup() as tasks:
@@ -126,7 +127,8 @@ class NodeRotation:
 
     async def _renew_certificates(self, api: Api, authority: bytes) -> None:
         """Replace each of the node's certificates that the new CA `authority` did not sign."""
-        pairs, host = self._pairs, self._machine.host
+        pairs = self._pairs
+        host = self._machine.host
         subjects = node_certificate_subjects(host.name, host.address)
         requester = subjects[agent_identity(host)].user
         for name, subject in subjects.items():

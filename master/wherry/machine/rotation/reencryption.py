@@ -84,7 +84,8 @@ async def check_objects(
 async def _reencrypt(
     directory: Path, name: str, store: StoreClient, encryption: EncryptionPolicy, say: Say
 ) -> None:
-    cluster, pki = parse_cluster_file(read_text(directory / FILE_NAME).encode()), directory / "pki"
+    cluster = parse_cluster_file(read_text(directory / FILE_NAME).encode())
+    pki = directory / "pki"
     own = [master for master in cluster.masters if master.name == name] if cluster else []
     if cluster is None or not own:
         raise ConfigError(f"{directory / FILE_NAME} does not list the master {name}")

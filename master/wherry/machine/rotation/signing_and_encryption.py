@@ -38,7 +38,8 @@ def sign(value: msgspec.Struct, ca_key: bytes) -> bytes:
     Raises:
         ValueError: `ca_key` is no EC key.
     """
-    key, text = load_pem_private_key(ca_key, password=None), msgspec.json.encode(value)
+    key = load_pem_private_key(ca_key, password=None)
+    text = msgspec.json.encode(value)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("the CA key is not an EC key")  # noqa: TRY004  # of the file
     return base64.b64encode(key.sign(_PURPOSE + text, ec.ECDSA(SHA256()))) + b" " + text
@@ -75,7 +76,8 @@ def seal(secret: bytes, recipient: bytes) -> bytes:
 
 def unseal(sealed: bytes, private_key: bytes) -> bytes | None:
     """Decrypt the output of `seal`; return None if it was not encrypted for `private_key`."""
-    sender, rest = sealed[:_KEY_BYTES], sealed[_KEY_BYTES:]
+    sender = sealed[:_KEY_BYTES]
+    rest = sealed[_KEY_BYTES:]
     try:
         cipher = _cipher(private_key, sender, sender + x25519_public_key(private_key))
         return cipher.decrypt(_NONCE, rest, None)

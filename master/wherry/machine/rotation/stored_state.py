@@ -53,10 +53,8 @@ class RotationRecords:
     async def read(self) -> RotationSnapshot:
         """Read the state and the reports, linearizably."""
         kvs = (await self._store.range(Range(PREFIX, prefix_end(PREFIX)))).kvs
-        stored, authorities = (
-            next((kv for kv in kvs if kv.key == STATE), None),
-            self._pairs.read("ca"),
-        )
+        stored = next((kv for kv in kvs if kv.key == STATE), None)
+        authorities = self._pairs.read("ca")
         if stored is None:
             return RotationSnapshot(0, None, {})
         state = verify_and_decode(stored.value, RotationState, authorities)

@@ -81,14 +81,17 @@ def merge_machine_yaml(own: Values, directory: Path, *, newer: bool = False) -> 
     Raises:
         ConfigError: `machine.yaml` has a flag that an installation cannot take.
     """
-    file, installed = directory / machine_file.FILE_NAME, observe_installed(directory)
-    found, base = read_if_present(file), own
+    file = directory / machine_file.FILE_NAME
+    installed = observe_installed(directory)
+    found = read_if_present(file)
+    base = own
     if not own and (start := read_last_start(directory)):
         base = settings_from_last_start(start.flags, ran_pods=installed.has_run_pods)
     identity = {flag: value for flag, value in found.items() if flag in IDENTITY}
     moved = {flag: value for flag, value in found.items() if flag not in IDENTITY}
     if is_in_stage(directory, Stage.RESTORED):
-        newer, identity = True, {}
+        newer = True
+        identity = {}
         moved = settings_from_last_start(found, ran_pods=installed.has_run_pods and not own)
         if own and ("role" in own or (installed.record and installed.record.node)):
             moved.pop("role", None)  # the roles are this machine's, as the runtime is
@@ -96,7 +99,10 @@ def merge_machine_yaml(own: Values, directory: Path, *, newer: bool = False) -> 
             moved.pop("address", None)  # `wherry up` keeps it while the machine has it
     if wrong := moved.keys() & {"data-dir", *NOT_KEPT}:
         raise ConfigError(f"{file}: an installation cannot take {min(wrong)} from there; remove it")
-    below, above, loser, winner = moved, base, file, paths.SETTINGS
+    below = moved
+    above = base
+    loser = file
+    winner = paths.SETTINGS
     if newer:
         below, above, loser, winner = above, below, winner, loser
     lost = overridden_settings(below, above) if own else ()
@@ -128,10 +134,8 @@ def adopt_machine_yaml(directory: Path) -> tuple[str, ...]:
     """
     if settings_file(directory) != paths.SETTINGS:
         return ()
-    moved, file = (
-        merge_machine_yaml(read_settings_file(paths.SETTINGS), directory, newer=True),
-        directory / machine_file.FILE_NAME,
-    )
+    moved = merge_machine_yaml(read_settings_file(paths.SETTINGS), directory, newer=True)
+    file = directory / machine_file.FILE_NAME
     if moved.machine_file is not None:
         _write(paths.SETTINGS, moved.flags)
         if moved.machine_file:

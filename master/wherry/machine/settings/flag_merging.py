@@ -42,7 +42,8 @@ def merge_given_flags(kept: Values, given: Values, addons: Collection[str] = ())
     if off := set(as_list(given.get("disable"))).intersection(addons):
         if both := off.intersection(as_list(given.get("enable"))):
             raise ConfigError(f"--enable and --disable both name {min(both)}")
-        kept, given = _without_names(kept, "enable", off), _without_names(given, "disable", off)
+        kept = _without_names(kept, "enable", off)
+        given = _without_names(given, "disable", off)
         if "ingress" in off:
             kept.pop("ingress", None)
     merged = dict(kept)
@@ -85,7 +86,8 @@ def overlay_flags(below: Values, above: Values) -> Values:
     found = {**below, **above}
     for flag in below.keys() & above.keys():
         if flag.endswith("-arg"):
-            first, second = as_list(below[flag]), as_list(above[flag])
+            first = as_list(below[flag])
+            second = as_list(above[flag])
             named = set(map(_flag_name, second))
             found[flag] = [*(each for each in first if _flag_name(each) not in named), *second]
     return found

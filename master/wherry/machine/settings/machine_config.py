@@ -45,7 +45,8 @@ def machine_of(flags: MachineSettings, directory: Path, address: str) -> Machine
     images = addons.former_images_in_use(directory) | {
         k: v for k, v in flags.addon_images.items() if v
     }
-    quota, is_hollow = flags.quota_backend_bytes, "node" in flags.role and flags.runtime == "hollow"
+    quota = flags.quota_backend_bytes
+    is_hollow = "node" in flags.role and flags.runtime == "hollow"
     own = {
         "store": (
             *flags.snapshots.arguments(),

@@ -72,11 +72,10 @@ def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, b
     Raises:
         ConfigError: one cannot be read.
     """
-    settings, working_directory = (
-        last_settings(directory),
-        last_known_start(directory).working_directory,
-    )
-    arguments, enabled = settings.kube_apiserver_arg, settings.enabled_addons
+    settings = last_settings(directory)
+    working_directory = last_known_start(directory).working_directory
+    arguments = settings.kube_apiserver_arg
+    enabled = settings.enabled_addons
     kept = former_images_in_use(directory)
     shared: Values = {
         "disable": list(settings.disabled_parts),

@@ -51,10 +51,8 @@ class OwnSettings:
         # Late: it imports every kind, which `wherry up` on a node has no use for.
         from wherry.apiserver.encryption.config import read_configured_keys
 
-        flags, config = (
-            machine.extra_flags_for("apiserver"),
-            _apiserver_flag_path(machine, ENCRYPTION),
-        )
+        flags = machine.extra_flags_for("apiserver")
+        config = _apiserver_flag_path(machine, ENCRYPTION)
         tokens = ServiceAccountArguments(flags, machine.directory)
         key_file = tokens.signing_key_file
         self._machine = machine
@@ -131,7 +129,8 @@ def _canonical_token_rows(text: str) -> tuple[bytes, bytes]:
     # Late, as `read_configured_keys`.
     from wherry.apiserver.access.authentication.authenticator import read_token_file
 
-    joins, users = ["join"], ["users"]
+    joins = ["join"]
+    users = ["users"]
     for digest, user in sorted(read_token_file(text).items(), key=lambda each: each[0]):
         row = repr((digest.hex(), user.name, user.uid, sorted(user.groups)))
         (joins if _JOINS.fullmatch(user.name) else users).append(row)

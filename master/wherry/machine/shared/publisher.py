@@ -96,7 +96,8 @@ class SettingsPublisher:
             self._failing_since_s = None
 
     async def _sync_settings(self, now_s: float) -> None:
-        masters, (state, pid, _) = self._read_masters(now_s), self._server()
+        masters = self._read_masters(now_s)
+        (state, pid, _) = self._server()
         if self._started is None or self._started[0] != pid:
             self._started = pid, OwnSettings(self._machine)
         if state is not ChildState.RUNNING:
@@ -119,7 +120,8 @@ class SettingsPublisher:
     def _read_masters(self, now_s: float) -> Sequence[str]:
         masters = self._machine.masters_file.read_text().split()
         if masters != self._masters:
-            self._masters, self._masters_since_s = masters, now_s
+            self._masters = masters
+            self._masters_since_s = now_s
         return masters
 
     async def _publish_and_read(

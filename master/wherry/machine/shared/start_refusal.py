@@ -55,7 +55,8 @@ def why_not_start(
 
 
 def _unverified_range_error(start: MasterStart) -> str:
-    own, before = start.settings.service_cidr, start.range_before
+    own = start.settings.service_cidr
+    before = start.range_before
     if before in ("", own):
         return ""
     return (
@@ -65,7 +66,8 @@ def _unverified_range_error(start: MasterStart) -> str:
 
 
 def _range_conflict_error(start: MasterStart, records: SettingsRecords) -> str:
-    own, recorded = start.settings.service_cidr, records.settings
+    own = start.settings.service_cidr
+    recorded = records.settings
     in_use = [start.range_before, *(each.service_cidr for each in recorded.values())]
     default = ",".join(records.service_cidrs.get(DEFAULT_SERVICE_CIDR, ()))
     wanted = next(filter(None, (*in_use, default)), "")
@@ -81,7 +83,8 @@ def _range_conflict_error(start: MasterStart, records: SettingsRecords) -> str:
 def _key_conflict_error(
     start: MasterStart, records: SettingsRecords, running: Collection[str]
 ) -> str:
-    own, recorded = start.settings, records.settings
+    own = start.settings
+    recorded = records.settings
     key = own.service_account_key.fingerprint
     comparable = {n: s for n, s in recorded.items() if s.service_account_key.fingerprint == key}
     before = None if start.new else comparable.get(start.name)

@@ -69,15 +69,15 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
     Raises:
         OSError: `directory` is not a data directory, or belongs to another user.
     """
-    holder, settings, stage = (
-        lock.current_holder(directory),
-        last_settings(directory),
-        stage_of(directory),
-    )
+    holder = lock.current_holder(directory)
+    settings = last_settings(directory)
+    stage = stage_of(directory)
     if holder and holder.ended == "refused":  # it is ending, or checks again what it has refused
         holder = None
-    name, unfinished = (holder and holder.name) or settings.name, not STAGES[stage].usable
-    pki, last_exit = directory / "pki", None if holder else _last_exit(directory)
+    name = (holder and holder.name) or settings.name
+    unfinished = not STAGES[stage].usable
+    pki = directory / "pki"
+    last_exit = None if holder else _last_exit(directory)
     never_ran = last_exit is not None and not pki.exists()
     certificates = (
         () if unfinished or never_ran else tuple(_certificates_in_use(pki, name, settings))
@@ -100,7 +100,9 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
             api_address = replace(api_address, cluster_id=holders[0].cluster_id)
     metrics = await _fetch_metrics(ports["store"]) if "store" in ports else {}
     stored = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes")
-    store, record, backup = directory / "store", directory / LAST_START, read_last_backup(directory)
+    store = directory / "store"
+    record = directory / LAST_START
+    backup = read_last_backup(directory)
     disk = os.statvfs(store if store.exists() else directory)
     return StatusFacts(
         directory=str(directory),

@@ -181,7 +181,8 @@ class _MasterProber:
     async def _probe_store(self, host: ClusterHost) -> None:
         try:
             if host.name == self._name:
-                endpoint, network = f"unix://{self._directory}/store.sock", SocketNetwork()
+                endpoint = f"unix://{self._directory}/store.sock"
+                network = SocketNetwork()
             else:
                 endpoint = join_host_port(host.address, self._ports["store-rpc"])
                 network = SocketNetwork(

@@ -335,7 +335,8 @@ def _is_already_reported(problem: str, facts: StatusFacts) -> bool:
 
 
 def _disk_rows(facts: StatusFacts) -> Iterator[StatusRow]:
-    free, snapshot = f"{format_size(facts.free_bytes)} free", (facts.stored_bytes or 0) * 3 // 2
+    free = f"{format_size(facts.free_bytes)} free"
+    snapshot = (facts.stored_bytes or 0) * 3 // 2
     if facts.read_only:
         text = "read-only: see 'dmesg' for the cause, and mount it for writing"
         yield StatusRow("disk", Severity.CRITICAL, text)
@@ -350,7 +351,8 @@ def _disk_rows(facts: StatusFacts) -> Iterator[StatusRow]:
 
 
 def _quota_rows(facts: StatusFacts) -> Iterator[StatusRow]:
-    stored, quota = facts.stored_bytes, facts.quota_bytes
+    stored = facts.stored_bytes
+    quota = facts.quota_bytes
     if stored is None:
         return
     if quota <= 0:

@@ -198,7 +198,8 @@ def _object_consequence(effect: PlanEffect, key: str) -> Consequence:
 
 
 def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
-    now, then = present.store, result.store or StoreState()
+    now = present.store
+    then = result.store or StoreState()
     if now is then:
         return
     is_other = now is not None and bool(then.objects) and not now.is_same_cluster(then)
@@ -261,17 +262,20 @@ def _compare_credentials(present: ClusterState, result: ClusterState) -> Iterato
     yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.CREDENTIAL, revived)
     lost = (name for key, name in present.credentials.items() if key not in result.credentials)
     yield from _consequences_for(PlanEffect.LOST, PlanTopic.CREDENTIAL, lost)
-    now, then = present.static_tokens, result.static_tokens or {}
+    now = present.static_tokens
+    then = result.static_tokens or {}
     if now is None:
         yield from _consequences_for(PlanEffect.HAS_ACCESS, PlanTopic.STATIC_TOKEN, then.values())
         return
-    returning, ending = (then[k] for k in then.keys() - now), (now[k] for k in now.keys() - then)
+    returning = (then[k] for k in then.keys() - now)
+    ending = (now[k] for k in now.keys() - then)
     yield from _consequences_for(PlanEffect.ACCESS_RETURNS, PlanTopic.STATIC_TOKEN, returning)
     yield from _consequences_for(PlanEffect.LOST, PlanTopic.STATIC_TOKEN, ending)
 
 
 def _compare_encryption(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
-    now, then = present.encryption, result.encryption
+    now = present.encryption
+    then = result.encryption
     if then is None:
         return
     if now is None:  # the master's disk is lost; a value that `then` cannot read has a newer key
@@ -291,14 +295,16 @@ def _compare_settings(present: ClusterState, result: ClusterState) -> Iterator[C
     if present.flags is None or result.flags is None:
         return
     for name, feature in stateful_features.BY_SETTING.items():
-        now, then = present.flags.get(name), result.flags.get(name)
+        now = present.flags.get(name)
+        then = result.flags.get(name)
         differs = not is_same_list(as_list(now), then) if isinstance(then, list) else now != then
         if differs and (now or then) and feature.on_restore is RestoreEffect.REVERTS:
             yield Consequence(PlanEffect.REVERTED, PlanTopic.SETTING, name)
 
 
 def _find_missing_features(present: ClusterState, result: ClusterState) -> Iterator[Consequence]:
-    flags, release = result.flags or {}, result.release
+    flags = result.flags or {}
+    release = result.release
     for topic, table, used in (
         (PlanTopic.SETTING, stateful_features.BY_SETTING, list(flags)),
         (PlanTopic.ADDON, stateful_features.BY_ADDON, as_list(flags.get("enable"))),
@@ -331,7 +337,8 @@ def _restore_refusals(
         yield Refusal(RefusalReason.OLD_MAJORITY, (around.majority,))
     if around.other_authority:
         yield Refusal(RefusalReason.OTHER_AUTHORITY, tuple(around.other_authority))
-    etcd, keeps = around.etcd or TargetEtcd(), around.etcd_objects == "keep"
+    etcd = around.etcd or TargetEtcd()
+    keeps = around.etcd_objects == "keep"
     if keeps and not etcd.is_same_cluster:
         yield Refusal(RefusalReason.NOTHING_TO_KEEP)
     if etcd.is_foreign:
@@ -351,7 +358,9 @@ def _restore_refusals(
 def _etcd_overwrite_refusals(
     etcd: TargetEtcd, result: ClusterState, *, has_chosen: bool
 ) -> Iterator[Refusal]:
-    now, then, room = etcd.store, result.store, etcd.room
+    now = etcd.store
+    then = result.store
+    room = etcd.room
     if now and then and not (has_chosen or etcd.is_foreign) and any(_compare_objects(now, then)):
         yield Refusal(RefusalReason.NEWER_ETCD)
     if room.quota_bytes is not None and room.needed_bytes > room.quota_bytes:
@@ -363,7 +372,8 @@ def _etcd_overwrite_refusals(
 def _release_refusals(
     plan: StepBackPlan, present: ClusterState, result: ClusterState
 ) -> Iterator[Refusal]:
-    newer, older = present.release, result.release
+    newer = present.release
+    older = result.release
     if newer and older and present.has_store and older.data_format < newer.data_format:
         yield Refusal(RefusalReason.DATA_FORMAT, (str(older), str(newer)))
     if ENDPOINT in plan.affected_names(PlanEffect.UNSUPPORTED, PlanTopic.SETTING):

@@ -122,7 +122,8 @@ def read_newest_store_copy(
     has set it aside too. A scheduled snapshot knows at least a part. Only copies with the cluster
     id of the last start count.
     """
-    directory, cluster = store.parent, read_pin(pin_file(f"{store}.sock"))
+    directory = store.parent
+    cluster = read_pin(pin_file(f"{store}.sock"))
     patterns = [f"{store.name}.old*", f"{store.name}.old*/{store.name}"]
     with suppress(OSError):
         if is_in_stage(directory, Stage.RESTORING):

@@ -43,7 +43,9 @@ def find_reverted_statuses(
 
 
 def _claims_below(uid: str, dependents: Mapping[str, Sequence[StoredObject]]) -> set[str]:
-    claims, seen, unread = set[str](), {uid}, [uid]
+    claims = set[str]()
+    seen = {uid}
+    unread = [uid]
     while unread:
         for each in dependents.get(unread.pop(), ()):
             claims.update(each.claims)
@@ -57,6 +59,7 @@ def _location(volume: StoredObject) -> ClaimLocation:
     if volume.body.get("status", {}).get("phase") != "Bound":
         return ClaimLocation("")
     spec = volume.body["spec"]
-    ref, source = spec.get("claimRef", {}), spec.get("local") or spec.get("hostPath") or {}
+    ref = spec.get("claimRef", {})
+    source = spec.get("local") or spec.get("hostPath") or {}
     node = local_path.owner(volume.body["metadata"].get("annotations") or {})
     return ClaimLocation(f"{ref.get('namespace')}/{ref.get('name')}", node, source.get("path", ""))

@@ -150,7 +150,8 @@ class StoreState:
 
     def is_same_cluster(self, other: "StoreState") -> bool:
         """Tell this by the uid of `kube-system`, which outlasts restores and moves."""
-        own, others = self.objects.get(_SYSTEM), other.objects.get(_SYSTEM)
+        own = self.objects.get(_SYSTEM)
+        others = other.objects.get(_SYSTEM)
         return self.cluster == other.cluster if own is None else not own.is_replaced_by(others)
 
 

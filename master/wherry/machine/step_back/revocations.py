@@ -45,7 +45,8 @@ def revocations(present: StoreState | None, saved: StoreState, *, keeps_keys: bo
     removed = {name for name in saved.users if USERS + name in gone}
     for name in saved.users:
         key = USER_TOKENS + name
-        token, actual = saved.objects.get(key), present.objects.get(key)
+        token = saved.objects.get(key)
+        actual = present.objects.get(key)
         if name in removed:
             edits |= {USERS + name: None, key: None}
         elif keeps_keys and token and actual and actual.readable and actual.digest != token.digest:
@@ -63,7 +64,8 @@ def _revoke_bindings(
         namespace, _, user = name.partition(_BINDING)
         if not user:
             continue
-        key, actual = BINDINGS + name, present.objects.get(BINDINGS + name)
+        key = BINDINGS + name
+        actual = present.objects.get(BINDINGS + name)
         if user in removed or (
             actual is None and _namespace_still_exists(present, saved, namespace)
         ):

@@ -88,7 +88,9 @@ async def read_store(
     serializable: bool = False,
 ) -> StoreState:
     """Read a running store or an etcd; a `serializable` read needs no quorum."""
-    objects, revision, newest = dict[str, StoredObject](), 0, (0, b"")
+    objects = dict[str, StoredObject]()
+    revision = 0
+    newest = (0, b"")
     async for page in iter_pages(partial(store.range, serializable=serializable), b"\0", b"\0"):
         objects.update(_summarize_keys(page.kvs, encryptions))
         revision = page.revision
@@ -104,7 +106,8 @@ def edit_store(
 
     A present object that the restored master could not decrypt is deleted instead.
     """
-    objects, writes = dict(saved.objects), list[Write]()
+    objects = dict(saved.objects)
+    writes = list[Write]()
     for name, kept in sorted(edits.items()):
         key = name.encode(errors="surrogateescape")
         if kept and _decrypt(KeyValue(key, kept.stored, 0, 0, 0), [encryption]):

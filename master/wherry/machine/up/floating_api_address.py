@@ -50,7 +50,8 @@ def check_api_address(machine: MachineConfig) -> None:
     from wherry.proxy.balancer.arp_socket import ArpSocket
     from wherry.proxy.balancer.floating import link_for  # late: pyroute2 takes 10 MB
 
-    address, flag = IPv4Address(machine.api_address), f"--api-address {machine.api_address}"
+    address = IPv4Address(machine.api_address)
+    flag = f"--api-address {machine.api_address}"
     other = "choose an address in the masters' subnet that no host uses"
     if "master" not in machine.roles:
         raise ConfigError("--api-address is a flag of the masters; a node knows all API servers")

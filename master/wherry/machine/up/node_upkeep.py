@@ -51,10 +51,8 @@ def finish_interrupted_renewal(machine: MachineConfig) -> None:
     Raises:
         ConfigError: there are no certificates, or a pair is damaged.
     """
-    pairs, subjects = (
-        KeyPairFiles(machine.pki_directory),
-        node_certificate_subjects(machine.host.name, machine.host.address),
-    )
+    pairs = KeyPairFiles(machine.pki_directory)
+    subjects = node_certificate_subjects(machine.host.name, machine.host.address)
     for name in subjects:
         pairs.finish_replacement(name)
     missing = [pairs.path(name, "crt") for name in subjects if not pairs.read(name)]
@@ -99,7 +97,8 @@ def why_address_not_in_certificate(machine: MachineConfig) -> str | None:
 
 def connect_as_node(machine: MachineConfig, rng: Random) -> GrpcApi:
     """Return a client of the API servers with the agent's certificate."""
-    pairs, agent = KeyPairFiles(machine.pki_directory), agent_identity(machine.host)
+    pairs = KeyPairFiles(machine.pki_directory)
+    agent = agent_identity(machine.host)
     return GrpcApi(
         [f"file://{machine.api_servers_file}"],
         ca=pairs.path("ca", "crt"),
@@ -114,7 +113,8 @@ async def maintain_node(
     machine: MachineConfig, lists: RetriedWrite, runtime: ProcessRuntime
 ) -> None:
     """Keep a node's certificates valid and its list of API servers current, as that node."""
-    pairs, agent = KeyPairFiles(machine.pki_directory), agent_identity(machine.host)
+    pairs = KeyPairFiles(machine.pki_directory)
+    agent = agent_identity(machine.host)
     subjects = node_certificate_subjects(machine.host.name, machine.host.address)
     api = connect_as_node(machine, runtime.rng)
     renewal = CertificateRenewer(

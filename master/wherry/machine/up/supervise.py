@@ -133,7 +133,8 @@ async def supervise(
         has_containerd = "node" in machine.roles and given.get("runtime-endpoint") == OWN_ENDPOINT
         programs = ProgramWatcher(machine.directory, has_containerd=has_containerd)
     ports = {each.name: each.health_port for each in planned}
-    roles, host = sorted(machine.roles), machine.host
+    roles = sorted(machine.roles)
+    host = machine.host
     holder = LockHolder("wherry up", os.getpid(), host.name, host.address, roles, ports)
     disk = WriteProbe(machine.directory, period=12)  # once a minute
 
@@ -246,10 +247,8 @@ def _make_membership_task(
         return master_registration.EtcdMasterRegistration(
             machine, etcd_key_copy.connect(machine.datastore), save_masters
         )
-    tls, socket = (
-        TlsFiles.for_identity(machine.directory, "apiserver"),
-        machine.directory / "store.sock",
-    )
+    tls = TlsFiles.for_identity(machine.directory, "apiserver")
+    socket = machine.directory / "store.sock"
     pin = ClusterPin(file=pin_file(socket))
 
     def connect(masters: Sequence[ClusterHost]) -> StoreClient:

@@ -44,7 +44,8 @@ async def set_unschedulable(
     api: Api, pod: PodInfo, message: str, now: float, *, nominated: str = ""
 ) -> None:
     """Set PodScheduled=False and `nominatedNodeName` in a pod's status, unless both are set."""
-    meta, status = pod.pod.metadata, pod.pod.status
+    meta = pod.pod.metadata
+    status = pod.pod.status
     new = Condition(type="PodScheduled", status="False", reason="Unschedulable", message=message)
     conditions = _with_condition(new, status.conditions, now)
     if conditions is None and status.nominated_node_name == nominated:

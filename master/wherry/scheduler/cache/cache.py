@@ -390,7 +390,8 @@ class SchedulerCache:
             for pod in info.pods.values():
                 fresh.set_pod(pod, info.name)
         for name in ("_groups", "_controlled", "_apart", "_draws", "_where"):
-            have, want = getattr(self, name), getattr(fresh, name)
+            have = getattr(self, name)
+            want = getattr(fresh, name)
             if have != want:
                 raise AssertionError(f"{name} is {have}, recounted {want}")
         self._check_indexes()

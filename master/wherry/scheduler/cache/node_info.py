@@ -71,7 +71,8 @@ class PodInfo:
     def from_pod(pod: Pod) -> "PodInfo":
         """Build the PodInfo of a pod: its requests, host ports, affinity terms and claims."""
         resized = spec_during_resize(pod) if pod.status.container_statuses else None
-        meta, spec = pod.metadata, resized or pod.spec
+        meta = pod.metadata
+        spec = resized or pod.spec
         millicores, memory = scored_requests(spec)
         controller = meta.controller
         return PodInfo(
@@ -209,6 +210,7 @@ class NodeInfo:
         for pod in self.pods.values():
             fresh.add(pod)
         for name in ("cpu_millicores", "memory_bytes", "ephemeral_bytes", "ports"):
-            have, want = getattr(self, name), getattr(fresh, name)
+            have = getattr(self, name)
+            want = getattr(fresh, name)
             if have != want:
                 raise AssertionError(f"node {self.name}: {name} is {have}, recounted {want}")

@@ -88,7 +88,8 @@ def spec_during_resize(pod: Pod) -> PodSpec | None:
     desired, actual and allocated requests. The desired ones are ignored if the node has reported
     the resize as Infeasible.
     """
-    spec, status = pod.spec, pod.status
+    spec = pod.spec
+    status = pod.status
     statuses = {s.name: s for s in (*status.container_statuses, *status.init_container_statuses)}
     refused = any(
         (each.type, each.reason) == ("PodResizePending", "Infeasible") for each in status.conditions
@@ -96,10 +97,12 @@ def spec_during_resize(pod: Pod) -> PodSpec | None:
     resized: dict[str, Container] = {}
     sidecars = (each for each in spec.init_containers if each.restart_policy == "Always")
     for container in (*spec.containers, *sidecars):
-        shown, asked = statuses.get(container.name), container.resources.requests
+        shown = statuses.get(container.name)
+        asked = container.resources.requests
         if shown is None or shown.resources is None:
             continue
-        actual, allocated = shown.resources.requests, shown.allocated_resources or {}
+        actual = shown.resources.requests
+        allocated = shown.allocated_resources or {}
         if not asked == actual == allocated:
             pairs = [*actual.items(), *allocated.items(), *(() if refused else asked.items())]
             pairs.sort(key=lambda pair: parse_amount(pair[0], str(pair[1])))

@@ -217,7 +217,8 @@ def make_inter_pod(args: InterPodArgs) -> InterPodAffinity:
 
 def make_preemption(args: PreemptionArgs) -> DefaultPreemption:
     """Validate `args` and return the settings of DefaultPreemption."""
-    share, least = args.min_candidate_nodes_percentage, args.min_candidate_nodes_absolute
+    share = args.min_candidate_nodes_percentage
+    least = args.min_candidate_nodes_absolute
     if not 0 <= share <= 100:
         why = "not in valid range [0, 100]"
         raise ValueError(invalid_value_message("minCandidateNodesPercentage", share, why))

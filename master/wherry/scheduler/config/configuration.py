@@ -172,7 +172,8 @@ def decode_configuration(found: Any) -> SchedulerConfiguration:
     Raises:
         ValueError: what is wrong, one line for each mistake.
     """
-    version, kind = str(found.get("apiVersion", "")), str(found.get("kind", ""))
+    version = str(found.get("apiVersion", ""))
+    kind = str(found.get("kind", ""))
     if (version, kind) != (f"{GROUP}/v1", KIND):
         raise ValueError(f'no kind "{kind}" is registered for version "{version}"')
     document = convert_section(found, SchedulerConfiguration)
@@ -252,7 +253,8 @@ def _validation_errors(document: SchedulerConfiguration) -> Iterator[str]:
             "parallelism", document.parallelism, "should be an integer value greater than zero"
         )
     yield from _percentage_errors("percentageOfNodesToScore", document.percentage_of_nodes_to_score)
-    first, most = document.pod_initial_backoff_seconds, document.pod_max_backoff_seconds
+    first = document.pod_initial_backoff_seconds
+    most = document.pod_max_backoff_seconds
     if first <= 0:
         yield invalid_value_message("podInitialBackoffSeconds", first, "must be greater than 0")
     if most < first:
@@ -264,7 +266,8 @@ def _validation_errors(document: SchedulerConfiguration) -> Iterator[str]:
 def _profile_errors(profiles: Sequence[ProfileSection]) -> Iterator[str]:
     names: set[str | None] = set()
     for index, profile in enumerate(profiles):
-        path, name = f"profiles[{index}]", profile.scheduler_name
+        path = f"profiles[{index}]"
+        name = profile.scheduler_name
         if name == "" or (name is None and len(profiles) > 1):
             yield f"{path}.schedulerName: Required value"
         elif name in names:

@@ -29,7 +29,8 @@ def allocation_of(
 
 
 def _device_result(pick: DevicePick) -> DeviceResult:
-    device, where = pick.offer.device, pick.offer.id
+    device = pick.offer.device
+    where = pick.offer.id
     shared = device.allow_multiple_allocations
     share = uuid5(NAMESPACE_OID, " ".join((pick.claim.metadata.uid, pick.name, *where)))
     return DeviceResult(

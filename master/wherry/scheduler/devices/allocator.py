@@ -203,7 +203,8 @@ class Allocator:
         return self._is_free(pick, taking) and self._has_counters(pick.offer, taking)
 
     def _is_free(self, pick: DevicePick, picks: Sequence[DevicePick]) -> bool:
-        device, results = pick.offer.device, self._used.get(pick.offer.id, ())
+        device = pick.offer.device
+        results = self._used.get(pick.offer.id, ())
         shares = [other.share for other in picks if other.offer is pick.offer]
         if not device.allow_multiple_allocations or not all(r.share_id for r in results):
             return not results and not shares

@@ -50,7 +50,8 @@ def _round_to_request_policy(requested: Fraction | None, capacity: Amount) -> Fr
         )
     if (valid := policy.valid_range) is None:
         return requested
-    least, step = parse_exact_quantity(valid.min), parse_exact_quantity(valid.step)
+    least = parse_exact_quantity(valid.min)
+    step = parse_exact_quantity(valid.step)
     above = max(requested, least) - least
     amount = least + (ceil(above / step) * step if step else above)
     return amount if valid.max is None or amount <= parse_exact_quantity(valid.max) else None

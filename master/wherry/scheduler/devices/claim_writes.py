@@ -54,14 +54,16 @@ class ClaimWrites:
         claim = self.cache.watched.get(meta.key)
         if claim is None or claim.metadata.uid != meta.uid or claim.metadata.deleting:
             raise PreBindError(f"claim {meta.key} got deleted in the meantime")
-        allocation, expected = claim.status.allocation, assumed.status.allocation
+        allocation = claim.status.allocation
+        expected = assumed.status.allocation
         if allocation and expected and allocation.node_selector != expected.node_selector:
             raise PreBindError(f"claim {meta.key} got allocated elsewhere in the meantime")
         return claim
 
     async def _write_reservation(self, assumed: ResourceClaim, writer: PreBindWriter) -> None:
         while not (claim := self._watched_claim(assumed)).is_reserved_for(self.pod.uid):
-            meta, status = claim.metadata, claim.reserving(self.pod)
+            meta = claim.metadata
+            status = claim.reserving(self.pod)
             if claim.status.allocation is None:
                 if DELETE_PROTECTION not in meta.finalizers:
                     body = {"metadata": {"finalizers": [*meta.finalizers, DELETE_PROTECTION]}}
@@ -77,7 +79,8 @@ def _binding_conditions_met(claim: ResourceClaim, now: float) -> bool:
 
     Raise PreBindError if a failure condition is True, or the binding has timed out.
     """
-    ready, about = True, f"claim {claim.metadata.key}"
+    ready = True
+    about = f"claim {claim.metadata.key}"
     for result in claim.results:
         true = {
             condition.type

@@ -91,7 +91,8 @@ def _fits_after_changes(
     before = after = info.node
     changed = pod.pod
     for change in plan.changes:
-        after, changed = change.node(after), change.pod(changed)
+        after = change.node(after)
+        changed = change.pod(changed)
     try:
         cache.set_node(after)
         return rejection_on(info, PodInfo.from_pod(changed), cache, profile) is None
@@ -107,9 +108,11 @@ def has_room_for_replicas(
     if info is None or info.node is None:
         return False
     before = after = info.node
-    changed, uids = pod.pod, [f"copy-{number}" for number in range(count)]
+    changed = pod.pod
+    uids = [f"copy-{number}" for number in range(count)]
     for change in plan.changes:
-        after, changed = change.node(after), change.pod(changed)
+        after = change.node(after)
+        changed = change.pod(changed)
     try:
         cache.set_node(after)
         for uid in uids:

@@ -103,7 +103,8 @@ def _resource_obstacles(
             fewer = pod_node_changes.propose_one_pod_fewer(info.name, len(info.pods))
             found.append(Obstacle(no.plugin, "too many pods", number, fewer))
             continue
-        asked, capacity = pod.requests.amount_for(name), info.allocatable.amount_for(name)
+        asked = pod.requests.amount_for(name)
+        capacity = info.allocatable.amount_for(name)
         free = max(0, capacity - info.requested(name))
         number = (
             f"requests {amount_text(name, asked)}, "
@@ -226,8 +227,10 @@ def _topology_spread_obstacles(
         fits = PodTopologySpread().pre_filter(alone, cluster)
         if fits is None or fits(info) is None:
             continue
-        key, domain = constraint.topology_key, cluster.topology_domains(constraint.topology_key)
-        what, number = f"node label {key} is missing", "a spread constraint names it"
+        key = constraint.topology_key
+        domain = cluster.topology_domains(constraint.topology_key)
+        what = f"node label {key} is missing"
+        number = "a spread constraint names it"
         if info.name in domain:
             what = f"too many matching pods in the same {key}"
             number = f"maxSkew is {constraint.max_skew}, the node is in {domain[info.name]}"

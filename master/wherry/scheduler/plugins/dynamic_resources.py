@@ -92,15 +92,18 @@ class DynamicResources:
         Existing allocations are assumed too, since their last consumer may be terminating. Return
         None if there is nothing to write.
         """
-        known, meta = cluster.claimable, pod.pod.metadata
-        search, info = _DeviceSearch(pod, known), cluster.node(node.metadata.name)
+        known = cluster.claimable
+        meta = pod.pod.metadata
+        search = _DeviceSearch(pod, known)
+        info = cluster.node(node.metadata.name)
         has_status = pod.pod.status.extended_resource_claim_status is not None
         if info is None or not (search.is_needed or has_status):
             return None
         picks = search.allocate(info)
         if isinstance(picks, str):
             raise PreBindError(picks)
-        plan, cache = search.plan_for(info), known.resource_claims
+        plan = search.plan_for(info)
+        cache = known.resource_claims
         assumed = []
         for claim in plan.claims:
             allocation = claim.status.allocation or allocation_of(
@@ -124,7 +127,8 @@ class DynamicResources:
 
         A claim for extended resources is deleted, since another node may need other requests.
         """
-        meta, cache = pod.pod.metadata, cluster.claimable.resource_claims
+        meta = pod.pod.metadata
+        cache = cluster.claimable.resource_claims
         search = _DeviceSearch(pod, cluster.claimable)
         held = [claim for claim in search.named if claim.is_reserved_for(pod.uid)]
         own = search.earlier
@@ -207,7 +211,8 @@ class _DeviceSearch:
         return self._plans[lacking]
 
     def _build_plan(self, resources: Iterable[str]) -> _NodePlan:
-        claims, known = list(self.named), self._known
+        claims = list(self.named)
+        known = self._known
         extended = build_extended_claim(self._pod, {r: self._classes[r] for r in resources})
         if extended is not None:
             if self.earlier is not None and self.earlier.spec == extended.claim.spec:
@@ -231,7 +236,8 @@ class _DeviceSearch:
 
 def _why_claim_unusable(pod: Pod, entry: PodResourceClaim, known: ClaimCaches) -> str:
     """Return why a claim keeps the pod from every node, "" if it does not."""
-    meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
+    meta = pod.metadata
+    name = claim_name(entry, pod.status.resource_claim_statuses)
     if name is None:
         return f'pod "{meta.key}": ResourceClaim not created yet'
     claim = known.resource_claims.get(f"{meta.namespace}/{name}")

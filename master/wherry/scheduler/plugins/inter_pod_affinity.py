@@ -112,7 +112,8 @@ class InterPodAffinity:
                 total + (values.get(domains[info.name], 0) if info.name in domains else 0)
                 for total, info in zip(raw, infos, strict=True)
             ]
-        least, most = min(raw, default=0), max(raw, default=0)
+        least = min(raw, default=0)
+        most = max(raw, default=0)
         if least == most:
             return None
         return [MAX_NODE_SCORE * (value - least) // (most - least) for value in raw]

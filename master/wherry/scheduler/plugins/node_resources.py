@@ -41,7 +41,8 @@ class NodeResourcesFit:
     def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
         """Reject a node that lacks room for any of the pod's requests, naming each such resource."""
         asked = pod.requests
-        cpu, memory = asked.cpu_millicores, asked.memory_bytes
+        cpu = asked.cpu_millicores
+        memory = asked.memory_bytes
 
         def filter_node(info: NodeInfo) -> Rejection | None:
             have = info.allocatable
@@ -74,7 +75,8 @@ class NodeResourcesFit:
             if name in info.allocatable.extended or name not in by_dra
         ]
         for name in (CPU, MEMORY, EPHEMERAL, *extended):
-            asked, capacity = pod.requests.amount_for(name), info.allocatable.amount_for(name)
+            asked = pod.requests.amount_for(name)
+            capacity = info.allocatable.amount_for(name)
             if asked and asked > capacity - info.requested(name):
                 lacks.append(f"Insufficient {name}")
                 resolvable = resolvable and asked <= capacity
@@ -116,7 +118,8 @@ def _requested_with_pod(name: str, pod: PodInfo, info: NodeInfo) -> int:
 
 def _fast_least_allocated_scores(pod: PodInfo, nodes: Iterable[NodeInfo]) -> list[int]:
     """Score by LeastAllocated on CPU and memory; a fast path for the default settings."""
-    cpu, memory = pod.scored_millicores, pod.scored_bytes
+    cpu = pod.scored_millicores
+    memory = pod.scored_bytes
     return [
         (
             max(0, millicores - info.scored_millicores - cpu) * MAX_NODE_SCORE // millicores

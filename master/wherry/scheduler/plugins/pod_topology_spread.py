@@ -215,7 +215,8 @@ def _costs_by_node(
             constraint, _eligible_nodes(constraint, keys, pod, cluster), pod, cluster
         )
         counts = {name: found.get(domains[name], 0) for name in labelled}
-    weight, least = math.log(size + 2), constraint.max_skew - 1
+    weight = math.log(size + 2)
+    least = constraint.max_skew - 1
     return {name: least + count * weight for name, count in counts.items()}
 
 
@@ -244,7 +245,8 @@ def _partition_by_cost(
             (found.get(name, 0), part) for name, domain in domains if (part := domain & nodes)
         ]
         size = len(counts) + (labelled != nodes)
-    weight, least = math.log(size + 2), constraint.max_skew - 1
+    weight = math.log(size + 2)
+    least = constraint.max_skew - 1
     costs = {} if labelled == nodes else {0.0: nodes ^ labelled}
     for count, part in counts:
         if part:
@@ -275,7 +277,8 @@ def _partition_by_pod_count(
 def _costs_to_scores(costs: tuple[float, ...]) -> Sequence[int]:
     """Turn spread costs into node scores; the lowest cost gets MAX_NODE_SCORE."""
     whole = [int(cost + 0.5) for cost in costs]
-    least, most = min(whole, default=0), max(whole, default=0)
+    least = min(whole, default=0)
+    most = max(whole, default=0)
     return [MAX_NODE_SCORE * (most + least - n) // most if most else MAX_NODE_SCORE for n in whole]
 
 

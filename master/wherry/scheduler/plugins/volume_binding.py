@@ -257,7 +257,8 @@ def _is_bound(choice: _VolumeChoice, node: Node, known: ClaimCaches) -> bool:
 
     Raise PreBindError if that can no longer happen.
     """
-    claim, here = _watched_claim(choice, known), node.metadata.name
+    claim = _watched_claim(choice, known)
+    here = node.metadata.name
     if claim.bound:
         volume = known.volumes.watched.get(claim.spec.volume_name)
         if volume is None or _node_affinity_predicate(volume)(node):

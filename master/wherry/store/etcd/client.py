@@ -125,14 +125,16 @@ class EtcdStore:
     def _check_cluster(self, endpoint: EtcdEndpoint, reply: _HasHeader) -> None:
         """Raise `UnavailableError` for the reply of another cluster's member."""
         number = reply.header.cluster_id  # 0 in a reply without a header
-        cluster, before = f"{number:016x}", self._pin.cluster
+        cluster = f"{number:016x}"
+        before = self._pin.cluster
         if number and not self._pin.admits(endpoint.address, cluster, self._addresses, own=False):
             raise UnavailableError(f"{endpoint.address}: {self._pin.mismatch_message(cluster)}")
         if before not in ("", self._pin.cluster):
             self._raise_content_replaced()
 
     def _raise_content_replaced(self) -> NoReturn:
-        self._offset, self._newest = None, 0
+        self._offset = None
+        self._newest = 0
         self._watches = dict.fromkeys(self._watches, True)
         raise _ContentReplacedError("etcd was restored, or its content replaced")
 
@@ -185,7 +187,8 @@ class EtcdStore:
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         why = "no answer"
         while (now := loop.time()) < deadline:
-            endpoint, newest = self._endpoints.current, self._newest
+            endpoint = self._endpoints.current
+            newest = self._newest
             try:
                 async with asyncio.timeout_at(min(deadline, now + patience_s)):
                     reply = await call(endpoint.channel)
@@ -199,7 +202,8 @@ class EtcdStore:
             except UnavailableError as error:
                 why = str(error)
             except TimeoutError:
-                why, patience_s = f"{endpoint.address}: no answer", 2 * patience_s
+                why = f"{endpoint.address}: no answer"
+                patience_s = 2 * patience_s
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
                     raise _to_store_error(error) from error
@@ -355,7 +359,8 @@ class EtcdStore:
                 )
             )
             endpoint = self._endpoints.current
-            stream, lags = WatchStream(endpoint.channel), False
+            stream = WatchStream(endpoint.channel)
+            lags = False
             try:
                 await stream.begin(request)
                 while not lags:

@@ -59,7 +59,9 @@ class WatchStream:
         if not self._reading.done():
             await self._probe_silent_member()
             return None
-        response, self._reading, self._read_at = self._reading.result(), None, None
+        response = self._reading.result()
+        self._reading = None
+        self._read_at = None
         if response is EOF:
             raise UnavailableError("etcd ended the watch")
         return response  # type: ignore[no-any-return]  # the call's type is not published

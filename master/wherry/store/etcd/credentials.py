@@ -24,11 +24,9 @@ def channel_credentials(tls: TlsFiles) -> grpc.ChannelCredentials:
     Raises:
         ConfigError: one is missing or no PEM, or the key is not the certificate's.
     """
-    ca, cert, key = (
-        _read_certificates(tls.ca),
-        _read_certificates(tls.cert),
-        read_text(tls.key).encode(),
-    )
+    ca = _read_certificates(tls.ca)
+    cert = _read_certificates(tls.cert)
+    key = read_text(tls.key).encode()
     if public_key_of(key) is None:
         raise ConfigError(f"{tls.key} is not a private key in PEM, or has a passphrase")
     if not has_key(cert, key):

@@ -63,7 +63,8 @@ class EtcdEndpoint:
 
     async def close(self) -> None:
         """Close the gRPC channel to this etcd member, if it is open."""
-        channel, self._channel = self._channel, None
+        channel = self._channel
+        self._channel = None
         if channel is not None:
             await channel.close(None)
 

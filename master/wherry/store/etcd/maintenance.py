@@ -160,7 +160,9 @@ async def hash_kv(state: MvccState, revision: int) -> int:
     Raises:
         StateReplacedError: another member's snapshot took the place of the state meanwhile.
     """
-    compacted, restore_count, total = state.compact_revision, state.restore_count, 0
+    compacted = state.compact_revision
+    restore_count = state.restore_count
+    total = 0
     state.pins += 1
     try:
         for count, key in enumerate(state.all_keys()):

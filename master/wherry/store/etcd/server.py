@@ -79,7 +79,8 @@ class EtcdServer:
             await server.stop(_DRAIN_S)
 
     def _bind(self, server: grpc.aio.Server) -> None:
-        listen, tls = self._options.listen, self._options.tls
+        listen = self._options.listen
+        tls = self._options.tls
         try:
             if tls is None:
                 server.add_insecure_port(listen)

@@ -147,8 +147,10 @@ class MembershipChanges:
 
     def continue_pending(self) -> None:
         """Continue transfers and removals that wait for another leader."""
-        now, node = self._clock.monotonic(), self._node
-        moving, self._moving = self._moving, []
+        now = self._clock.monotonic()
+        node = self._node
+        moving = self._moving
+        self._moving = []
         for deadline, target, moved in moving:
             if node.leader == target:
                 moved(None)
@@ -156,12 +158,14 @@ class MembershipChanges:
                 moved(TRANSFER_TIMEOUT)
             else:
                 self._moving.append((deadline, target, moved))
-        leaving, self._leaving = self._leaving, []
+        leaving = self._leaving
+        self._leaving = []
         for one in leaving:
             self._continue_removal(one, now)
 
     def _continue_removal(self, one: "_PendingRemoval", now: float) -> None:
-        node, asked = self._node, one.asked
+        node = self._node
+        asked = one.asked
         again = self._retrying_reply(asked, one.reply, one.deadline)
         if asked.id in node.members.removed:
             one.reply(node.members.members)

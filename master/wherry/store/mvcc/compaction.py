@@ -58,7 +58,8 @@ class Compactor:
     def due_revision(self, state: Compactable, now: float) -> int | None:
         """Return the revision to compact to, or None if no compaction is due."""
         if state.swept and self._measured_at != state.compact_revision:
-            self._measured_at, self._size = state.compact_revision, state.size_bytes
+            self._measured_at = state.compact_revision
+            self._size = state.size_bytes
         policy = self._policy
         excess = state.revision - policy.retain - max(state.compact_revision, 1)
         if excess <= 0:

@@ -217,10 +217,12 @@ class Keyspace:
         versions: Iterable[KeyValue | None]
         if request.end is None:
             one = self.peek_version(request.key, revision)
-            versions, count = (one,), int(one is not None)
+            versions = (one,)
+            count = int(one is not None)
         elif revision == current:
             first, last = self._index_bounds(self._live, request.key, request.end)
-            histories, count = self._histories, last - first
+            histories = self._histories
+            count = last - first
             versions = (histories[key].versions[-1] for key in self._live.islice(first, last))
         else:
             versions = self._versions_at(request.key, request.end, revision)

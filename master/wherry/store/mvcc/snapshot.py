@@ -139,7 +139,8 @@ class MvccSnapshot:
             size += sum(len(e.kv.key) + len(e.kv.value) + 64 for e in events)
             if size >= size_bytes:
                 yield _encode(([], revisions))
-                revisions, size = [], 0
+                revisions = []
+                size = 0
         if revisions:
             yield _encode(([], revisions))
 
@@ -157,7 +158,8 @@ def _key_chunks(
             size += len(key) + len(kv.value) + 64
             if size >= size_bytes:
                 yield _encode((kvs, []))
-                kvs, size = [], 0
+                kvs = []
+                size = 0
     if kvs:
         yield _encode((kvs, []))
 
@@ -171,7 +173,8 @@ def new_cluster_snapshot_chunks(
     history, so that no revision number is used twice; 0 keeps the history.
     """
     header = state.header()
-    header.next_session, header.sessions = next_session, []
+    header.next_session = next_session
+    header.sessions = []
     if bump:
         header.revision = header.compact_revision = header.revision + bump
         yield _encode(header)

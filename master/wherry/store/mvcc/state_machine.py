@@ -167,7 +167,8 @@ class MvccState(Keyspace):
         return outcome
 
     def _register_session(self) -> Outcome:
-        session, self._next_session = self._next_session, self._next_session + 1
+        session = self._next_session
+        self._next_session = self._next_session + 1
         self._sessions[session] = ClientSession()
         if len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
@@ -380,7 +381,8 @@ class MvccState(Keyspace):
 
     def begin_replay(self, header: MvccSnapshotHeader) -> None:
         """Begin a restore with the snapshot's header: revisions, leases, sessions and alarms."""
-        self.applied, self.compact_revision = header.applied, header.compact_revision
+        self.applied = header.applied
+        self.compact_revision = header.compact_revision
         self._next_session = header.next_session
         self._swept_revision = self.revision = max(1, header.compact_revision)
         self.leases = {lease: GrantedLease(ttl_s, serial) for lease, ttl_s, serial in header.leases}
@@ -397,9 +399,13 @@ class MvccState(Keyspace):
 
     def replace_with(self, other: "MvccState") -> None:
         """Take over the content of `other`, which must not be used any more."""
-        pins, epoch, replaced = self.pins, self.lease_epoch, self.restore_count
+        pins = self.pins
+        epoch = self.lease_epoch
+        replaced = self.restore_count
         self.__dict__.update(other.__dict__)
-        self.pins, self.lease_epoch, self.restore_count = pins, epoch + 1, replaced + 1
+        self.pins = pins
+        self.lease_epoch = epoch + 1
+        self.restore_count = replaced + 1
 
     def digest(self) -> str:
         """Hash the whole logical state; replicas at the same log index have the same hash."""

@@ -33,7 +33,8 @@ class Watcher:
 
     def matching_events(self, events: Sequence[Event]) -> list[Event]:
         """Return the `events` whose keys are in the watched range."""
-        key, end = self.key, self.end
+        key = self.key
+        end = self.end
         if end is None:
             return [event for event in events if event.kv.key == key]
         if end == b"\0":
@@ -123,7 +124,8 @@ class Watcher:
 
     def wake(self) -> None:
         """Make a waiting watcher poll the state again."""
-        due, self._due = self._due, None
+        due = self._due
+        self._due = None
         if due is not None:
             due()
 
@@ -170,7 +172,8 @@ class WatchHub:
         revision = self.state.revision
         if revision == self._told:
             return
-        told, self._told = self._told, revision
+        told = self._told
+        self._told = revision
         try:
             events = list(self.state.events_between(told, revision))
         except CompactedError:  # a snapshot replaced the state: let everybody look

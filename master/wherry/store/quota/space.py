@@ -180,7 +180,8 @@ def should_begin_segment(space: SpaceUsage) -> bool:
 
 def assess_shortage(quota: Quota, space: SpaceUsage, before: SpaceShortage) -> SpaceShortage:
     """Return whether a member lacks quota or disk space; `before` gives the hysteresis."""
-    size, own = space.size_bytes, classify_disk_space(space)
+    size = space.size_bytes
+    own = classify_disk_space(space)
     near = quota.is_nearly_exceeded(size, already=before.near_quota) and (
         space.swept or before.near_quota
     )

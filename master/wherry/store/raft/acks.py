@@ -59,7 +59,8 @@ class AckQueue:
         """Return what to send to whom, rejections first; those of earlier terms are dropped."""
         if not self._queued:
             return []
-        queued, self._queued = self._queued, {}
+        queued = self._queued
+        self._queued = {}
         return [
             (leader, self._limit_to_durable(leader, ack, durable_index))
             for (leader, _), ack in sorted(queued.items(), key=lambda item: not item[1].reset)

@@ -252,7 +252,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def why_not_ready(self) -> health.NotReady | None:
         """Return why this member cannot be relied on for reads and events; None if it can."""
-        leader, now = self.active_leader, self._loop.time()
+        leader = self.active_leader
+        now = self._loop.time()
         if leader is None:
             return health.NotReady.NO_LEADER
         if not self.is_settled:
@@ -337,7 +338,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         is_in_doubt = has_probed or self._latencies.is_disk_slow
         if not (is_in_doubt and self.is_leader) or self._leader_transfer is not None:
             return
-        voters, durable = self._voter_health(now), self._wal.durable_index
+        voters = self._voter_health(now)
+        durable = self._wal.durable_index
         handover = self._disk_health.judge(
             voters, self._quorum, last=self.last_index, durable=durable, now=now
         ) or self._link_health.judge(voters, self._quorum, now)
@@ -512,7 +514,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def install_snapshot(self, header: SnapshotHeader, replace_state: Callable[[], None]) -> bool:
         """Replace state and log by a durable snapshot; False if the state is already newer."""
-        index, term = header.index, header.term
+        index = header.index
+        term = header.term
         if index <= self.applied:
             return False
         replace_state()
@@ -547,7 +550,8 @@ class RaftCore(SyncObjMember, Generic[R]):
             return
         led = self._standing[0]
         self._standing = standing
-        self._votes, self._counted = set(), set()
+        self._votes = set()
+        self._counted = set()
         if led:
             self._on_leadership_lost()
         if standing[0]:
@@ -899,7 +903,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _flush_acks(self) -> None:
         if self._acks.is_empty:
             return
-        term, durable = self.term, self._wal.durable_index
+        term = self.term
+        durable = self._wal.durable_index
         if waiting := self._acks.take_held_back(term, durable):
             self._queue_ack(Member(waiting.leader), waiting.next_index, success=True, reset=False)
         if self._syncer.stalled_s <= health.HUNG_DISK_S:
@@ -972,7 +977,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         elif kind == "request_vote":
             self._adopt_initial_id(message["last_log_index"], message["last_log_term"])
             self._wal.sync()
-            term, index = message["term"], message["last_log_index"]
+            term = message["term"]
+            index = message["last_log_index"]
             known = self.known_member_ids if self._unanimous else ()
             last_term = message["last_log_term"]
             self._send(node, msg.RequestVote(term, index, last_term, self._unanimous, known))
@@ -985,7 +991,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _send_entries(self, node: Member) -> None:
         """Send new entries to a follower; nextIndex moves past those that are under way."""
-        next_index, held = self._next_index[node], self._highest_index_held(node)
+        next_index = self._next_index[node]
+        held = self._highest_index_held(node)
         while True:
             entries = batch_from(self._wal.entries, next_index, _MAX_APPEND_BYTES)
             prev_term = self._wal.term_at(next_index - 1)
@@ -1058,7 +1065,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     @property
     def has_quorum_without_self(self) -> bool:
         """Whether the reachable voters would be a majority without this member."""
-        active, voters = self.progress.active, self.configuration.voters
+        active = self.progress.active
+        voters = self.configuration.voters
         others = [one for one in voters if one.key != self._config.name]
         if self.is_leader:
             up = [one for one in others if one.id in active]
@@ -1092,7 +1100,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         """
         if not self.is_leader or not (self.room >= level or any(self._rooms.values())):
             return ()
-        voters, active = self.configuration.voters, self.progress.active
+        voters = self.configuration.voters
+        active = self.progress.active
         rooms = {str(node.id): said for node, said in self._rooms.items()}
         rooms[self._config.name] = self.room
         up = [one.key for one in voters if one.id in active]
@@ -1224,7 +1233,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _abort_pending_change(self) -> None:
         """Answer a pending membership change with UNKNOWN, as the next leader may commit it."""
         if self._changing is not None:
-            reply, self._changing = self._changing[2], None
+            reply = self._changing[2]
+            self._changing = None
             reply(NoResult.UNKNOWN)
         self._proposed_ids = {}
 
@@ -1294,7 +1304,8 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     def _highest_index_held(self, node: Member) -> int:
         """Return the highest log index that a member is known to have reached."""
-        name, matched = str(node.id), self._match_index[node]
+        name = str(node.id)
+        matched = self._match_index[node]
         self._record_index_held(name, min(matched, self.commit_index))
         return max(matched, self._held_index[name])
 
@@ -1339,7 +1350,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         self._wal.mark_data_lost(new_id)
         self._guard.is_caught_up = False
         self._acks = AckQueue()
-        self._pre_term, self._pre_votes = 0, {}
+        self._pre_term = 0
+        self._pre_votes = {}
 
     @property
     def committed_members(self) -> bytes:
@@ -1444,7 +1456,8 @@ class RaftCore(SyncObjMember, Generic[R]):
     def _append_queued(self) -> int:
         if self._leader_transfer is not None or not self._proposals.has_queued:
             return 0
-        first, term = self.last_index + 1, self.term
+        first = self.last_index + 1
+        term = self.term
         batch = self._proposals.take_batch(first, term)
         for index, command in enumerate(batch, first):
             self._wal.append(COMMAND + command, index, term)
@@ -1461,14 +1474,16 @@ class RaftCore(SyncObjMember, Generic[R]):
         followers assume that a leader's disk has what it commits (`_record_index_held`), and after
         a crash they would take this member for rolled back.
         """
-        before, durable = self._commit_before_tick, self._wal.durable_index
+        before = self._commit_before_tick
+        durable = self._wal.durable_index
         if self.commit_index > max(before, durable):
             self.commit_index = max(before, durable) if durable >= self._noop_index else before
             self._wal.commit = self.commit_index
 
     def _apply_committed(self) -> None:
         self._limit_commit_to_durable()
-        applied, commit = self.applied, self.commit_index
+        applied = self.applied
+        commit = self.commit_index
         if commit <= applied:
             return
         entries = self._wal.entries

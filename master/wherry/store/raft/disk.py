@@ -143,13 +143,15 @@ class _PreallocatedFile:
         )
 
     def append(self, data: bytes) -> None:
-        start, self._position = self._position, self._position + len(data)
+        start = self._position
+        self._position = self._position + len(data)
         if self._position > self._written:
             self._written = self._position
             if len(data) < _SMALL_BYTES:
                 self._written += max(0, min(_AHEAD_BYTES, self._reserved - self._position))
             data += bytes(self._written - self._position)
-        view, began = memoryview(data), _CLOCK.monotonic()
+        view = memoryview(data)
+        began = _CLOCK.monotonic()
         try:
             while view:
                 written = os.pwrite(self._fd, view, start)
@@ -165,7 +167,8 @@ class _PreallocatedFile:
             sync_data(self._fd)
         except OSError as error:
             raise _disk_error("fdatasync", self._path, error) from error
-        writing_s, self._writing_s = self._writing_s, 0.0
+        writing_s = self._writing_s
+        self._writing_s = 0.0
         return writing_s + _CLOCK.monotonic() - began
 
     def close(self) -> None:

@@ -15,7 +15,8 @@ CONFIGURATION: Final = b"\x11"  # first byte of an entry that says who the membe
 def batch_from(entries: list[Entry], start: int, max_bytes: int) -> list[Entry]:
     """Return the entries from the index `start` on, up to the one that reaches `max_bytes`."""
     first = start - entries[0][1]
-    size, count = 0, 0
+    size = 0
+    count = 0
     while first + count < len(entries) and size < max_bytes:
         size += len(entries[first + count][0])
         count += 1

@@ -72,7 +72,8 @@ class Latencies:
         self._fsyncs_s.append(seconds)
         self.fsync_s = sorted(self._fsyncs_s)[(len(self._fsyncs_s) - 1) // 2]
         earlier_s = _decayed(self._peak_fsync_s, now - self._peak_at, _PEAK_HALF_LIFE_S)
-        self._peak_fsync_s, self._peak_at = max(seconds, earlier_s), now
+        self._peak_fsync_s = max(seconds, earlier_s)
+        self._peak_at = now
 
     @property
     def is_disk_slow(self) -> bool:

@@ -545,7 +545,8 @@ class TickScheduler:
             if now < self._timer_at <= at:
                 return
             self._timer.cancel()
-        self._timer, self._timer_at = loop.call_at(at, self._on_timer), at
+        self._timer = loop.call_at(at, self._on_timer)
+        self._timer_at = at
 
     def cancel_timer(self) -> None:
         """Cancel the timer of the next tick."""

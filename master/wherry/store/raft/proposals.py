@@ -60,6 +60,8 @@ class Proposals(Generic[R]):
 
     def refuse_queued(self) -> None:
         """Refuse what is not in the log yet, so that clients send it to the new leader."""
-        queued, self._queued, self._queued_bytes = self._queued, deque(), 0
+        queued = self._queued
+        self._queued = deque()
+        self._queued_bytes = 0
         for _, reply in queued:
             reply(NoResult.NOT_LEADER)

@@ -147,7 +147,8 @@ class Snapshotter(Generic[R]):
                 await self._recheck_snapshot(self._doubted)
                 self._doubted = None
             else:
-                asked, self._asked = self._asked, []
+                asked = self._asked
+                self._asked = []
                 await self._take_snapshot(force=bool(asked))
                 for taken in asked:
                     taken.set()
@@ -163,7 +164,8 @@ class Snapshotter(Generic[R]):
 
     def current_header(self) -> snapshot.SnapshotHeader | None:
         """Return the snapshot header for the current state; None if there is no state yet."""
-        core, wal = self._core(), self._wal
+        core = self._core()
+        wal = self._wal
         term = wal.term_at(core.applied) if core is not None and wal is not None else None
         if core is None or term is None:
             return None

@@ -53,7 +53,8 @@ class SnapshotTransfers:
             del self._transfers[member]
             return self.next_chunk(member, term, read, now)
         if transfer.is_piece_due:
-            transfer.is_piece_due, transfer.sent_in = False, read
+            transfer.is_piece_due = False
+            transfer.sent_in = read
         transfer.ask_at = now + ASK_S
         return SnapshotChunk(
             term,
@@ -82,7 +83,8 @@ class SnapshotTransfers:
             return False
         if ack.read < transfer.sent_in:
             return False
-        transfer.offset, transfer.is_piece_due = ack.offset, True
+        transfer.offset = ack.offset
+        transfer.is_piece_due = True
         return True
 
     def finish_if_caught_up(self, member: str, index: int) -> None:

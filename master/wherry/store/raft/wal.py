@@ -172,7 +172,8 @@ class Wal:
     def _replay_segment(self, name: str, *, last: bool) -> int:
         data = self._disk.read(name)
         self._segments.append((name, 0))
-        announced, self._saw_next_record = self._saw_next_record, False
+        announced = self._saw_next_record
+        self._saw_next_record = False
         position = 0
         for offset, kind, a, b, payload in iter_records(data):
             self._replay_record(name, offset, kind, a, b, payload)
@@ -196,7 +197,8 @@ class Wal:
         open it, and may write NEXT for a segment that is still empty. So without SERVED a short or
         empty segment proves nothing, and only a file that ends inside a record is refused.
         """
-        served, size = self._served is not None, self._disk.size(name)
+        served = self._served is not None
+        size = self._disk.size(name)
         cut_record = any(data[max(position, size - HEAD_BYTES) :])
         # The reserved size is not recorded, so this relies on `segment_bytes` never being raised.
         if size < self._segment_bytes and (cut_record or (served and position)):
@@ -213,7 +215,8 @@ class Wal:
         if kind == ENTRY:
             self._replay_entry(name, position, (payload, a, b))
         elif kind == HARD:
-            self.term, self.commit = a, max(self.commit, b)
+            self.term = a
+            self.commit = max(self.commit, b)
             self.vote = payload.decode() or None
         elif kind == CUT:
             self._drop_from(a)
@@ -259,9 +262,12 @@ class Wal:
                 f"the data directory belongs to member {meta.member!r} of cluster "
                 f"{meta.cluster!r}, not to {self._identity[1]!r} of {self._identity[0]!r}"
             )
-        self._saw_meta_record, self.election_s = True, meta.election_s
-        self.fresh, self.member_id = meta.fresh, meta.id
-        self.spare, self.base = meta.spare or self.spare, meta.base
+        self._saw_meta_record = True
+        self.election_s = meta.election_s
+        self.fresh = meta.fresh
+        self.member_id = meta.id
+        self.spare = meta.spare or self.spare
+        self.base = meta.base
 
     def _update_highest_index(self, index: int) -> None:
         name, highest = self._segments[-1]
@@ -297,7 +303,8 @@ class Wal:
         self._buffer += encode_record_parts(kind, a, b, payload)
 
     def _buffer_hard_state(self) -> None:
-        self._written_commit, self._commit_waits = self.commit, 0
+        self._written_commit = self.commit
+        self._commit_waits = 0
         self._buffer_record(HARD, self.term, self.commit, (self.vote or "").encode())
 
     def sync(self) -> None:
@@ -319,7 +326,8 @@ class Wal:
         data = self._take_buffer()
         is_full = self._is_segment_due or self._position > self._segment_bytes
         segment = self._plan_segment() if is_full else None
-        obsolete, self._obsolete = self._obsolete, []
+        obsolete = self._obsolete
+        self._obsolete = []
         self._writing = WalWrite(self._disk, self._file, data, segment, obsolete)
         self._writing_index = self.entries[-1][1] if self.entries else 0
         return self._writing
@@ -329,21 +337,25 @@ class Wal:
         if write is not self._writing:  # `sync` has finished it
             return
         write.run()
-        self._file, self._writing = write.file, None
+        self._file = write.file
+        self._writing = None
         self.durable_index = self._writing_index
         self.syncs += 1
         self.on_fsync(write.fsync_s)
 
     def _take_buffer(self) -> bytes:
         data = b"".join(self._buffer)
-        self._buffer, self._buffered_entry_bytes, self._has_new_id = [], 0, False
+        self._buffer = []
+        self._buffered_entry_bytes = 0
+        self._has_new_id = False
         self._position += len(data)
         return data
 
     def _plan_segment(self) -> NewSegment:
         name = segment_name(segment_number(self._segments[-1][0]) + 1)
         self._segments.append((name, 0))
-        self._position, self._is_segment_due = 0, False
+        self._position = 0
+        self._is_segment_due = False
         self._write_segment_header()
         return NewSegment(name, self._segment_bytes, self._take_buffer())
 
@@ -450,7 +462,8 @@ class Wal:
 
     def save_vote(self, term: int, vote: str | None) -> None:
         """Make term and vote durable at once; only then may other members learn them."""
-        self.term, self.vote = term, vote
+        self.term = term
+        self.vote = vote
         self._buffer_hard_state()
         self.sync()
 
@@ -474,7 +487,8 @@ class Wal:
         """Durably mark this disk as having lost data; `spare`, unless 0, is its proposed id."""
         self.fresh = True
         if spare:
-            self.member_id, self.spare = 0, spare
+            self.member_id = 0
+            self.spare = spare
         self._buffer_meta_record()
         self.sync()
 

@@ -161,7 +161,8 @@ class Channel:
 
     def _check_status_reply(self, check: Check, status: messages.Answer) -> None:
         """Check the store's `status` reply: send the held requests, or fail them on a mismatch."""
-        held, self._held = self._held, {}
+        held = self._held
+        self._held = {}
         if why := check(status):
             self._why_ended = why
             self.close()
@@ -173,7 +174,8 @@ class Channel:
 
     def on_closed(self) -> None:
         self.alive = False
-        pending, self._pending = self._pending, {}
+        pending = self._pending
+        self._pending = {}
         for future, _, _ in pending.values():
             if not future.done():
                 future.set_exception(ConnectionLostError(self._why_ended))

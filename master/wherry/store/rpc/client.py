@@ -120,7 +120,8 @@ class StoreClient:
         deadline = loop.time() + (timeout_s or self._timeout_s)
         backoff: Backoff | None = None
         overdue = OverdueAttempts()
-        attempts, why = 0, ""
+        attempts = 0
+        why = ""
         try:
             while True:
                 if self._closed:

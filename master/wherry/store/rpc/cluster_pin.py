@@ -83,7 +83,8 @@ class ClusterPin:
             own: It is this machine's store.
         """
         if self._file is not None and (recorded := read_pin(self._file)) != self._recorded:
-            self._recorded, self.cluster = recorded, recorded or self.cluster
+            self._recorded = recorded
+            self.cluster = recorded or self.cluster
         all_agree = all(self._refused.get(one) == cluster for one in known if one != endpoint)
         if own or not self.cluster or (self._learns and all_agree):
             self.cluster = cluster

@@ -79,7 +79,8 @@ class Forwarder:
         """Fail forwarded requests with UNKNOWN if they are overdue or the leader has changed."""
         if not self._pending:
             return
-        now, leader = self._clock.monotonic(), self._node.leader
+        now = self._clock.monotonic()
+        leader = self._node.leader
         for number, one in list(self._pending.items()):
             is_under_way = (
                 self._node.active_leader == one.leader

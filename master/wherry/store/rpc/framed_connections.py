@@ -189,7 +189,8 @@ class _Stream(asyncio.Protocol):
         buffer = self._input
         buffer += data
         frames: list[bytes] = []
-        position, end = 0, len(buffer)
+        position = 0
+        end = len(buffer)
         while end - position >= 4:
             length = int.from_bytes(buffer[position : position + 4], "big")
             if length > MAX_FRAME_BYTES and not self._dialled:
@@ -214,7 +215,8 @@ class _Stream(asyncio.Protocol):
             self._writable = self._loop.create_future()
 
     def resume_writing(self) -> None:
-        writable, self._writable = self._writable, None
+        writable = self._writable
+        self._writable = None
         if writable is not None and not writable.done():
             writable.set_result(None)
 
@@ -226,7 +228,8 @@ class _Stream(asyncio.Protocol):
             self._page.close()
             self._page = None
         self.resume_writing()
-        handler, self._handler = self._handler, None
+        handler = self._handler
+        self._handler = None
         if handler is not None:
             handler.on_closed()
 
@@ -264,7 +267,9 @@ class _Stream(asyncio.Protocol):
     def _flush(self) -> None:
         """Write all frames queued in this turn of the event loop with a single call."""
         self._flushing = False
-        output, self._output, self._output_bytes = self._output, [], 0
+        output = self._output
+        self._output = []
+        self._output_bytes = 0
         if self._transport is not None and output:
             self._transport.write(b"".join(output))
             if self._tcp is not None and self._loop.time() - self._timeout_set_at > 1:

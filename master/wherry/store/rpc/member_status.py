@@ -53,7 +53,8 @@ class MemberStatusPoller:
                 wait.reschedule(began + limit_s)
 
     async def _fetch_status(self, endpoint: str) -> _Answer | None:
-        channel, wait = None, asyncio.timeout(None)
+        channel = None
+        wait = asyncio.timeout(None)
         try:
             async with wait:
                 self._waits[wait] = asyncio.get_running_loop().time()

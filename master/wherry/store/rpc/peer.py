@@ -234,7 +234,8 @@ class NetworkLink:
 
     async def _connect(self, member: str, endpoint: str, receiver: LinkReceiver) -> None:
         """Open both connections to a member, and return when one of them has ended."""
-        bulk, control = _OutgoingHandler(), _OutgoingHandler()
+        bulk = _OutgoingHandler()
+        control = _OutgoingHandler()
 
         async def dial(handler: _OutgoingHandler) -> tuple[Connection, Hello]:
             async with asyncio.timeout(HANDSHAKE_S):
@@ -308,7 +309,8 @@ class NetworkLink:
             ValueError: not a member that may talk to this one.
         """
         hello = _decode_first.decode(data)
-        connection, receiver = incoming.connection, self.receiver
+        connection = incoming.connection
+        receiver = self.receiver
         if isinstance(hello, Join):
             self._handle_join(connection, hello)
             return ""

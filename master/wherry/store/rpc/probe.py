@@ -38,7 +38,8 @@ class ProbeFailure(Enum):
 
 async def probe(endpoint: str, network: Network) -> ProbedStore | ProbeFailure:
     """Ask the store at `endpoint` for its status and members, or return why that failed."""
-    channel, loop = Channel(), asyncio.get_running_loop()
+    channel = Channel()
+    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(ANSWER_S):
             channel.attach(await network.dial(endpoint, channel))

@@ -98,7 +98,8 @@ class StoreServer:
         """Return a batch as a frame, encoded once for all watchers that get it now."""
         revision = self.replica.state.revision
         if revision != self._encoded_at:
-            self._encoded, self._encoded_at = {}, revision
+            self._encoded = {}
+            self._encoded_at = revision
         where = (number, id(batch))
         known = self._encoded.get(where)
         if known is None:
@@ -149,7 +150,8 @@ class ClientConnection:
 
     def cancel_watches(self) -> None:
         """Fail this client's watches with "no leader", so that it resumes them on another member."""
-        watches, self._watches = self._watches, {}
+        watches = self._watches
+        self._watches = {}
         for number, push in watches.items():
             push.close()
             self._send(messages.Failed(number, messages.RETRY, "no leader"))

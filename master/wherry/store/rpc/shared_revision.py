@@ -26,7 +26,9 @@ from wherry.api.errors import ConfigError
 from wherry.system.linux_file_syscalls import preallocate
 
 _SIZE: Final = mmap.PAGESIZE
-_WRITER, _REVISION = 0, 1  # words of eight bytes, each read and written at once
+# Words of eight bytes, each read and written at once.
+_WRITER = 0
+_REVISION = 1
 _PEER: Final = struct.Struct("3i")  # ucred of socket(7): pid, uid, gid
 
 

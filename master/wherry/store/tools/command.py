@@ -134,7 +134,8 @@ def save(*, file: File, socket: Socket = SOCKET) -> None:
     """Save a snapshot of a running member to FILE; the member keeps serving requests."""
 
     async def main() -> None:
-        endpoint, network = f"unix://{socket}", SocketNetwork()
+        endpoint = f"unix://{socket}"
+        network = SocketNetwork()
         is_current = await snapshot_file.is_current(endpoint, network, SystemRandom())
         await snapshot_file.save(file, snapshot_file.fetch_snapshot(endpoint, network))
         if not is_current:  # only now: a member that cannot be reached has not lost its quorum

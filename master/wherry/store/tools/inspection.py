@@ -148,7 +148,8 @@ def _inspect_segment(
         end = offset + HEAD_BYTES + len(payload)
         counts[KINDS.get(kind, f"type {kind}")] += 1
         if kind == ENTRY:
-            first, highest = first or a, a
+            first = first or a
+            highest = a
         elif kind == META and found.meta is None:
             found.meta = msgspec.msgpack.decode(payload, type=WalMeta)
     file.good = f"{end} bytes of records: " + (
@@ -253,7 +254,8 @@ def replay_to_state(found: Inspection, upto: int | None = None) -> tuple[int, Mv
     """
     if found.wal is None:
         raise CorruptError(f"{found.path}: {'; '.join(found.damage)}")
-    state, index = MvccState(), 0
+    state = MvccState()
+    index = 0
     if found.newest is not None:
         header, state = load_snapshot(ReadOnlyDirectory(found.path), found.newest.name)
         index = header.index

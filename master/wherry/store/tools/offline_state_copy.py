@@ -50,7 +50,8 @@ class StoppedMember:
         meta = read_wal_meta(self._disk)
         if meta is None:
             raise CorruptError(f"{path} holds no log")
-        self._meta, self._wal = meta, _PositionOnlyWal(path, meta)
+        self._meta = meta
+        self._wal = _PositionOnlyWal(path, meta)
         if self._wal.fresh:
             raise CorruptError(f"{path} is new, and has not received the cluster's state yet")
         known = snapshot.list_snapshots(self._disk)

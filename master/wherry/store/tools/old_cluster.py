@@ -147,7 +147,8 @@ def probe_old_quorum(store: Path, peers: Collection[str], new: str = "") -> str:
         peers: The peer addresses of the old cluster's voters, this member's included.
         new: The id of the cluster to be made, whose members may be running already.
     """
-    endpoints, certificates = set(filter(None, peers)), []
+    endpoints = set(filter(None, peers))
+    certificates = []
     if is_in_master_data_dir(store):
         directory = store.absolute().parent
         certificates.append(TlsFiles.for_identity(directory, "apiserver"))

@@ -92,7 +92,8 @@ def summarize_survivor(path: Path) -> Survivor:
     found = inspect(path)
     disk = ReadOnlyDirectory(path)
     changed_at = max(disk.changed_at(file.name) for file in found.files)
-    wal, meta = found.wal, found.meta
+    wal = found.wal
+    meta = found.meta
     if not found.usable or wal is None or meta is None:
         damage = [*found.damage, *_restore_hint(found)]
         return Survivor(directory=str(path), damage=tuple(damage), written_at=changed_at)
@@ -132,10 +133,12 @@ def newest_membership(found: Inspection) -> membership.MemberConfiguration | Non
     wal = found.wal
     if wal is None:
         return None
-    index, payload = 0, wal.base
+    index = 0
+    payload = wal.base
     if found.newest is not None:
         header = snapshot.read_header(ReadOnlyDirectory(found.path), found.newest.name)
-        index, payload = header.members_index, header.members or payload
+        index = header.members_index
+        payload = header.members or payload
     if wal.configurations and wal.configurations[-1][0] > index:
         payload = wal.configurations[-1][1]
     return membership.decode(payload) if payload else None

@@ -25,7 +25,8 @@ _POLLS: Final = 250
 
 def find_marked_pids(mark: str) -> set[int]:
     """Return the pids of processes with a `NAME=VALUE` environment entry starting with `mark`."""
-    found, entry = set(), b"\0" + os.fsencode(mark)
+    found = set()
+    entry = b"\0" + os.fsencode(mark)
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or is another user's
             if entry in b"\0" + (process / "environ").read_bytes():

@@ -127,13 +127,17 @@ class ProgramRunner:
         raise Interrupted(self._interrupted)
 
     def _wait(self, child: subprocess.Popen[bytes], stop: Callable[[], str]) -> ProgramResult:
-        received, stopped = 0, ""
-        check_at, kill_at = _CLOCK.monotonic() + _CHECK_S, float("inf")
+        received = 0
+        stopped = ""
+        check_at = _CLOCK.monotonic() + _CHECK_S
+        kill_at = float("inf")
         while child.poll() is None or self._pending:
             number, child_has_it = self._next_signal()
-            received, now = number or received, _CLOCK.monotonic()
+            received = number or received
+            now = _CLOCK.monotonic()
             if not (number or stopped) and now >= check_at:
-                stopped, check_at = stop(), now + _CHECK_S
+                stopped = stop()
+                check_at = now + _CHECK_S
                 number = signal.SIGTERM if stopped else 0
             if number and not child_has_it:
                 child.send_signal(number)

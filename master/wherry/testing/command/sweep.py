@@ -68,7 +68,8 @@ class SweepFlags:
 
 def _run_test(made: Harness, program: tuple[str, ...], timeout_s: float, cluster: Cluster) -> str:
     """Run the test `program`; return "" if it passes, else the reason and its output."""
-    clock, taken = SystemClock(), threading.Lock()
+    clock = SystemClock()
+    taken = threading.Lock()
     deadline = clock.monotonic() + timeout_s
 
     def take_single_fork() -> AbstractContextManager[Cluster]:
@@ -105,7 +106,8 @@ def last_informative_line(output: str) -> str:
 
 def _replay_command(program: tuple[str, ...], fault: object) -> str:
     """Return the `wherry sweep` command line that replays only the run with `fault`."""
-    context, words = click.get_current_context(), ["wherry", "sweep"]
+    context = click.get_current_context()
+    words = ["wherry", "sweep"]
     for option in context.command.params:
         value = context.params[option.name or ""]
         if option.name in _NOT_REPLAYED or value == option.default:

@@ -94,7 +94,8 @@ def _build_components(
     )
     from wherry.testing.credentials import Pki
 
-    certificate, everything = flags.apiserver.tls_cert_file, flags.wherry_controllers == "all"
+    certificate = flags.apiserver.tls_cert_file
+    everything = flags.wherry_controllers == "all"
     return InProcessComponents(
         Pki(certificate.with_name("wherry")),  # in the directory that envtest removes
         flags.wherry_nodes if everything else None,

@@ -109,7 +109,8 @@ def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
     dropped = {IGNORE, *_WITHOUT_MEANING, *(value for name, _, value in given if name == IGNORE)}
     flags = ["--store=memory://", "--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]
     flags += ["--tls-min-version=VersionTLS12", "--no-dns-service"]
-    passed, enabled = list[str](), set[str]()
+    passed = list[str]()
+    enabled = set[str]()
     for name, equals, sent in given:
         value = _unmet_switches(name, sent) if name in _SWITCHES else sent
         if name in dropped or value in _ALWAYS.get(name, ()) or (name in _SWITCHES and not value):

@@ -127,7 +127,8 @@ def _flatten_object(
     paths = [path for pattern, path in patterns if fnmatchcase(resource, pattern)]
     if "*" in paths:
         return None
-    left_out, obj = re.compile("|".join(map(translate, paths))), json.loads(text)
+    left_out = re.compile("|".join(map(translate, paths)))
+    obj = json.loads(text)
     leaves = {path: value for path, value in _leaves((), obj) if not left_out.match(".".join(path))}
     return object_key(resource, obj), leaves
 
@@ -158,7 +159,8 @@ def replaced_keys(old: Object, new: Object) -> list[str]:
 
     PEM values are left out, because renewing a certificate or key is normal.
     """
-    before, after = old.get("data") or {}, new.get("data") or {}
+    before = old.get("data") or {}
+    after = new.get("data") or {}
     return [
         key
         for key, value in before.items()
@@ -185,7 +187,8 @@ def _first_change(path: str, old: Any, new: Any) -> str:
     if isinstance(old, list) and isinstance(new, list):
         if sorted(map(json.dumps, old)) == sorted(map(json.dumps, new)):
             return f"the order of {path}"
-        old, new = _by_key(old), _by_key(new)
+        old = _by_key(old)
+        new = _by_key(new)
     if not isinstance(old, dict) or not isinstance(new, dict):
         return path
     below = (
@@ -203,7 +206,8 @@ def raw_values(objects: Iterable[tuple[str, Object]], state: State, since: int) 
     left out.
     """
     kept = [(resource, obj) for resource, obj in objects if not _is_derived(resource, obj)]
-    generated, found = _generated_name_placeholders(kept), []
+    generated = _generated_name_placeholders(kept)
+    found = []
     for resource, obj in kept:
         key = _mask_random_values(object_key(resource, obj), generated)
         if int(obj["metadata"]["resourceVersion"]) <= since or f"{key} (2)" in state:
@@ -279,7 +283,8 @@ def differences(clean: Sequence[State], actual: State) -> list[str]:
     others = sorted(actual.keys() - stable)
     count = Counter(map(_resource_of_key, others))
     for resource in sorted(set(count).union(*counts)):
-        least, most = min(c[resource] for c in counts), max(c[resource] for c in counts)
+        least = min(c[resource] for c in counts)
+        most = max(c[resource] for c in counts)
         if not most:
             found += [f"{key} is extra" for key in others if _resource_of_key(key) == resource]
         elif not least <= count[resource] <= most:
@@ -302,7 +307,8 @@ def field_differences(
     for path in sorted(known | actual.keys()):
         if any(path[: len(parent)] == parent for parent in unsteady):
             continue
-        expected, value = {fields.get(path) for fields in clean}, actual.get(path)
+        expected = {fields.get(path) for fields in clean}
+        value = actual.get(path)
         if len(expected) > 1 and value is None:
             yield f"{'.'.join(path)} is not set"
         elif len(expected) == 1 and value not in expected:

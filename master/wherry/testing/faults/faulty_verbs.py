@@ -184,7 +184,8 @@ class FaultyVerbs:
         options: WatchOptions,
         push: Push | None = None,  # noqa: ARG002  # a pushed event could not be held back
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        user, call = request.user.name, _call_from_request(request)
+        user = request.user.name
+        call = _call_from_request(request)
         if (rule := self._schedule.consume_matching_rule(user, call)) is not None:
             raise self._injected_error(rule, call)
         self._surroundings.operators.record_request(user, call.verb)
@@ -194,7 +195,8 @@ class FaultyVerbs:
     async def _watch(
         self, request: ApiRequest, options: WatchOptions
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        kind, initial = request.resource.kind, options.send_initial_events
+        kind = request.resource.kind
+        initial = options.send_initial_events
         watch = FaultyWatch(request.user.name, kind.qualified)
         oldest = self._oldest.get((watch.user, watch.resource), 0)
         if not initial and 0 < parse_resource_version(options.revision) < oldest:
@@ -258,7 +260,8 @@ class FaultyVerbs:
         name: str = "",
         conditional: bool = False,
     ) -> T:
-        user, call = request.user.name, _call_from_request(request, name, conditional=conditional)
+        user = request.user.name
+        call = _call_from_request(request, name, conditional=conditional)
         operators = self._surroundings.operators
         BY_OPERATOR.set(bool(operators.pid_of(user)))
         if request.dry_run:
@@ -274,7 +277,8 @@ class FaultyVerbs:
         if rule is not None and rule.fault.effect in REFUSALS:
             raise self._injected_error(rule, call)
         if rule is not None and not await self._inject_before_request(rule, user, call, target):
-            rule.taken, rule = rule.taken - 1, None
+            rule.taken = rule.taken - 1
+            rule = None
         is_after = rule is not None and rule.fault.effect in _AFTER
         is_examined = self._schedule.record.sweeping and call.is_sweep_target
         try:
@@ -294,7 +298,8 @@ class FaultyVerbs:
         self, rule: FaultRule, user: str, call: ApiCall, target: TargetObject
     ) -> bool:
         """Perform the part of a fault that precedes the request; False if `call` cannot get it."""
-        surroundings, victim = self._surroundings, "" if call.by_test else user
+        surroundings = self._surroundings
+        victim = "" if call.by_test else user
         match rule.fault.effect:
             case Effect.CONFLICT | Effect.CONCURRENT_EDIT | Effect.SLOW_DELETE:
                 if not await self._change_as_rival(rule.fault.effect, call, target):
@@ -375,7 +380,8 @@ class FaultyVerbs:
             return replace(call, change=WriteEffect.CREATED) if call.verb == "create" else call
         new = await target.read()
         if not call.by_test and old is not None:
-            harms, before = self._schedule.record.harms, old["metadata"]
+            harms = self._schedule.record.harms
+            before = old["metadata"]
             after = new["metadata"] if new else {}
             if FINALIZER in {*before.get("finalizers", ())} - {*after.get("finalizers", ())}:
                 harms.append(f"{call} removed the finalizer of another controller")

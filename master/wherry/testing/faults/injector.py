@@ -256,13 +256,15 @@ class Injector:
         Return False if no such period begins within `timeout_s`. With `at_work`, a running fault or
         a starting operator also counts as activity.
         """
-        last, ticks = self._activity_counters(), 0.0
+        last = self._activity_counters()
+        ticks = 0.0
 
         def is_quiet() -> bool:
             nonlocal last, ticks
             activity = self._activity_counters()
             if activity != last or (at_work and (self._ending or self.operators.are_starting())):
-                last, ticks = activity, 0.0
+                last = activity
+                ticks = 0.0
             else:
                 ticks += _COMPUTING if self.operators.any_uses_cpu() else 1
             retries = at_work and (self._schedule.record.refused or self.operators.exits)
@@ -304,15 +306,19 @@ class Injector:
         `restarts` is set for a run with a fault: operators that exit are then started again.
         """
         self._schedule.record = RequestRecord(sweeping=True)
-        self._settle_s, self.ignored, self._began = settle_s, ignored, self.revision()
-        self.operators.restarts, self.operators.finite = restarts, finite
+        self._settle_s = settle_s
+        self.ignored = ignored
+        self._began = self.revision()
+        self.operators.restarts = restarts
+        self.operators.finite = finite
         if restarts:
             self._host.spawn(self.operators.restart_exited())
 
     async def do_settle(self, timeout_s: float) -> Message:
         """Wait as `do_rest` does, then return the run's final objects and recorded requests."""
         quiet_s = self._settle_s * (1 if self.restarts_operators else _WARY)
-        rest, record = await self.do_rest(quiet_s, timeout_s), self._schedule.record
+        rest = await self.do_rest(quiet_s, timeout_s)
+        record = self._schedule.record
         custom = self._host.registry.caches.custom.values()
         return rest | {
             "objects": [

@@ -189,7 +189,8 @@ class OperatorSupervisor:
         """Record when the operator that runs as `user` sends its first request and watch."""
         for process in self._host.processes.values():
             if process.user == user:
-                start, now = self._startup_progress(process), REAL.monotonic()
+                start = self._startup_progress(process)
+                now = REAL.monotonic()
                 start.asked_at = start.asked_at or now
                 if verb == "watch":
                     start.watched_at = start.watched_at or now
@@ -216,7 +217,8 @@ class OperatorSupervisor:
         return False
 
     def _is_starting(self, process: OperatorProcess) -> bool:
-        start, now = self._startup_progress(process), REAL.monotonic()
+        start = self._startup_progress(process)
+        now = REAL.monotonic()
         if process.returncode is not None:
             return self.restarts
         if start.watched_at or start.watched_before or start.asked_before:

@@ -72,7 +72,8 @@ def plan_faults(clean: Sequence[RunOutcome], effects: Collection[Effect]) -> lis
     faults = []
     for index, possible in _injection_points(first):
         call = first.calls[index]
-        namespace, name = call.namespace, call.name
+        namespace = call.namespace
+        name = call.name
         if not all(any(c.namespace == namespace for c in run.calls) for run in clean):
             namespace = ""
         if not all(any(c.name == name for c in run.calls) for run in clean):
@@ -97,7 +98,8 @@ def _injection_points(run: RunOutcome) -> Iterator[tuple[int, list[Effect]]]:
     """
     read: set[tuple[str, str]] = set()
     created: set[str] = set()
-    watched, has_begun = run.watched_resources, False
+    watched = run.watched_resources
+    has_begun = False
     for index, call in enumerate(run.calls):
         has_begun = has_begun or not call.by_test
         if call.verb in READS:

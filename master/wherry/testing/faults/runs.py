@@ -182,7 +182,8 @@ class SweepSeries:
         if run.fault is None or run.injection is None:
             run.outcome = outcome
             return
-        effect, reached = run.fault.effect, None
+        effect = run.fault.effect
+        reached = None
         match effect:
             case Effect.STALE_READ:
                 reached = call_injector(
@@ -213,7 +214,8 @@ class SweepSeries:
         self, cluster: ClusterCaller, run: SweepRun, effect: Effect, seen: dict[str, Any]
     ) -> tuple[dict[str, Any], RunOutcome]:
         """Give the operator time to mend what differs; return the last look at the cluster."""
-        clock, timeout_s = SystemClock(), self.settings.timeout_s
+        clock = SystemClock()
+        timeout_s = self.settings.timeout_s
         began = clock.monotonic()
         while lines := find_regressions(self.clean, outcome := self._build_outcome(seen), effect):
             was_waiting = bool(run.unrepeated)
@@ -382,7 +384,9 @@ def sweep(
     """
     from wherry.testing.report import ReportFolder, save_report  # loads the controllers
 
-    series, forking, folder = SweepSeries(settings), threading.Lock(), ReportFolder()
+    series = SweepSeries(settings)
+    forking = threading.Lock()
+    folder = ReportFolder()
 
     def perform_run(fault: Fault | None, line: str = "") -> SweepRun:
         run = SweepRun(fault)

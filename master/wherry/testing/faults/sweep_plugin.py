@@ -67,7 +67,9 @@ class SweepPlugin:
         try:
             self._run_all_unreported(item, test)
             replay = None if test.series.obstacle else self._settings.replay
-            test.rehearsing, test.run, test.cluster = False, SweepRun(replay), None
+            test.rehearsing = False
+            test.run = SweepRun(replay)
+            test.cluster = None
             return (yield)
         except KeyboardInterrupt:
             self._summaries.append(
@@ -192,7 +194,8 @@ def _replay_command_builder(item: pytest.Item) -> Callable[[Fault], str]:
 
 def _run_unreported(item: pytest.Item, test: _SweptTest, fault: Fault | None) -> None:
     """Run the test once with `fault`, unreported, and tear down only its own fixtures."""
-    test.run, test.cluster = SweepRun(fault), None
+    test.run = SweepRun(fault)
+    test.cluster = None
     properties = list(item.user_properties)
     runtestprotocol(item, log=False, nextitem=item.parent)  # type: ignore[arg-type]
     item.user_properties[:] = properties

@@ -37,7 +37,8 @@ class FaultyWatch:
         """End the watch before its next event: with 410 if `expired`, else without an error."""
         if self.ended:
             return
-        self.ended, self._expired = True, expired
+        self.ended = True
+        self._expired = expired
         if self._waiting is not None:
             self._waiting.reschedule(0)
 

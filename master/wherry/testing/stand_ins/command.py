@@ -98,10 +98,8 @@ async def _open_pipe_reader(pipe: IO[bytes], stack: ExitStack) -> asyncio.Stream
 
 
 async def _open_pipe_writer(pipe: IO[bytes], stack: ExitStack) -> asyncio.StreamWriter:
-    loop, protocol = (
-        asyncio.get_running_loop(),
-        asyncio.StreamReaderProtocol(asyncio.StreamReader()),
-    )
+    loop = asyncio.get_running_loop()
+    protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader())
     transport, _ = await loop.connect_write_pipe(lambda: protocol, pipe)
     stack.callback(transport.close)
     return asyncio.StreamWriter(transport, protocol, None, loop)

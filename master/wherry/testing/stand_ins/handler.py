@@ -110,7 +110,8 @@ class StandInHandler:
         wanted = {"error", *(stream for stream, flag in _FLAGS.items() if parsed.query_flag(flag))}
         if "resize" in wanted:
             wanted.discard("stderr")
-        stand_in, directory = found[-1], self._directory()
+        stand_in = found[-1]
+        directory = self._directory()
         env = stand_in.env | {
             "KUBECONFIG": str(directory / "admin.kubeconfig"),
             "POD_NAMESPACE": pod.metadata.namespace,

@@ -90,7 +90,8 @@ class CredentialProvider:
             raise UnavailableError(f"the response of {self._path} is invalid: {error}") from error
 
     async def _cached_or_exec_plugin(self, registry: str, path: str) -> dict[str, Login]:
-        entry, now = self._entry, self._clock.monotonic()
+        entry = self._entry
+        now = self._clock.monotonic()
         keys = {"Image": f"{registry}/{path}", "Registry": registry, "Global": ""}
         self._cache = {key: kept for key, kept in self._cache.items() if kept[0] > now}
         for key in keys.values():
@@ -101,7 +102,8 @@ class CredentialProvider:
             "apiVersion": entry.api_version,
             "image": keys["Image"],
         }
-        command, env = (str(self._path), *entry.args), {v.name: v.value for v in entry.env}
+        command = (str(self._path), *entry.args)
+        env = {v.name: v.value for v in entry.env}
         output = await output_of(command, TIMEOUT_S, msgspec.json.encode(request), env)
         response = msgspec.json.decode(output, type=_ProviderResponse)
         until = now + parse_duration(response.cache_duration or entry.default_cache_duration)

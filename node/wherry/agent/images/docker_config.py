@@ -88,7 +88,8 @@ def registry_matches(server: str, image: str) -> bool:
         return False
     name, _, port = host.partition(":")
     wanted_name, _, wanted_port = wanted.partition(":")
-    parts, patterns = name.split("."), wanted_name.split(".")
+    parts = name.split(".")
+    patterns = wanted_name.split(".")
     return (
         port == wanted_port
         and len(parts) == len(patterns)

@@ -85,7 +85,8 @@ class LogArchive:
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         """Wake `run` when a pod's labels or ownerReferences change; a pod informer calls this."""
         if old is not None and new is not None:
-            was, now = old.metadata, new.metadata
+            was = old.metadata
+            now = new.metadata
             if was.labels != now.labels or was.owner_references != now.owner_references:
                 self._relabelled.set()
 

@@ -58,7 +58,9 @@ class Pattern:
 
     def __init__(self, text: str) -> None:
         options = re2.Options()
-        options.log_errors, options.never_capture, options.never_nl = False, True, True
+        options.log_errors = False
+        options.never_capture = True
+        options.never_nl = True
         loose = _TOKEN.sub(lambda token: "(?:)" if token[1] else token[0], text)
         try:
             self._exact = re2.compile(text.encode(), options) if text else None
@@ -119,5 +121,6 @@ class Scanner:
 
     def flush_partial_lines(self) -> list[Found]:
         """Return and forget the matching partial lines whose final record has not been read."""
-        begun, self._begun = self._begun, {}
+        begun = self._begun
+        self._begun = {}
         return [(at, s, text) for s, (at, text) in begun.items() if self._pattern.matches(text)]

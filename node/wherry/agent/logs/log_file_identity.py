@@ -88,7 +88,8 @@ def live_segments(pod_directory: Path) -> dict[Segment, LiveFile]:
     """
     found = {}
     for container in list_directory(pod_directory):
-        directory, listed = pod_directory / container, None
+        directory = pod_directory / container
+        listed = None
         while listed != (listed := list_directory(directory)):  # again after a rotation in between
             for name in listed:
                 if opened := open_live(directory / name):

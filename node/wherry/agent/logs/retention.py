@@ -37,7 +37,8 @@ def files_to_remove(
     expired = max(sum(file.archived < oldest for file in ordered), len(ordered) - most_files)
     removed = ordered[:expired]
     pods: dict[str, list[ArchivedFile]] = defaultdict(list)
-    pod_bytes, namespace_bytes = Counter[str](), Counter[str]()
+    pod_bytes = Counter[str]()
+    namespace_bytes = Counter[str]()
     for file in reversed(ordered[expired:]):
         pods[file.pod].append(file)
         pod_bytes[file.pod] += file.size_bytes

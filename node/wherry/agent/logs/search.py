@@ -114,9 +114,11 @@ class LogSearch:
                     for n, (pod, files, read) in enumerate(self._container_readers())
                 ]
                 yield from self._merge_by_time(readers)
-            problems, self._problems = tuple(self._problems), []
+            problems = tuple(self._problems)
+            self._problems = []
             selected = Selected(self._found_pods, frozenset(self._found_containers))
-            self._found_pods, self._found_containers = 0, set()
+            self._found_pods = 0
+            self._found_containers = set()
             yield Batch([], began_ns, complete=True, problems=problems, selected=selected)
 
     def _merge_by_time(
@@ -125,7 +127,9 @@ class LogSearch:
         heapq.heapify(readers)
         waiting: list[tuple[int, int, LogLine]] = []
         ready: list[LogLine] = []
-        order, blocks, size = itertools.count(), 0, 0
+        order = itertools.count()
+        blocks = 0
+        size = 0
         while readers:
             _, number, pod, segment, reader = readers[0]
             position, found = next(reader, (None, []))
@@ -144,10 +148,14 @@ class LogSearch:
                 size += len(line.text)
                 if len(ready) >= _STEP_LINES or size >= _STEP_BYTES:
                     yield Batch(ready, line.time_ns)
-                    ready, blocks, size = [], 0, 0
+                    ready = []
+                    blocks = 0
+                    size = 0
             if readers and (blocks := blocks + 1) >= _STEP_BLOCKS:
                 yield Batch(ready, readers[0][0])
-                ready, blocks, size = [], 0, 0
+                ready = []
+                blocks = 0
+                size = 0
         if ready:
             yield Batch(ready, ready[-1].time_ns)
 
@@ -158,7 +166,8 @@ class LogSearch:
         ]
         self._pods = {name: self._pods.get(name) or _PodProgress() for name in listed}
         for name, state in self._pods.items():
-            live, archived = self._archive.live_root / name, self._archive.root / name
+            live = self._archive.live_root / name
+            archived = self._archive.root / name
             if (
                 state.settled is not None
                 and not live.exists()
@@ -169,7 +178,8 @@ class LogSearch:
             if pod is None or not self._selected(pod):
                 state.settled = None if live.exists() else list_directory(archived)
                 continue
-            growing, kept = live_segments(live), list_directory(archived)
+            growing = live_segments(live)
+            kept = list_directory(archived)
             state.settled = None if growing else kept
             files = {**growing, **dict.fromkeys(filter(None, map(parse_archive_name, kept)))}
             self._found_pods += 1

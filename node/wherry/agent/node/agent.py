@@ -417,7 +417,8 @@ class Agent:
 
     async def _observe_node_state(self) -> NodeState:
         """Collect the data for the Node's status, even if the container runtime does not answer."""
-        runtime, machine = self._parts.runtime, self._parts.machine
+        runtime = self._parts.runtime
+        machine = self._parts.machine
         asked_s = self._clock.monotonic()
         try:
             health, version = await runtime.health(), await runtime.version()
@@ -426,9 +427,12 @@ class Agent:
             overlayfs_problem = await self._overlayfs.problem()
         except (UnavailableError, RuntimeRefusedError) as error:
             overlayfs_problem = ""
-            health, version, images = RuntimeHealth(str(error)), RuntimeVersion("unknown", ""), []
+            health = RuntimeHealth(str(error))
+            version = RuntimeVersion("unknown", "")
+            images = []
             if self._node_state is not None:
-                version, images = self._node_state.version, list(self._node_state.images)
+                version = self._node_state.version
+                images = list(self._node_state.images)
         self._runtime_health = health
         state = NodeState(
             machine.info(),

@@ -125,7 +125,8 @@ class NodeHeartbeat:
                 self._remember_labelled_node(await self._patch_node_labels(state))
             await self._report_status(state, _newer_node(watched, self._node))
         except NotFoundError:  # the Node, or only its Lease
-            self._outdated, self._leased = True, False
+            self._outdated = True
+            self._leased = False
             raise
         except ConflictError:  # after a restore of the store, a higher resourceVersion is not newer
             self._outdated = True
@@ -136,7 +137,9 @@ class NodeHeartbeat:
         meta = node.metadata
         if self._node is None or meta.resource_version == self._node.metadata.resource_version:
             return
-        self._written, self._leased, self._outdated = {}, False, True
+        self._written = {}
+        self._leased = False
+        self._outdated = True
         own = node_annotations(self.identity) | owned_labels_annotation(self.identity)
         # Not at every list, or a label that an administrator has changed would go back at random.
         self._labels_lost |= int(meta.resource_version) < self._labelled_revision or any(
@@ -145,10 +148,8 @@ class NodeHeartbeat:
 
     def _remember_labelled_node(self, raw: bytes) -> None:
         self._node = msgspec.json.decode(raw, type=Node)
-        self._labelled_revision, self._labels_lost = (
-            int(self._node.metadata.resource_version),
-            False,
-        )
+        self._labelled_revision = int(self._node.metadata.resource_version)
+        self._labels_lost = False
 
     async def _read_node(self, uid: str) -> bool:
         """Read the Node from an API server; return whether it exists.
@@ -158,13 +159,15 @@ class NodeHeartbeat:
         try:
             raw = await self._api.get(NODE, self.identity.name)
         except NotFoundError:
-            said, self._deleted = self._deleted, True
+            said = self._deleted
+            self._deleted = True
             if not said:
                 log.warning("%s", self.health_problem())
             return False
         self._node = msgspec.json.decode(raw, type=Node)
         if self._deleted or self._node.metadata.uid != uid:
-            self._written, self._leased = {}, False
+            self._written = {}
+            self._leased = False
         self._outdated = self._deleted = False
         return True
 
@@ -227,7 +230,8 @@ class NodeHeartbeat:
             NODE, self.identity.name, orjson.dumps(patch), subresource="status"
         )
         self._node = msgspec.json.decode(raw, type=Node)
-        self._written, self._written_at = without_heartbeat_times(status), self._clock.monotonic()
+        self._written = without_heartbeat_times(status)
+        self._written_at = self._clock.monotonic()
         is_ready = self._node.ready
         if is_ready != self._was_ready:
             self._was_ready = is_ready
@@ -235,7 +239,8 @@ class NodeHeartbeat:
             self._event("Normal", reason, f"Node {self.identity.name} status is now: {reason}")
 
     async def _renew_lease(self) -> None:
-        now, name = self._clock.now(), self.identity.name
+        now = self._clock.now()
+        name = self.identity.name
         if self._leased:
             body = orjson.dumps({"spec": lease_renewal(now)})
             await self._api.patch(LEASE, name, body, LEASE_NAMESPACE)
@@ -310,7 +315,8 @@ class HeartbeatScheduler:
 
     async def _tick_or_look(self, node: NodeHeartbeat) -> float:
         """Send a heartbeat if its tick or the node's readiness has come; return the next delay."""
-        name, loop = node.identity.name, asyncio.get_running_loop()
+        name = node.identity.name
+        loop = asyncio.get_running_loop()
         if loop.time() < self._ticks_at.get(name, -math.inf) and not await node.is_ready():
             return READY_LOOK_S
         self._ticks_at.pop(name, None)

@@ -70,7 +70,8 @@ class ResourceSettings:
         Raises:
             ConfigError: the reservations leave nothing.
         """
-        info, reserved = machine.info(), self.system_reserved + self.kube_reserved
+        info = machine.info()
+        reserved = self.system_reserved + self.kube_reserved
         left = {**machine_capacity(info, reserved).allocatable}
         left["pid"] = machine.pids().capacity - reserved["pid"]
         for name in reserved:
@@ -104,7 +105,8 @@ class NodeResources:
         self._machine = agent.machine
         pods = agent.config.settings
         self.log_root = Path(pods.log_root)
-        runtime, logs = agent.runtime, LogFiles(self.log_root)
+        runtime = agent.runtime
+        logs = LogFiles(self.log_root)
         logs.link_former_directories(root / "logs")
         self.inspector = LinuxStatsInspector(
             runtime, pods.cgroup_root, logs, storage.volumes, clock
@@ -133,10 +135,8 @@ class NodeResources:
 
     def resource_status(self) -> NodeCapacity:
         """Return capacity, allocatable and pressures for the Node's status, devices included."""
-        own, plugins = (
-            self.settings.capacity_and_allocatable(self._machine.info()),
-            self._devices.registry.plugins,
-        )
+        own = self.settings.capacity_and_allocatable(self._machine.info())
+        plugins = self._devices.registry.plugins
         return NodeCapacity(
             {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},
             {**own.allocatable, **{name: len(p.healthy) for name, p in plugins.items()}},

@@ -25,7 +25,8 @@ class RuntimeGrace:
         A runtime that has never worked gets no grace.
         """
         if not found.runtime_message:
-            self._last_working, self._failing_since_s = found, None
+            self._last_working = found
+            self._failing_since_s = None
             return found
         if self._failing_since_s is None:
             self._failing_since_s = asked_s

@@ -53,7 +53,8 @@ class PolicyGate(PodPlugin):
         Raises:
             StartError: the proxy does not enforce the pod's NetworkPolicies yet.
         """
-        meta, spec = pod.metadata, pod.spec
+        meta = pod.metadata
+        spec = pod.spec
         if spec.host_network or self._enforced.get(meta.uid) == sandbox.id:
             return
         ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)

@@ -114,7 +114,8 @@ class ContainerActions:
             given = await node.host.prepare_container(pod, container, action.attempt, pod_ips)
         except MountError as error:
             raise ContainerConfigError(str(error)) from error
-        features, handler = await node.runtime.features(), sandbox.runtime_handler
+        features = await node.runtime.features()
+        handler = sandbox.runtime_handler
         mounts = await resolve_runtime_mounts(pod, container, given.mounts, features, handler, pull)
         config = container_config(pod, container, action, image, given.env, mounts, node.settings)
         if action.target_id:
@@ -168,7 +169,8 @@ class ContainerActions:
     ) -> str:
         if hook.http_get is not None and not self._node.probes.dials:
             return ""
-        runtime, dialer = self._node.runtime, Dialer(pod_ip)
+        runtime = self._node.runtime
+        dialer = Dialer(pod_ip)
         if hook.http_get is not None and pod.in_mesh:
             try:
                 if sandbox := (await runtime.pod_status(pod_ref(pod))).sandbox:

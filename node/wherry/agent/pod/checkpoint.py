@@ -225,7 +225,8 @@ class DiskCheckpoint:
             lambda: {*self._config_maps.glob("*.json"), *self._secrets.glob("*.json")}
         )
         for pod in pods():
-            wanted, namespace = wanted_objects(pod), pod.metadata.namespace
+            wanted = wanted_objects(pod)
+            namespace = pod.metadata.namespace
             unused -= {self._path(ConfigMap, f"{namespace}/{name}") for name in wanted.config_maps}
             unused -= {self._path(Secret, f"{namespace}/{name}") for name in wanted.secrets}
         self._unwritten |= dict.fromkeys(unused)  # now: a write after this moment wins

@@ -143,7 +143,8 @@ class RuleBasedPodHost(HollowPodHost):
         return super().log_text(pod, record) if text is None else text
 
     async def _get_references(self, pod: Pod) -> ReferencedObjects:
-        meta, wanted = pod.metadata, wanted_objects(pod)
+        meta = pod.metadata
+        wanted = wanted_objects(pod)
         if wanted.config_maps or wanted.secrets:
             self._referring.add(meta.uid)
         return await self._references.references(meta.uid, meta.namespace, wanted)

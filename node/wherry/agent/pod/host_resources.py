@@ -256,7 +256,8 @@ class LinuxPodHost:
         gathered = await self._gather_volume_sources(pod, pod_ips)
         check_size(pod, gathered.sources)
         # The call after the sandbox was made rewrites only volumes that have changed since.
-        fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
+        fresh = self._before_sandbox.pop(pod.metadata.uid, {})
+        written = {}
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.used_volumes:
             # While no master answers, the volume keeps its earlier files.
@@ -310,17 +311,21 @@ class LinuxPodHost:
 
     async def _gather_volume_sources(self, pod: Pod, pod_ips: tuple[str, ...]) -> _VolumeSources:
         """Return the objects and tokens that the pod's volumes are made from."""
-        references, tokens = ReferencedObjects({}, {}), dict[TokenProjection, str]()
-        missing, required = "", True
+        references = ReferencedObjects({}, {})
+        tokens = dict[TokenProjection, str]()
+        missing = ""
+        required = True
         try:
             references = await self._get_references(pod)
             for wanted in wanted_tokens(pod):
                 required = False
                 tokens[wanted] = await self._tokens.token(pod, wanted)
         except UnavailableError as error:
-            missing, required = str(error), required or not self._alone()
+            missing = str(error)
+            required = required or not self._alone()
         except StatusError as error:
-            missing, required = str(error), True
+            missing = str(error)
+            required = True
         return _VolumeSources(
             ProjectionSources(references, self._node, pod_ips, tokens), missing, required
         )

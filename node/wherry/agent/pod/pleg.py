@@ -91,7 +91,8 @@ class Pleg:
 
     async def run(self) -> None:
         """Relist the runtime's pods periodically and wake workers on changes, until cancelled."""
-        failing, now = False, asyncio.get_running_loop().time
+        failing = False
+        now = asyncio.get_running_loop().time
         began = now()
         while True:
             pause_s = RECONNECT_S if self._quick else RELIST_S * (0.9 + 0.2 * self._rng.random())
@@ -108,7 +109,8 @@ class Pleg:
                 failing = False
             except (UnavailableError, RuntimeRefusedError) as error:
                 log.log(logging.DEBUG if failing else logging.WARNING, "relist: %s", error)
-                failing, self._quick = True, QUICK_RELISTS
+                failing = True
+                self._quick = QUICK_RELISTS
                 self._prints.clear()  # the runtime's return ends the back-off of every worker
             await asyncio.sleep(RECONNECT_S / 10)
 

@@ -53,7 +53,8 @@ class PodVolumes:
         Raises:
             MountError: a volume cannot be made.
         """
-        self._prepared_at, self._outdated = self._clock.now(), False
+        self._prepared_at = self._clock.now()
+        self._outdated = False
         try:
             await self._host.prepare(pod, pod_ips)
         except MountError as error:

@@ -139,7 +139,8 @@ class PodWorker:
 
     def update(self, pod: Pod | None) -> None:
         """Give the worker the pod's latest state from the API; None means that it was deleted."""
-        old, self._pod = self._pod, pod
+        old = self._pod
+        self._pod = pod
         self._last_seen = pod or self._last_seen
         if pod is not None:
             self._reporter.observe_conditions(pod)
@@ -191,7 +192,8 @@ class PodWorker:
 
     async def run(self) -> None:
         """Sync the pod whenever the worker is woken, until the pod is gone from API and node."""
-        backoff, said = Backoff(None, first_s=RETRY_S, most_s=MAX_RETRY_S), ""
+        backoff = Backoff(None, first_s=RETRY_S, most_s=MAX_RETRY_S)
+        said = ""
         async with self._tasks:
             while True:
                 self._wake.clear()
@@ -201,7 +203,8 @@ class PodWorker:
                     backoff.reset()
                     said = ""
                 except _ORDINARY as error:
-                    pod, retry_s = f"{self.ref.namespace}/{self.ref.name}", backoff.next_s()
+                    pod = f"{self.ref.namespace}/{self.ref.name}"
+                    retry_s = backoff.next_s()
                     line = f"pod {pod}: {error}; retrying in {retry_s:.0f} s"
                     if line != said:  # a lasting failure is not logged at each attempt
                         said = line
@@ -281,7 +284,8 @@ class PodWorker:
 
     def _update_probes_and_snapshot(self) -> PodSnapshot:
         """Start and stop probes and hooks for the running containers; return a new snapshot."""
-        snapshot, pod = self._snapshot(), self._last_seen
+        snapshot = self._snapshot()
+        pod = self._last_seen
         why = termination_reason(snapshot)
         if self._ending_since is not None:  # the clock may have been set back
             self._ending_since = min(self._ending_since, snapshot.now)
@@ -291,7 +295,8 @@ class PodWorker:
             if is_deadline and pod is not None and pod.status.reason != why.reason:
                 self._events.record_pod_event("Normal", why.reason, why.message)
         if pod is not None:
-            pod_ip, running = self._pod_ip(pod), live_containers(self.runtime)
+            pod_ip = self._pod_ip(pod)
+            running = live_containers(self.runtime)
             stop = why is not None or snapshot.suspend_by is not None
             self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=stop)
             self._containers.cancel_stale_pre_stops({record.id for record in running})
@@ -337,7 +342,8 @@ class PodWorker:
             return plan.wake_at
         if snapshot.suspend_by is not None:  # a refresh would mount the network volumes again
             return plan.wake_at
-        refresh_at, sandbox = None, self.runtime.sandbox
+        refresh_at = None
+        sandbox = self.runtime.sandbox
         if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
             refresh_at = await self._volumes.refresh(pod, sandbox, self._pod_ips(pod), snapshot.now)
         backoff_at = begin_image_backoff(pod, self._failures, self._events, self._node.clock.now())
@@ -449,7 +455,8 @@ class PodWorker:
         A failure still returns True, so that it does not keep the pod's other containers waiting.
         """
         name = action.name
-        pod, sandbox = self._resizer.granted, self.runtime.sandbox
+        pod = self._resizer.granted
+        sandbox = self.runtime.sandbox
         container = pod.container(name) if pod is not None else None
         if pod is None or sandbox is None or container is None:
             return False

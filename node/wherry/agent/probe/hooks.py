@@ -31,10 +31,8 @@ async def run_hook(
             result = await runtime.exec_sync(container_id, hook.exec.command, TIMEOUT_S)
             return "" if result.exit_code == 0 else f"exited with {result.exit_code}"
         if hook.http_get is not None:
-            host, port = (
-                hook.http_get.host or dialer.pod_ip,
-                port_number(hook.http_get.port, container),
-            )
+            host = hook.http_get.host or dialer.pod_ip
+            port = port_number(hook.http_get.port, container)
             if port is None or not host:
                 return f"couldn't find address and port: {hook.http_get.port}"
             await _send_http_hook(hook.http_get, host, port, dialer)

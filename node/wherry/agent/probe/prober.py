@@ -179,7 +179,8 @@ class Prober:
             if result.success or not extra:
                 due = began + period_s
                 self.counts.count(container.name, str(kind), _RESULTS[result.success], now - began)
-                excused, early = early and result.success is False, False
+                excused = early and result.success is False
+                early = False
                 if not (excused or extra) and (event := result.warning_event(kind)):
                     self._report(container, "Warning", *event)
                 if not excused and result.success is not None:

@@ -287,7 +287,8 @@ async def http_get(
 async def _send_get(
     url: SplitResult, headers: list[tuple[str, str]], purpose: str, dialer: Dialer
 ) -> HttpResponse:
-    request, context = _encode_get_request(url, headers, purpose), None
+    request = _encode_get_request(url, headers, purpose)
+    context = None
     if url.scheme == "https":  # a probe checks that the server is up, not its identity
         context = insecure_context()
     port = url.port or (443 if context else 80)

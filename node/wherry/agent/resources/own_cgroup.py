@@ -38,11 +38,14 @@ class OwnCgroup:
     def memory(self) -> CgroupMemory:
         """Read the counters; the working set is the use less inactive files, as the kubelet's."""
         if self._unified:
-            limit, usage = self._read_number("memory.max"), self._read_number("memory.current")
-            stat, names = "memory.stat", ["inactive_file", "anon", "pgfault", "pgmajfault"]
+            limit = self._read_number("memory.max")
+            usage = self._read_number("memory.current")
+            stat = "memory.stat"
+            names = ["inactive_file", "anon", "pgfault", "pgmajfault"]
         else:
             limit = self._read_number("memory/memory.limit_in_bytes")
-            usage, stat = self._read_number("memory/memory.usage_in_bytes"), "memory/memory.stat"
+            usage = self._read_number("memory/memory.usage_in_bytes")
+            stat = "memory/memory.stat"
             names = ["total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault"]
         text = self._read_text(stat)
         inactive, rss, faults, major = (
@@ -53,7 +56,8 @@ class OwnCgroup:
     def cpu_millicores(self) -> int | None:
         """Return the limit of CPU time; None without one."""
         if self._unified:
-            quota, period = self._read_number("cpu.max"), self._read_number("cpu.max", r"\S+ ")
+            quota = self._read_number("cpu.max")
+            period = self._read_number("cpu.max", r"\S+ ")
         else:
             quota, period = (self._read_number(f"cpu/cpu.cfs_{n}_us") for n in ("quota", "period"))
         return quota * 1000 // period if quota and period else None

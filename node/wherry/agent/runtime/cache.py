@@ -13,7 +13,8 @@ class RuntimeCache:
     def __init__(self, runtime: Runtime, ref: PodRef) -> None:
         self._runtime = runtime
         self.pod = RuntimePod(ref)
-        self._changes, self._changes_read = 1, 0
+        self._changes = 1
+        self._changes_read = 0
         self._made: list[str] = []
 
     def assume_empty(self) -> None:
@@ -42,5 +43,6 @@ class RuntimeCache:
             self.pod = await self._runtime.pod_status(self.pod.pod)
         elif self._made:
             self.pod = await self._runtime.pod_status_with_created(self.pod, self._made)
-        self._changes_read, self._made = changes, []
+        self._changes_read = changes
+        self._made = []
         return self.pod

@@ -65,7 +65,8 @@ def tail_offset(file: BinaryIO, lines: int) -> tuple[int, int]:
     position = file.seek(0, os.SEEK_END)
     if lines == 0:
         return position, 0
-    found, rest = 0, b""
+    found = 0
+    rest = b""
     while position > 0:
         step = min(CHUNK, position)
         position = file.seek(position - step)

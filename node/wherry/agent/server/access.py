@@ -112,7 +112,8 @@ class RequestAuthorizer:
         `yes` names the status field that must be true. A success is cached for `keep_s`.
         """
         body = orjson.dumps({"spec": spec})
-        key, now = hashlib.sha256(body).digest(), self._clock.monotonic()
+        key = hashlib.sha256(body).digest()
+        now = self._clock.monotonic()
         until, status = self._cache.get(key, (now, {}))
         if now < until:
             return status

@@ -11,7 +11,8 @@ from wherry.api.quantity import format_bytes
 
 async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
     """Return the JSON of `/configz`; `resources` is None for a hollow node."""
-    identity, pods = agent.config.identity, agent.config.settings
+    identity = agent.config.identity
+    pods = agent.config.settings
     cached = {"cacheAuthorizedTTL": f"{ALLOWED_S}s", "cacheUnauthorizedTTL": f"{REFUSED_S}s"}
     config = {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -39,7 +40,9 @@ async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
 
 
 def _resource_settings_json(agent: Agent, settings: ResourceSettings) -> Json:
-    eviction, images, disk = settings.eviction, settings.images, agent.machine.disk()
+    eviction = settings.eviction
+    images = settings.images
+    disk = agent.machine.disk()
     hard = [t for t in eviction.thresholds if t.grace_s is None]
     soft = [t for t in eviction.thresholds if t.grace_s is not None]
 

@@ -39,7 +39,8 @@ def load_images(request: Request, size: str, images: Sequence[str], runtime: Run
     async def run(client: Tunnel) -> None:
         with contextlib.suppress(OSError):  # the client has gone
             await client.write(SWITCHED)
-            answer, pieces = {}, _read_chunks(client, int(size))
+            answer = {}
+            pieces = _read_chunks(client, int(size))
             try:
                 await runtime.import_images(pieces)
                 await _require_images(runtime, images)

@@ -32,8 +32,11 @@ class KeptVolumeHandler:
     """Serves one node's kept volumes."""
 
     def __init__(self, api: Api, guard: LostVolumeGuard) -> None:
-        self._api, self._guard, self._survey = api, guard, guard.survey
-        self._directories, self._kept = guard.survey.directories, guard.survey.directories.kept
+        self._api = api
+        self._guard = guard
+        self._survey = guard.survey
+        self._directories = guard.survey.directories
+        self._kept = guard.survey.directories.kept
 
     async def handle(self, parameter: Callable[[str], str]) -> Response:
         """Perform the request's action, and return its `KeptReply`."""
@@ -43,7 +46,8 @@ class KeptVolumeHandler:
             raise ServiceUnavailableError(str(error)) from error
 
     async def _perform(self, parameter: Callable[[str], str]) -> KeptReply:
-        kept_id, namespace_uid = parameter("id"), parameter("namespaceUid")
+        kept_id = parameter("id")
+        namespace_uid = parameter("namespaceUid")
         if disk := await self._guard.unmounted_disk(self._kept.root):
             raise ServiceUnavailableError(f"the disk of its volumes is not mounted at {disk}")
         match parameter("action"):

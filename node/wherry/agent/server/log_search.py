@@ -63,7 +63,8 @@ class LogSearchHandler:
         return StreamingResponse(self._encode(batches, follow=query.follow))
 
     async def _encode(self, batches: _Batches, *, follow: bool) -> AsyncGenerator[bytes, None]:
-        due, caught_up = 0.0, False
+        due = 0.0
+        caught_up = False
         async with aclosing(batches):
             async for batch in batches:
                 now = self._clock.monotonic()
@@ -96,7 +97,8 @@ class LogSearchHandler:
         seen: set[str] = set()
         options = LogOptions(timestamps=True)
         while True:
-            now, lines = self._clock.now(), []
+            now = self._clock.now()
+            lines = []
             workers = [
                 w for w in agent.workers() if w.pod and selected(pod_log_metadata(w.pod, now))
             ]
@@ -110,7 +112,8 @@ class LogSearchHandler:
             }
             for pod, record in (each for key, each in started.items() if key not in seen):
                 async for piece in agent.host.read_log(pod, record, options, _not_running):
-                    at, line = record_time_ns(piece), piece.rstrip(b"\n").partition(b" ")[2]
+                    at = record_time_ns(piece)
+                    line = piece.rstrip(b"\n").partition(b" ")[2]
                     if query.since_ns <= at < (query.until_ns or at + 1) and text.matches(line):
                         source = (agent.name, pod.name, pod.uid, record.name, record.attempt)
                         lines.append(LogLine(at, *source, "stdout", line.decode(), pod.namespace))

@@ -46,7 +46,8 @@ def _open(root: Path, path: Path) -> int:
     """
     handle = os.open(path, os.O_PATH)
     try:
-        found, mode = Path(f"/proc/self/fd/{handle}"), os.fstat(handle).st_mode
+        found = Path(f"/proc/self/fd/{handle}")
+        mode = os.fstat(handle).st_mode
         plain = stat.S_ISREG(mode) or stat.S_ISDIR(mode)
         if not plain or not found.readlink().is_relative_to(root.resolve()):
             raise FileNotFoundError(path)

@@ -47,7 +47,9 @@ async def connect_response(agent: Agent, worker: PodWorker, host: str, port: str
 
     if not _HOST.fullmatch(host) or not re.fullmatch(r"[0-9]{1,5}", port) or int(port) > 65535:
         raise BadRequestError("connect needs a host name or an address, and port a number")
-    netns, pod, sandbox = await _pod_netns(agent, worker), worker.pod, worker.runtime.sandbox
+    netns = await _pod_netns(agent, worker)
+    pod = worker.pod
+    sandbox = worker.runtime.sandbox
     if pod is None or sandbox is None:
         raise BadRequestError("the pod is not running")
     aliases = {name: each.ip for each in pod.spec.host_aliases for name in each.hostnames}

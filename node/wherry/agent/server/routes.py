@@ -185,15 +185,14 @@ class AgentServer:
                 items = [_running_pod_json(each) for each in found if each.running]
                 return _json_response({"kind": "PodList", "apiVersion": "v1", "items": items})
             case ["stats", "summary"]:
-                pages, brief = (
-                    self._pages(self._requested_agent(request)),
-                    request.query_flag("only_cpu_and_memory"),
-                )
+                pages = self._pages(self._requested_agent(request))
+                brief = request.query_flag("only_cpu_and_memory")
                 return _json_response(await pages.summary(only_cpu_and_memory=brief))
             case ["configz"]:
                 return _json_response(await configz(self._requested_agent(request), self._settings))
             case ["images"]:
-                size, images = request.query_value("bytes"), request.query_values("image")
+                size = request.query_value("bytes")
+                images = request.query_values("image")
                 return load_images(
                     request.whole, size, images, self._requested_agent(request).runtime
                 )
@@ -250,7 +249,8 @@ class AgentServer:
                     self._inspector, self._find_pod_worker(namespace, pod)[1]
                 )
             case "connect", [] if request.method == "POST":
-                host, port = request.query_value("host"), request.query_value("port")
+                host = request.query_value("host")
+                port = request.query_value("port")
                 return await pod_diagnostics.connect_response(
                     *self._find_pod_worker(namespace, pod), host, port
                 )

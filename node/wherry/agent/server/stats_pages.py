@@ -65,9 +65,12 @@ class StatsPages:
         return generate_latest(REGISTRY) + own
 
     async def _measure_node(self, containers: Sequence[ContainerStats]) -> NodeStats:
-        machine, inspector = self._agent.machine, self._inspector
+        machine = self._agent.machine
+        inspector = self._inspector
         placed = await self._pods_with_runtime(containers)
-        memory, use, disk = machine.memory(), machine.memory_use(), machine.disk()
+        memory = machine.memory()
+        use = machine.memory_use()
+        disk = machine.disk()
         of_containers = sum(c.memory_working_set_bytes for c in containers)
         working_set_bytes = max(memory.capacity - memory.available, of_containers)
         return NodeStats(

@@ -106,7 +106,11 @@ class VolumeFiles:
         on_import: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_import = on_import
-        self._node, self._root, self._pods, self._api, self._tls = node, root, pods, api, tls
+        self._node = node
+        self._root = root
+        self._pods = pods
+        self._api = api
+        self._tls = tls
         self._locks = NamedLocks()
         self._transfers = 0
         self._tidy = asyncio.Event()
@@ -247,13 +251,16 @@ class VolumeFiles:
         raise CopyError("a pod still uses the volume")
 
     async def _import(self, transfer: _Transfer) -> Done:
-        volume, existing = await self._get_volume(transfer.volume), transfer.parameter("existing")
-        path, saved = Path(local_path.path_of(volume)), backup.SAVED in volume.metadata.annotations
+        volume = await self._get_volume(transfer.volume)
+        existing = transfer.parameter("existing")
+        path = Path(local_path.path_of(volume))
+        saved = backup.SAVED in volume.metadata.annotations
         if saved and existing != "replace" and not await transfer.run_in_thread(path.exists):
             raise CopyError(f"{path} is lost, and has a backup: restore that, or use --replace")
         if path.parent != self._root:
             raise CopyError(f"{path} is not in {self._root}: `wherry volume move` brings it there")
-        replace, overwrite = existing == "replace", existing == "overwrite"
+        replace = existing == "replace"
+        overwrite = existing == "overwrite"
         incoming = await transfer.run_in_thread(
             lambda: IncomingTree(path, merge=not replace, overwrite=overwrite)
         )
@@ -335,7 +342,8 @@ async def _request_volume(connection: ClientConnection, node: str, volume: str) 
     user, _ = identity(tls.getpeercert(binary_form=True) or b"")
     if user != NODE_PREFIX + node:
         raise CopyError(f"{user!r} answers at the address of node {node}")
-    target, headers = f"/volumes/{volume}?action=send", [("Host", node), *UPGRADE.items()]
+    target = f"/volumes/{volume}?action=send"
+    headers = [("Host", node), *UPGRADE.items()]
     try:
         async with asyncio.timeout(SILENCE_S):
             answer = await send_request(connection, "POST", target, headers)

@@ -84,7 +84,8 @@ def expand_all(words: Iterable[str], values: Mapping[str, str]) -> tuple[str, ..
     Raises:
         ContainerConfigError: together they have more than `MAX_TEXT` characters.
     """
-    room, expanded = MAX_TEXT, []
+    room = MAX_TEXT
+    expanded = []
     for word in words:
         expanded.append(expand(word, values, room))
         room = _charge_size_limit(room, expanded[-1])
@@ -312,7 +313,8 @@ def service_variables(
     for service in sorted(services, key=lambda s: s.metadata.key):
         if service.spec.cluster_ip in ("", "None"):
             continue
-        name, home = service.metadata.name, service.metadata.namespace
+        name = service.metadata.name
+        home = service.metadata.namespace
         if (links and home == namespace) or (home == "default" and name == "kubernetes"):
             chosen[name] = service
     values: dict[str, str] = {}

@@ -57,7 +57,8 @@ def pod_requests(pod: Pod) -> Counter[str]:
 
 def pod_limits(pod: Pod) -> Counter[str]:
     """Return the pod-level limits, else the sums of the containers' limits, plus `overhead`."""
-    own, overhead = pod.spec.resources or NO_RESOURCES, parse_amounts(pod.spec.overhead)
+    own = pod.spec.resources or NO_RESOURCES
+    overhead = parse_amounts(pod.spec.overhead)
     limits = {
         **effective_pod_amounts(pod, lambda c: c.resources.limits),
         **parse_amounts(own.limits),
@@ -77,7 +78,8 @@ def effective_pod_amounts(
 
     That is the highest sum at any time: init containers run one by one, beside earlier sidecars.
     """
-    running, peak = Counter[str](), Counter[str]()
+    running = Counter[str]()
+    peak = Counter[str]()
     for container in pod.spec.init_containers:
         if container.is_sidecar:
             running += parse_amounts(of(container))

@@ -315,7 +315,8 @@ class Pod(View, frozen=True, kw_only=True):
         A node may not read ReplicaSets and Jobs. A Deployment appends the pods' template hash to
         its name, and a CronJob the scheduled time in minutes.
         """
-        suffix, found = f"-{self.metadata.labels.get('pod-template-hash')}", []
+        suffix = f"-{self.metadata.labels.get('pod-template-hash')}"
+        found = []
         for owner in self.metadata.owner_references:
             found.append(f"{owner.kind}/{owner.name}")
             if owner.kind == "ReplicaSet" and owner.name.endswith(suffix):

@@ -162,7 +162,8 @@ class LinuxStatsInspector(StatsInspector):
 
         Unless `fresh`, a result is reused, for longer if the walk was slow.
         """
-        began, uid = self._clock.monotonic(), pod.metadata.uid
+        began = self._clock.monotonic()
+        uid = pod.metadata.uid
         self._files = {key: kept for key, kept in self._files.items() if began < kept[0]}
         if uid in self._files and not fresh:
             return self._files[uid][1]

@@ -31,10 +31,8 @@ class KernelCounters:
 
         Its working set is its memory usage without inactive page cache.
         """
-        cpu, memory = (
-            self._read_counters(path, "cpu.stat"),
-            self._read_counters(path, "memory.stat"),
-        )
+        cpu = self._read_counters(path, "cpu.stat")
+        memory = self._read_counters(path, "memory.stat")
         if self.unified:
             usage = self._read_number(path, "memory.current")
             own = {

@@ -71,7 +71,8 @@ def cadvisor_cgroup_paths(node: NodeStats) -> list[str]:
 
 def cadvisor_metrics(node: NodeStats, disks: Mapping[str, SwapAndDiskIo]) -> bytes:
     """Return `/metrics/cadvisor`; rows for whole pods have empty `container` and `image` labels."""
-    page, info = _MetricsPage(node.at), node.info
+    page = _MetricsPage(node.at)
+    info = node.info
     machine = {"boot_id": info.boot_id, "machine_id": info.machine_id}
     page.add(
         machine, "machine", cpu_cores=info.cpu_millicores / 1000, memory_bytes=info.memory_bytes
@@ -87,7 +88,8 @@ def cadvisor_metrics(node: NodeStats, disks: Mapping[str, SwapAndDiskIo]) -> byt
         _add_cgroup(page, of_pod, stats.cgroup, disks)
         _add_network(page, of_pod, stats.network)
         for container in stats.containers:
-            record, cgroup = container.record, container.cgroup
+            record = container.record
+            cgroup = container.cgroup
             own = {"container": record.name, "image": record.image, "name": record.id}
             labels = of_pod | own | {"id": cgroup.path}
             _add_cgroup(page, labels, cgroup, disks)

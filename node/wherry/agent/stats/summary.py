@@ -52,7 +52,8 @@ class _SummaryRenderer:
         self._time = format_time(node.at)
 
     def render(self) -> Json:
-        node, rates = self._node, self._rates
+        node = self._node
+        rates = self._rates
         shown: Json = {
             "nodeName": node.name,
             "startTime": format_time(node.info.booted_at),

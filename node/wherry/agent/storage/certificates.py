@@ -245,7 +245,8 @@ class PodCertificates(PodPlugin):
         The monotonic clock is checked too, so that renewal works on a node whose date is behind.
         """
         due_at = parse_time(status.begin_refresh_at)
-        began, young_s = self._clock.monotonic(), due_at - parse_time(status.not_before)
+        began = self._clock.monotonic()
+        young_s = due_at - parse_time(status.not_before)
         while self._signer_roots(slot) == roots:
             slot.news.clear()
             with suppress(TimeoutError):
@@ -263,7 +264,8 @@ class PodCertificates(PodPlugin):
         """
         from wherry.pki.pod_certificate_request import create_request  # cryptography takes 12 MB
 
-        signer, namespace = slot.wanted.signer_name, slot.pod.metadata.namespace
+        signer = slot.wanted.signer_name
+        namespace = slot.pod.metadata.namespace
         body = await self._build_certificate_request(slot.pod, slot.wanted)
         try:
             key, stub = await asyncio.to_thread(create_request, slot.wanted.key_type)
@@ -288,7 +290,8 @@ class PodCertificates(PodPlugin):
     async def _build_certificate_request(
         self, pod: Pod, wanted: CertificateProjection
     ) -> dict[str, Any]:
-        meta, name = pod.metadata, pod.spec.service_account_name or "default"
+        meta = pod.metadata
+        name = pod.spec.service_account_name or "default"
         account = Decoder(Meta)(await self._api.get(SERVICE_ACCOUNT, name, meta.namespace))
         node = Decoder(Meta)(await self._api.get(NODE, self._node))
         owner = {"apiVersion": "v1", "kind": "Pod", "name": meta.name, "uid": meta.uid}

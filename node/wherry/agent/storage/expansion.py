@@ -163,7 +163,8 @@ class VolumeExpander:
                 )
                 await self._patch_claim_status(claim, status)
             raise
-        mounted.size_bytes, mounted.failed = volume.capacity_bytes, False
+        mounted.size_bytes = volume.capacity_bytes
+        mounted.failed = False
         await self._patch_claim_status(
             claim, expansion_status(claim) | {"capacity": volume.spec.capacity}
         )

@@ -46,7 +46,8 @@ class KnownMountPoints:
     """The mount points that have held volumes, which are remembered in `file`. The methods block."""
 
     def __init__(self, file: Path, fstab: Path = _FSTAB) -> None:
-        self._file, self._fstab = file, fstab
+        self._file = file
+        self._fstab = fstab
         self._lock = threading.Lock()
 
     def remember(self, path: Path) -> None:
@@ -85,8 +86,11 @@ class LostVolumeGuard:
     """Applies the rule to the volumes of one node."""
 
     def __init__(self, api: Api, survey: DirectorySurvey, disks: KnownMountPoints) -> None:
-        self._api, self.survey, self._disks = api, survey, disks
-        self._directories, self._kept = survey.directories, survey.directories.kept
+        self._api = api
+        self.survey = survey
+        self._disks = disks
+        self._directories = survey.directories
+        self._kept = survey.directories.kept
         self._threads = self._kept.threads
 
     async def unmounted_disk(self, path: Path) -> Path | None:
@@ -134,9 +138,11 @@ class LostVolumeGuard:
         self, volume: PersistentVolume, ref: ObjectReference, path: Path, state: str
     ) -> Loss | None:
         """Return what is known about a volume without files; None if it never had any."""
-        name, node = volume.metadata.name, self._kept.node
+        name = volume.metadata.name
+        node = self._kept.node
         is_own = local_path.owner(volume.metadata.annotations) == node
-        is_gone, is_reported = state == "missing" and is_own, False
+        is_gone = state == "missing" and is_own
+        is_reported = False
         try:
             async with asyncio.timeout(_ANSWER_S):
                 if is_gone:  # before the volume, to which the provisioner moves the report
@@ -152,7 +158,8 @@ class LostVolumeGuard:
                 ) from error
         notes = volume.metadata.annotations
         was_used = is_gone and (is_reported or local_path.USED in notes)
-        has_backup, disk = notes.get(backup.SAVED) == ref.uid, await self.unmounted_disk(path)
+        has_backup = notes.get(backup.SAVED) == ref.uid
+        disk = await self.unmounted_disk(path)
         if not (was_used or has_backup or disk):
             return None
         raw = await self._api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)

@@ -37,7 +37,8 @@ def time_operation(
 
     `request` is None for a volume that an earlier agent set up.
     """
-    labels, status = (plugin_name(directory, request), operation), "fail-unknown"
+    labels = (plugin_name(directory, request), operation)
+    status = "fail-unknown"
     with _SECONDS.time() as timer:
         try:
             yield

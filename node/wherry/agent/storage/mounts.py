@@ -98,7 +98,8 @@ class LinuxMounter:
         path.mkdir(parents=True, exist_ok=True)
         if path.is_mount():
             return
-        name, data = fs_type.encode(), ",".join(options).encode()
+        name = fs_type.encode()
+        data = ",".join(options).encode()
         if self._libc.mount(name, bytes(path), name, _NOSUID | _NODEV, data):
             raise _mount_error(f"mount of {fs_type} on {path}")
 

@@ -136,7 +136,8 @@ class NodeStorage(PodPlugin):
 
     async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
         """Return the container's `volumeDevices` and the pod's PV group ids; None if neither."""
-        devices, groups = self.volumes.devices(pod, container), self.volumes.supplemental_gids(pod)
+        devices = self.volumes.devices(pod, container)
+        groups = self.volumes.supplemental_gids(pod)
         return ContainerEdits(devices=devices, groups=groups) if devices or groups else None
 
     async def suspend(self, pod: PodRef) -> None:

@@ -186,7 +186,8 @@ class Volumes:
             log.warning("backup agents will not find %s: %s", target, _format_error(error))
 
     async def _build_request(self, pod: Pod, volume: Volume) -> VolumeRequest:
-        bound, directory = None, self._directory(pod, volume, volume.name)
+        bound = None
+        directory = self._directory(pod, volume, volume.name)
         if volume.claim_name(pod.metadata.name):
             bound = await bound_volume(
                 self._api, pod, volume, self.pod_dir(pod.metadata.uid) / STATE
@@ -331,7 +332,8 @@ class Volumes:
 
     async def _admit_again_if_missing(self, ready: _ReadyVolume) -> None:
         """The runtime would create a directory that has gone since the pod's start."""
-        volume, path = ready.request.persistent, ready.mounted.path
+        volume = ready.request.persistent
+        path = ready.mounted.path
         if volume is not None and volume.spec.local is not None:
             try:
                 if not await self._threads.call(path, path.exists):
@@ -352,7 +354,8 @@ class Volumes:
         """Write the pod's /etc/hosts file in place, since containers bind-mount its inode."""
         path = self.pod_dir(uid) / "etc-hosts"
         path.parent.mkdir(parents=True, exist_ok=True)
-        desired, actual = text.encode(), None
+        desired = text.encode()
+        actual = None
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
             # A container can make the file as large as it likes.
             actual = file.read(len(desired) + 1)

@@ -19,7 +19,8 @@ INCOMING: Final = ".incoming"
 """The folder beside the volumes for trees that are being received; the agent empties it when it
 starts."""
 _libc: Final = ctypes.CDLL(None, use_errno=True)
-_NO_REPLACE, _EXCHANGE = 1, 2
+_NO_REPLACE = 1
+_EXCHANGE = 2
 _CURRENT_DIRECTORY: Final = -100
 
 
@@ -37,7 +38,8 @@ class IncomingTree:
         (target.parent / INCOMING).mkdir(mode=0o700, exist_ok=True)
         self.path = Path(tempfile.mkdtemp(dir=target.parent / INCOMING))
         self.writer = TreeWriter(self.path)
-        self._target, self._overwrite = target, overwrite
+        self._target = target
+        self._overwrite = overwrite
         self._compare = merge and not _is_empty(target)
 
     def write(self, entries: list[TreeEntry]) -> None:
@@ -101,7 +103,8 @@ class IncomingTree:
             try:
                 with os.scandir(source) as children:
                     for child in children:
-                        name, is_directory = Path(child.name), child.is_dir(follow_symlinks=False)
+                        name = Path(child.name)
+                        is_directory = child.is_dir(follow_symlinks=False)
                         flags = 0 if self._overwrite and not is_directory else _NO_REPLACE
                         try:
                             _rename(name, name, flags, source, target)

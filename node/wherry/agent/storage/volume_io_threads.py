@@ -39,7 +39,8 @@ class _SingleCallThread(threading.Thread, Executor):
     _work: Callable[[], object]
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        self._work, self._future = partial(fn, *args, **kwargs), Future[Any]()
+        self._work = partial(fn, *args, **kwargs)
+        self._future = Future[Any]()
         self._future.set_running_or_notify_cancel()
         try:
             self.start()
@@ -87,10 +88,8 @@ class VolumeThreads:
         """
         while (earlier := self._calls.get(volume)) is not None and not earlier.result.done():
             await self._wait(volume, earlier)
-        loop, thread = (
-            asyncio.get_running_loop(),
-            _SingleCallThread(name=f"volume {volume}", daemon=True),
-        )
+        loop = asyncio.get_running_loop()
+        thread = _SingleCallThread(name=f"volume {volume}", daemon=True)
         result = loop.run_in_executor(thread, partial(function, *args, **kwargs))
         call = self._calls[volume] = _RunningCall(thread, result, loop.time())
         result.add_done_callback(lambda _: self._on_call_done(volume, call))
@@ -106,7 +105,8 @@ class VolumeThreads:
         while not call.result.done():
             now = asyncio.get_running_loop().time()
             if call.steps != call.thread.steps:
-                call.steps, call.progressed_at = call.thread.steps, now
+                call.steps = call.thread.steps
+                call.progressed_at = now
             left_s = call.progressed_at + self._blocked_s - now
             if left_s <= 0:
                 raise MountError(

@@ -54,7 +54,8 @@ class Announcer:
         """Run the ARP elections and announce the IPs that this node wins, until cancelled."""
         # The sockets are behind an epoll of their own, because one whose link goes down reports an
         # error, which uvloop takes for fatal.
-        loop, sockets = asyncio.get_running_loop(), select.epoll()
+        loop = asyncio.get_running_loop()
+        sockets = select.epoll()
         loop.add_reader(sockets.fileno(), self._wake.set)
         try:
             while True:

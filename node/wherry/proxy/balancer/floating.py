@@ -108,7 +108,9 @@ class FloatingAddress:
 
     async def _run_election(self, link: Link, arp: ArpSocket) -> None:
         """Run the floating IP's election on `link`; return if the interface is replaced."""
-        election, address, renew_at = ArpElection(link.mac), self._address, 0.0
+        election = ArpElection(link.mac)
+        address = self._address
+        renew_at = 0.0
         try:
             while True:
                 now = self._clock.monotonic()  # before the packets: a pause is no silence
@@ -135,7 +137,8 @@ class FloatingAddress:
                 await self._set_held(link, hold=False)
 
     async def _set_held(self, link: Link, *, hold: bool) -> None:
-        was, self._held = self._held, hold
+        was = self._held
+        self._held = hold
         if was and not hold:
             await self._reset_connections()
         if hold or was:

@@ -94,7 +94,8 @@ def builtin_chain_jumps() -> tuple[Jump, ...]:
     firewall = comment_match("kubernetes load balancer firewall")
     host = comment_match("kubernetes service endpoints on this host")
     health = comment_match("kubernetes health check service ports")
-    new, hooks = "-m conntrack --ctstate NEW", ("INPUT", "FORWARD", "OUTPUT")
+    new = "-m conntrack --ctstate NEW"
+    hooks = ("INPUT", "FORWARD", "OUTPUT")
     wanted = [
         ("nat", "PREROUTING", f"{portals} -j KUBE-SERVICES"),
         ("nat", "OUTPUT", f"{portals} -j KUBE-SERVICES"),

@@ -53,7 +53,8 @@ class IptablesProxier:
             and len(self._port_rules) > MANY_PORTS
             and await self._sample_is_intact(settings)
         ):
-            applied, wanted = {part.portal for part in self._port_rules.values()}, set(portals)
+            applied = {part.portal for part in self._port_rules.values()}
+            wanted = set(portals)
             await self.update(list(applied - wanted), list(wanted - applied), settings)
             return
         self._synced_settings = None
@@ -76,12 +77,11 @@ class IptablesProxier:
         ]
         after = await self._render(new, settings)
         self._port_rules.update(after)
-        desired, inserted = _merged_chains(after.values()), list[Jump]()
+        desired = _merged_chains(after.values())
+        inserted = list[Jump]()
         for chain in SHARED:
-            had, has = (
-                _shared_chain_entries(before, chain),
-                _shared_chain_entries(after.values(), chain),
-            )
+            had = _shared_chain_entries(before, chain)
+            has = _shared_chain_entries(after.values(), chain)
             if chain in UNORDERED and set(had) <= set(has):
                 inserted += [Jump(chain, rule, first=True) for rule in sorted({*has} - {*had})]
             elif had != has:
@@ -150,7 +150,8 @@ def _repair_inputs(
     Entries of KUBE-SERVICES and KUBE-NODEPORTS that are merely out of order are left alone.
     """
     for chain in UNORDERED:
-        wanted, found = list(desired.chains[chain]), actual.get(chain)
+        wanted = list(desired.chains[chain])
+        found = actual.get(chain)
         # The Services' entries come first, in any order; the fixed rules at the end must match.
         tail_start = len(wanted) - len(shared_chain_rules(chain, (), settings))
         if found and found[tail_start:] == wanted[tail_start:] and sorted(found) == sorted(wanted):

@@ -99,7 +99,8 @@ class ServicePortRules:
             )
 
     def _add_external_rules(self) -> None:
-        portal, proto = self.portal, self.portal.protocol
+        portal = self.portal
+        proto = self.portal.protocol
         node_port = f"-m {proto} --dport {portal.node_port}"
         if portal.cluster:  # it has an endpoint somewhere in the cluster
             self.chains[Chain("nat", self._ext)] = tuple(self._external_policy_rules())
@@ -141,7 +142,8 @@ class ServicePortRules:
 
     def _add_load_balancer_rules(self) -> None:
         """Add the rules for load balancer IPs; clients outside the source ranges are dropped."""
-        portal, ranges = self.portal, self.portal.source_ranges
+        portal = self.portal
+        ranges = self.portal.source_ranges
         if portal.cluster and ranges is not None:
             self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)
         for address in portal.balancer_ips:
@@ -156,7 +158,8 @@ class ServicePortRules:
 
     def _add_balancing_chain(self, name: str, backends: Sequence[ServiceBackend]) -> None:
         """Add a chain that chooses one of the endpoints, each with the same probability."""
-        portal, rules = self.portal, []
+        portal = self.portal
+        rules = []
         if pods := self._settings.cluster_cidr:
             rules.append(
                 f"! -s {pods} {self._destination_match(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}"
@@ -178,10 +181,12 @@ class ServicePortRules:
 
         In compact mode the target may be the DNAT itself, without a chain.
         """
-        portal, proto = self.portal, self.portal.protocol
+        portal = self.portal
+        proto = self.portal.protocol
         if self._compact and backend.address not in portal.hairpins:
             return f"-p {proto}", f"DNAT --to-destination {backend}"
-        name, note = chain_name("KUBE-SEP", *portal.key, str(backend)), comment_match(portal.name)
+        name = chain_name("KUBE-SEP", *portal.key, str(backend))
+        note = comment_match(portal.name)
         remember = self._recent_match("--set", name) if portal.affinity_s else ""
         self.chains[Chain("nat", name)] = (
             f"-s {backend.address}/{self._bits} {note} -j {MARK_MASQ}",
@@ -207,7 +212,8 @@ class ServicePortRules:
         return f" -m recent {action} --name {name} --mask {mask} --rsource"
 
     def _destination_match(self, address: str, what: str) -> str:
-        proto, note = self.portal.protocol, comment_match(f"{self.portal.name} {what}")
+        proto = self.portal.protocol
+        note = comment_match(f"{self.portal.name} {what}")
         return f"-d {address}/{self._bits} -p {proto} {note} -m {proto} --dport {self.portal.port}"
 
     def _add_to_shared_chain(self, chain: Chain, *rules: Rule) -> None:

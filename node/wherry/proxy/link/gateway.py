@@ -130,7 +130,8 @@ class LinkGateway:
         self._fronts: dict[DnatFrontend, DnatTargets] = {}
         self._sessions: dict[str, tuple[TunnelSession, asyncio.Task[None]]] = {}
         self._tasks = asyncio.TaskGroup()
-        self._to_program, self._to_report = asyncio.Event(), asyncio.Event()
+        self._to_program = asyncio.Event()
+        self._to_report = asyncio.Event()
         self._programming = FailureLogger(log, "the gateway is set up again")
         self._saving = FailureLogger(log, "the links are saved again")
         self._forgetting = FailureLogger(log, "stale conntrack entries are deleted again")
@@ -167,7 +168,10 @@ class LinkGateway:
             elif self._links.synced.is_set() and not self._clean:
                 await self._reconcile_sessions([])
                 await _remove_gateway_state(self._host, self._checkpoint.path)
-                self._clean, self._saved, self._keys, self._script = True, None, {}, ""
+                self._clean = True
+                self._saved = None
+                self._keys = {}
+                self._script = ""
             self._programming.record_success()
         except HostError as error:
             self._programming.record_failure(str(error))
@@ -182,7 +186,8 @@ class LinkGateway:
         names = {device_name(link, self._node) for link in links}
         await self._stop_sessions(self._sessions.keys() - names)
         await wireguard.remove_devices(self._host, keep=names)
-        nft, fronts = NftCommand(self._host), dnat_mappings(links, self._node, self._address)
+        nft = NftCommand(self._host)
+        fronts = dnat_mappings(links, self._node, self._address)
         script = render(links, self._node, fronts, os.geteuid())
         if script != self._script or await nft.read(TABLE) != self._listed:
             await nft.apply(delete_table_script(TABLE) + script)
@@ -223,7 +228,8 @@ class LinkGateway:
             await self._stop_sessions({*self._sessions})
             await wireguard.remove_devices(self._host)
         for link in links:
-            name, status = device_name(link, self._node), link.status
+            name = device_name(link, self._node)
+            status = link.status
             token_key = "" if status.peer else self._keys.get(link.spec.id, "")
             tunnel = TunnelSettings(
                 name, link.spec, status.gateway.term, self._keys[OWN_KEY], token_key
@@ -279,7 +285,8 @@ class LinkGateway:
                 beats[link.spec.id] = format_micro_time(self._clock.now())
             if status := self._status_changes(link, session):
                 body = {"metadata": {"uid": link.metadata.uid}, "status": status}
-                name, data = link.metadata.name, msgspec.json.encode(body)
+                name = link.metadata.name
+                data = msgspec.json.encode(body)
                 await self._api.patch(CLUSTER_LINK, name, data, subresource="status")
         if beats:
             data = msgspec.json.encode({"metadata": {"annotations": beats}})

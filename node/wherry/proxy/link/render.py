@@ -82,7 +82,8 @@ def dnat_mappings(
             )
             found[front] = DnatTargets(pods, bool(offer.affinity_seconds))
         for each in link.status.imports:
-            far, protocol = ServiceBackend(peer, each.link_port), each.protocol.lower()
+            far = ServiceBackend(peer, each.link_port)
+            protocol = each.protocol.lower()
             found[DnatFrontend("", address, protocol, each.gateway_port)] = DnatTargets((far,))
             if each.address and link.connected:
                 front = DnatFrontend("", each.address, protocol, each.port)

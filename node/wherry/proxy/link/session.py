@@ -148,7 +148,8 @@ class TunnelSession:
 
         The WireGuard device stays.
         """
-        tunnel, (own, _) = self.tunnel, self.tunnel.spec.tunnel_addresses()
+        tunnel = self.tunnel
+        (own, _) = self.tunnel.spec.tunnel_addresses()
         while True:
             try:
                 existed = await wireguard.ensure_device(self._host, tunnel.device, own)
@@ -186,7 +187,8 @@ class TunnelSession:
         return made
 
     async def _listen(self) -> None:
-        tunnel, loop = self.tunnel, asyncio.get_running_loop()
+        tunnel = self.tunnel
+        loop = asyncio.get_running_loop()
         config = tunnel.wireguard_config(tunnel.private_key)
         await wireguard.configure(self._host, tunnel.device, config, reset=False)
         with await self._open_tunnel_socket() as server:
@@ -226,7 +228,9 @@ class TunnelSession:
         keys = [*filter(None, (tunnel.token_key, tunnel.private_key))]
         ways = cycle([(key, endpoint) for endpoint in tunnel.spec.endpoints for key in keys])
         # A device that is there may work: a restart of the proxy must not interrupt it.
-        key, endpoint, worked = tunnel.private_key, "", adopt and not tunnel.token_key
+        key = tunnel.private_key
+        endpoint = ""
+        worked = adopt and not tunnel.token_key
         self.trouble.record_success()
         while True:
             await self._check_device()
@@ -280,7 +284,8 @@ class TunnelSession:
 
     def _handle_peer_message(self, message: GatewayMessage) -> None:
         before = self.connected, self.theirs
-        self._heard_s, self._peer_has = self._clock.monotonic(), message.have
+        self._heard_s = self._clock.monotonic()
+        self._peer_has = message.have
         if message.offers is not None:
             self.theirs = message.offers
         if before != (self.connected, self.theirs):

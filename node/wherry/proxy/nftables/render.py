@@ -94,7 +94,8 @@ class _TableBuilder:
 
     def __init__(self, settings: RuleSettings) -> None:
         self.table = build_base_table(settings)
-        self._chains, self._elements = self.table.chains, self.table.elements
+        self._chains = self.table.chains
+        self._elements = self.table.elements
         self._ip, self._address_type = family_keywords(settings)
         self._pods = settings.cluster_cidr
         self._masquerade = [f"{self._ip} saddr != {self._pods} {MARK_MASQ}"] if self._pods else []
@@ -104,7 +105,8 @@ class _TableBuilder:
         ip = self._ip
         self._elements["hairpin-connections"].update(f"{a} . {a}" for a in shared.hairpins)
         for protocol, count in sorted(shared.spreads):
-            name, destination = f"{protocol}-{count}", f"{ip} daddr . {protocol} dport"
+            name = f"{protocol}-{count}"
+            destination = f"{ip} daddr . {protocol} dport"
             key = f"{destination} . numgen random mod {count}"
             self.table.declare(f"endpoints-{name}", f"typeof {key} : {destination}")
             dnat = f"dnat {ip} to {key} map @endpoints-{name}"
@@ -112,10 +114,8 @@ class _TableBuilder:
 
     def add_cluster_ip_only(self, portal: ServicePortal) -> None:
         """Add a Service port with only a cluster IP and no affinity, which uses a shared chain."""
-        name, key = (
-            f"{portal.protocol}-{len(portal.internal_endpoints)}",
-            f"{portal.cluster_ip} . {portal.port}",
-        )
+        name = f"{portal.protocol}-{len(portal.internal_endpoints)}"
+        key = f"{portal.cluster_ip} . {portal.port}"
         self._add_address_verdicts(
             "service-ips", portal, [portal.cluster_ip], f"goto service-{name}"
         )
@@ -176,7 +176,8 @@ class _TableBuilder:
         self, portal: ServicePortal, backends: Sequence[ServiceBackend]
     ) -> Iterable[str]:
         """Yield the rules that DNAT to one of `backends` at random, or by session affinity."""
-        ip, chance = self._ip, f"numgen random mod {len(backends)}"
+        ip = self._ip
+        chance = f"numgen random mod {len(backends)}"
         yield from (f"{ip} daddr {portal.cluster_ip} {rule}" for rule in self._masquerade)
         if portal.affinity_s:
             names = [self._add_endpoint_chain(portal, backend) for backend in backends]
@@ -188,7 +189,8 @@ class _TableBuilder:
 
     def _add_endpoint_chain(self, portal: ServicePortal, backend: ServiceBackend) -> str:
         """Add an endpoint's chain and its session affinity set; return their names' suffix."""
-        name, timeout = chain_suffix(portal, backend), _format_duration(portal.affinity_s)
+        name = chain_suffix(portal, backend)
+        timeout = _format_duration(portal.affinity_s)
         self.table.sets[f"affinity-{name}"] = f"type {self._address_type}; flags dynamic,timeout"
         self._chains[f"endpoint-{name}"] = (
             f"update @affinity-{name} {{ {self._ip} saddr timeout {timeout} }}",

@@ -55,7 +55,8 @@ def contains(addresses: Addresses, part: IpRange) -> bool:
 
 def ip_block_ranges(cidr: str, excepted: Iterable[str]) -> Iterator[IpRange]:
     """Yield the IP ranges of an `ipBlock`: `cidr` without `excepted`; none if it is invalid."""
-    whole, holes = parse_range(cidr), [parse_range(text) for text in excepted]
+    whole = parse_range(cidr)
+    holes = [parse_range(text) for text in excepted]
     if whole is None or None in holes:
         return
     version, first, last = whole

@@ -41,10 +41,8 @@ async def enforce_policies(
     The enforcer has a thread of its own, so that a new pod does not wait for Services' rules.
     """
     with closing(HostThread(netns)) as thread:
-        checkpoint, forget = (
-            DiskFile(state_dir / CHECKPOINT),
-            partial(_delete_conntrack_entries, thread),
-        )
+        checkpoint = DiskFile(state_dir / CHECKPOINT)
+        forget = partial(_delete_conntrack_entries, thread)
         host = PolicyHost(NftCommand(thread), checkpoint, thread.write_sysctl, forget)
         enforcer = Enforcer(config, api, host, clock, rng)
         health.add_check("network-policies", enforcer.not_ready_reason)

@@ -102,7 +102,8 @@ class Enforcer:
         A reused address must not inherit the rights of its last pod. Other nodes take it for that
         pod's as long as the API server does, and conntrack still knows that pod's connections.
         """
-        pod, addresses = request.pod, set(request.pod.addresses)
+        pod = request.pod
+        addresses = set(request.pod.addresses)
         others = request.present - {pod.key}
         living = (
             s
@@ -146,7 +147,8 @@ class Enforcer:
             except HostError as error:
                 if str(error) != self._error:
                     log.warning("NetworkPolicies are not enforced: %s", error)
-                self._error, self._applied = str(error), None
+                self._error = str(error)
+                self._applied = None
 
     def _render(self, known: PolicySnapshot) -> PolicyTable:
         groups = isolated_groups(known, self._config.node, self._config.cluster_dns)

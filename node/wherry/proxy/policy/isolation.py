@@ -252,5 +252,6 @@ def _port_ranges(port: Port, server: PodIdentity | None = None) -> list[tuple[in
         wanted = (port.port, port.protocol)
         declared = server.named_ports if server else ()
         return [(n, n) for name, protocol, n in declared if (name, protocol) == wanted]
-    first, last = port.port, port.end_port or port.port
+    first = port.port
+    last = port.end_port or port.port
     return [(first, last)] if 0 < first <= last <= _LAST_PORT else []

@@ -88,7 +88,8 @@ class PolicySource:
                 await self._wait_for_policy_presence(some=False)
                 following.cancel()
                 await asyncio.wait([following])
-                self._pods, self._namespaces = {}, None
+                self._pods = {}
+                self._namespaces = None
 
     async def _wait_for_policy_presence(self, *, some: bool) -> None:
         while bool(self._policies.items) != some:

@@ -44,7 +44,8 @@ async def _listen_when_writable(directory: Path, connected: _Connected) -> async
 
     The proxy goes on serving Services meanwhile.
     """
-    trouble, path = FailureLogger(log, f"listening in {directory}"), directory / SOCKET
+    trouble = FailureLogger(log, f"listening in {directory}")
+    path = directory / SOCKET
     while True:
         try:
             await asyncio.to_thread(directory.mkdir, 0o700, parents=True, exist_ok=True)

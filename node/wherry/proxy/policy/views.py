@@ -87,7 +87,8 @@ class Pod(View, frozen=True):
 
         That includes hostNetwork pods, and finished pods, whose status still shows their last IP.
         """
-        spec, status = self.spec, self.status
+        spec = self.spec
+        status = self.status
         if spec.host_network or not status.pod_ips or status.phase in ("Succeeded", "Failed"):
             return None
         ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)

@@ -152,7 +152,8 @@ class LinkSpec(View, frozen=True, kw_only=True):
     def tunnel_addresses(self) -> tuple[str, str]:
         """Return this side's address in the tunnel, and the peer's."""
         first = _TUNNELS + int(self.id[:4], 16) // 2 * 4
-        listener, dialer = str(first + 1), str(first + 2)
+        listener = str(first + 1)
+        dialer = str(first + 2)
         return (listener, dialer) if self.listen_port else (dialer, listener)
 
 

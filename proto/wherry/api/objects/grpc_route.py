@@ -22,7 +22,8 @@ def decode_grpc_route(raw: bytes) -> HttpRoute:
 
 
 def _path_match(given: Json) -> Json:
-    service, method = given.get("service", ""), given.get("method", "")
+    service = given.get("service", "")
+    method = given.get("method", "")
     if given.get("type") == "RegularExpression":
         # Each expression matches a whole name, so its anchors mean nothing.
         service, method = (each.removeprefix("^").removesuffix("$") for each in (service, method))

@@ -16,9 +16,11 @@ def full_image_name(image: str) -> str:
     name, at, digest = image.partition("@")
     first, _, rest = name.partition("/")
     if rest and ("." in first or ":" in first or first == "localhost"):
-        host, path = first, rest
+        host = first
+        path = rest
     else:
-        host, path = "docker.io", name
+        host = "docker.io"
+        path = name
     if host in ("docker.io", "index.docker.io"):
         host = "docker.io"
         path = path if "/" in path else f"library/{path}"

@@ -152,7 +152,8 @@ class PersistentVolume(View, frozen=True, kw_only=True):
 
         A `claimRef` without a uid is a reservation, and keeps the volume.
         """
-        policy, ref = self.spec.persistent_volume_reclaim_policy, self.spec.claim_ref
+        policy = self.spec.persistent_volume_reclaim_policy
+        ref = self.spec.claim_ref
         return policy == "Delete" and self.status.phase == "Released" and bool(ref and ref.uid)
 
     def names(self, claim: ObjectMeta) -> bool:

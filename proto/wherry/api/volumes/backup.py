@@ -206,7 +206,8 @@ def has_only_dumps(claim: ObjectMeta) -> bool:
 
 def size_texts(annotations: Mapping[str, str]) -> tuple[str, str]:
     """Return table cells for the size of a claim's last backup, and for its number of files."""
-    size, files = number_of(annotations.get(BYTES)), number_of(annotations.get(FILES))
+    size = number_of(annotations.get(BYTES))
+    files = number_of(annotations.get(FILES))
     return "-" if size is None else format_size(size), "-" if files is None else str(files)
 
 
@@ -222,8 +223,10 @@ def backup_warning(claim: PersistentVolumeClaim, now: float) -> str:
 
     The result is meaningful only while the `backup` add-on is on.
     """
-    meta, notes = claim.metadata, own_annotations(claim.metadata)
-    last, problem = time_of(notes.get(LAST)), notes.get(PROBLEM) or notes.get(UNCOVERED)
+    meta = claim.metadata
+    notes = own_annotations(claim.metadata)
+    last = time_of(notes.get(LAST))
+    problem = notes.get(PROBLEM) or notes.get(UNCOVERED)
     if not claim.bound or meta.deleting or is_ephemeral(meta):
         return ""
     fresh = -RECENT_S < now - (last or time_of(meta.creation_timestamp)) < RECENT_S
@@ -250,7 +253,8 @@ class Finding:
 
 def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
     """Yield what `wherry status`, `wherry why` and the dashboard say about a claim's backups."""
-    meta, notes = claim.metadata, own_annotations(claim.metadata)
+    meta = claim.metadata
+    notes = own_annotations(claim.metadata)
     named = f"{meta.name} -n {meta.namespace}"
     if meta.deleting:
         return

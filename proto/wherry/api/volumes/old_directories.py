@@ -15,7 +15,8 @@ def without_used_directories(
     entries: Sequence[KeptVolume], node: str, volumes: Sequence[PersistentVolume]
 ) -> list[KeptVolume]:
     """Return a node's entries, except the directories that a volume has or is being moved to."""
-    used, by_owner = used_paths(node, volumes), {owner_key(each): each for each in volumes}
+    used = used_paths(node, volumes)
+    by_owner = {owner_key(each): each for each in volumes}
     return [
         _with_claim(each, by_owner.get(each.owners[-1])) if each.in_place else each
         for each in entries

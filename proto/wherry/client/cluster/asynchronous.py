@@ -370,7 +370,8 @@ class AsyncClient:
         Raises:
             WaitTimeoutError: `timeout` seconds have passed; it says what was seen.
         """
-        wait, changed = Wait(what, until, timeout), asyncio.Event()
+        wait = Wait(what, until, timeout)
+        changed = asyncio.Event()
         observer: Observer | None = None
         async with background_tasks() as start:
             while True:
@@ -536,7 +537,8 @@ class AsyncClient:
         targets = [await self._resolve(what, namespace, one=not selector)]
         if selector:
             found = await self.get(what, namespace=namespace, labels=selector)
-            targets, missing_ok = [await self._resolve(each, namespace) for each in found], True
+            targets = [await self._resolve(each, namespace) for each in found]
+            missing_ok = True
         for target in targets:
             try:
                 await self._api.remove(
@@ -617,7 +619,8 @@ class AsyncClient:
             raise ConfigError(f"port={port!r}, local_port={local_port!r}: expected 1 to 65535")
         obj = await self._get_object(_default_to_pod(what), namespace)
         if (obj["apiVersion"], obj["kind"]) == (SERVICE.api_version, SERVICE.kind):
-            selector, within = obj["spec"].get("selector"), obj["metadata"]["namespace"]
+            selector = obj["spec"].get("selector")
+            within = obj["metadata"]["namespace"]
             pods = await self.list("pods", namespace=within, labels=selector) if selector else []
             obj, port = choose_backend(obj, pods, port)
         target = await self._resolve_pod(obj, namespace, "forward a port to")
@@ -741,7 +744,8 @@ class AsyncClient:
         return decode(await self._send(Write("Update", target, encode(obj), subresource, dry_run)))
 
     def _conflict_pauses(self) -> Iterator[float]:
-        clock, backoff = SystemClock(), Backoff(Random(), first_s=0.005, most_s=0.2, jitter=2)  # noqa: S311
+        clock = SystemClock()
+        backoff = Backoff(Random(), first_s=0.005, most_s=0.2, jitter=2)  # noqa: S311
         deadline = clock.monotonic() + self._timeout_s
         while clock.monotonic() < deadline:
             yield backoff.next_s()
@@ -914,7 +918,8 @@ class AsyncClient:
     ) -> Target:
         """Find what `what` names. With `one` it may not be a collection."""
         require_type("namespace", namespace, str | None, "text")
-        within, uid = "" if all_namespaces else namespace or self.namespace, ""
+        within = "" if all_namespaces else namespace or self.namespace
+        uid = ""
         if isinstance(what, str):
             word, slash, name = what.partition("/")
             if slash and (not name or is_path(name)):
@@ -926,15 +931,11 @@ class AsyncClient:
                 raise ConfigError(f"cannot read {what!r}: expected TYPE/NAME, such as pod/web")
         else:
             obj = manifests.validate_object(f"cannot use this {type(what).__name__}", what)
-            kind, meta = (
-                await self._find_kind_or_rediscover(lambda: self._kind_of(obj)),
-                obj["metadata"],
-            )
-            name, within, uid = (
-                meta.get("name") or "",
-                meta.get("namespace") or within,
-                meta.get("uid") or "",
-            )
+            kind = await self._find_kind_or_rediscover(lambda: self._kind_of(obj))
+            meta = obj["metadata"]
+            name = meta.get("name") or ""
+            within = meta.get("namespace") or within
+            uid = meta.get("uid") or ""
             if namespace and kind.namespaced and within != namespace:
                 raise ConfigError(
                     f"{kind.kind} {name} is in namespace {within}, but namespace={namespace!r} was given"

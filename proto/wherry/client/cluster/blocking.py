@@ -263,7 +263,8 @@ class Client:
         The function runs in the caller's thread, and may call this client.
         """
         __tracebackhide__ = True
-        wait, changed = Wait(what, until, timeout, self._poll_s), threading.Event()
+        wait = Wait(what, until, timeout, self._poll_s)
+        changed = threading.Event()
         observer: Observer | None = None
         with ExitStack() as watching:
             while True:
@@ -365,7 +366,9 @@ class Client:
         Returns after `stop` is set or the client is closed, and in the main thread also after
         SIGTERM or SIGINT, which set `stop`.
         """
-        session, threads, stopping = self._connect(), FunctionThreads(), asyncio.Event()
+        session = self._connect()
+        threads = FunctionThreads()
+        stopping = asyncio.Event()
         stop = stop or threading.Event()
         controller = session.client.run_controller(
             kind,
@@ -398,7 +401,8 @@ class Client:
 
     def _disconnect(self) -> None:
         with self._lock:
-            session, self._session = self._session, None
+            session = self._session
+            self._session = None
         if session is not None:
             session.close()
 

@@ -119,7 +119,8 @@ class RestConnection(RestApi):
         return await self._call("POST" if write.verb == "Create" else "PUT", path, write.body)
 
     async def remove(self, deletion: Deletion) -> None:
-        uid, revision = deletion.target.uid, deletion.revision
+        uid = deletion.target.uid
+        revision = deletion.revision
         options = {
             "preconditions": {"uid": uid or None, "resourceVersion": revision or None},
             "gracePeriodSeconds": deletion.grace_s,

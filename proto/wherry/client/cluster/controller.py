@@ -161,7 +161,8 @@ class Controller:
         return informer
 
     def _owner_key(self, meta: ObjectMeta) -> str:
-        kind, owner = self._settings.kind, meta.controller
+        kind = self._settings.kind
+        owner = meta.controller
         if owner is None:
             return ""
         if (owner.api_version.rpartition("/")[0], owner.kind) != (kind.group, kind.kind):
@@ -175,7 +176,8 @@ class Controller:
         ahead_s = math.inf  # the server's clock minus ours; inf, so that the first date is no jump
         while True:
             if (date := self._server_date()) != seen:
-                seen, before_s = date, ahead_s
+                seen = date
+                before_s = ahead_s
                 with suppress(ValueError):
                     ahead_s = parsedate_to_datetime(date).timestamp() - loop.time()
                 if (jump_s := ahead_s - before_s) > _MIN_JUMP_S:
@@ -260,7 +262,8 @@ class Controller:
             self._requeue(key, delay_s)
 
     async def _call_function(self, cached: _Cached) -> object:
-        meta, finalize = cached.metadata, self._settings.finalize
+        meta = cached.metadata
+        finalize = self._settings.finalize
         has_finalizer = self._finalizer in meta.finalizers
         if not meta.deleting:
             if finalize is None or has_finalizer:

@@ -45,7 +45,8 @@ async def run_command(
     code, failure = parse_exit_status(bytes(received[_STATUS]))
     if code is None:
         raise UnclassifiedError(f"cannot run {command[0]!r} in {pod}: {failure}")
-    stdout, stderr = bytes(received[_STDOUT]), bytes(received[_STDERR])
+    stdout = bytes(received[_STDOUT])
+    stderr = bytes(received[_STDERR])
     if check and code:
         error = CalledProcessError(code, command, stdout, stderr)
         error.add_note(stderr[-_NOTE_BYTES:].decode(errors="replace"))

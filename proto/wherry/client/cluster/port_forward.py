@@ -86,7 +86,8 @@ class _Tunnel:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: ClientConnection
     ) -> None:
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._remote = remote
         self._channels = Channels(remote)
         self._received = 0

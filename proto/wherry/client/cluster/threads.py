@@ -27,7 +27,8 @@ class Session:
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
         self.pid = os.getpid()
-        self._loop, closing = asyncio.SelectorEventLoop(), asyncio.Event()
+        self._loop = asyncio.SelectorEventLoop()
+        closing = asyncio.Event()
         self._thread = threading.Thread(
             target=_run_loop, args=(self._loop, client, closing), name="wherry-client", daemon=True
         )
@@ -106,7 +107,8 @@ class FunctionThreads:
         async def call(obj: Object) -> object:
             key = f"{obj['metadata'].get('namespace')}/{obj['metadata']['name']}"
             lock = self._locks.setdefault(key, threading.Lock())
-            result, abandoned = Future[object](), threading.Event()
+            result = Future[object]()
+            abandoned = threading.Event()
             controller_name = CONTROLLER_NAME.get()
 
             def work() -> None:

@@ -28,7 +28,8 @@ class Wait:
         self._uid = ""
         if not isinstance(what, str):
             meta = validate_object("the object", what)["metadata"]
-            what, self._uid = f"{what['kind'].lower()}/{meta.get('name')}", meta.get("uid", "")
+            what = f"{what['kind'].lower()}/{meta.get('name')}"
+            self._uid = meta.get("uid", "")
         self._what = what
         self._until = until
         self._condition = _parse_condition(until) if isinstance(until, str) else until

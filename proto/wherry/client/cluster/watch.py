@@ -62,7 +62,8 @@ class ResumingWatch:
         self._api = api
         self._kind = kind
         self._namespace = namespace
-        self._labels, self._fields = labels, fields
+        self._labels = labels
+        self._fields = fields
         self._known: dict[str, _KnownObject] = {}  # by uid
         self._revision: int | None = None
 
@@ -100,7 +101,8 @@ class ResumingWatch:
 
         Without a revision to resume from, return the changes that the whole list shows.
         """
-        backoff, why = Backoff(None, first_s=_PAUSE_S, most_s=1.0), ""
+        backoff = Backoff(None, first_s=_PAUSE_S, most_s=1.0)
+        why = ""
         is_first_attempt = True
         deadline = asyncio.get_running_loop().time() + patience_s
         with suppress(TimeoutError):
@@ -132,7 +134,9 @@ class ResumingWatch:
         found = await self._api.list(
             self._kind, self._namespace, labels=self._labels, fields=self._fields
         )
-        before, self._known, self._revision = self._known, {}, found.revision
+        before = self._known
+        self._known = {}
+        self._revision = found.revision
         changes = []
         for raw in found.items:
             obj = decode(raw)

@@ -48,7 +48,8 @@ class Channels:
                 elif isinstance(event, BytesMessage):
                     data = bytes(event.data)
                     if channel is None and data:
-                        channel, data = data[0], data[1:]
+                        channel = data[0]
+                        data = data[1:]
                     if channel is not None:
                         yield channel, data
                     channel = None if event.message_finished else channel

@@ -68,7 +68,8 @@ class Channel:
     def __init__(
         self, read: Callable[[], Awaitable[bytes]], write: Callable[[bytes], Awaitable[None]]
     ) -> None:
-        self._read, self._write = read, write
+        self._read = read
+        self._write = write
         self._received = bytearray()
         self._sending = asyncio.Lock()
         self.on_progress: Callable[[Progress], None] = lambda _: None

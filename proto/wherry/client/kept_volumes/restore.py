@@ -88,7 +88,8 @@ async def restore_kept(
 
 def _new_claim(manifest: Json, kept: KeptVolume) -> Json:
     """Return a PVC that gets a new volume on the node of `kept`, and that no pod can use yet."""
-    meta, spec = manifest["metadata"], manifest["spec"]
+    meta = manifest["metadata"]
+    spec = manifest["spec"]
     annotations = {
         key: value
         for key, value in (meta.get("annotations") or {}).items()
@@ -130,7 +131,9 @@ class _Restore:
     def __init__(
         self, api: RestApi, namespace: str, say: Callable[[str], None], *, other_namespace: bool
     ) -> None:
-        self._api, self._namespace, self._say = api, namespace, say
+        self._api = api
+        self._namespace = namespace
+        self._say = say
         self._consent = {"otherNamespace": "true"} if other_namespace else {}
         self._targets: list[_Target] = []
         self._monotonic = asyncio.get_running_loop().time
@@ -177,7 +180,9 @@ class _Restore:
 
     async def _wait(self, step: Callable[[], Awaitable[str]], limit_s: float = 0.0) -> None:
         """Repeat `step` until it returns no obstacle, and renew the holds meanwhile."""
-        began, told, limit_s = self._monotonic(), "", limit_s or WAIT_S
+        began = self._monotonic()
+        told = ""
+        limit_s = limit_s or WAIT_S
         while True:
             try:
                 await self._renew_holds()
@@ -223,7 +228,8 @@ class _Restore:
         meta = claim.metadata
         if meta.deleting:
             raise RestoreError(f"PVC {meta.name} is being deleted: restore it when it is gone")
-        target.uid, target.marked = meta.uid, meta.annotations.get(RESTORING) == target.kept.id
+        target.uid = meta.uid
+        target.marked = meta.annotations.get(RESTORING) == target.kept.id
         target.swap_has_begun = target.marked
         if not (replace or target.marked):
             raise RestoreError(
@@ -302,7 +308,9 @@ class _Restore:
         return [each for each in found if each.displaced and each.claim_uid == target.uid]
 
     async def _finish(self, target: _Target) -> str:
-        kept, target.held = target.kept, False  # the patch may succeed without an answer
+        # The patch may succeed without an answer.
+        kept = target.kept
+        target.held = False
         done = {RESTORED_FROM: kept.claim_uid, SELECTED_NODE: kept.node}
         await self._annotate(await self._read(target), {RESTORING: None, HOLD: None, **done})
         target.marked = False

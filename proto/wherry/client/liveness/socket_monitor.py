@@ -65,13 +65,15 @@ class SocketMonitor:
         """Note that a call is under way: grpcio pings only then."""
         self.is_busy = True
         if self._timer is None and IS_AVAILABLE:
-            self._last, self._silent_s = None, 0.0
+            self._last = None
+            self._silent_s = 0.0
             self._timer = self._loop.call_later(self._ping_s / 2, self._look)
 
     def close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._descriptor, self._searched_at = -1, float("inf")
+        self._descriptor = -1
+        self._searched_at = float("inf")
         # It refers to the channel, whose gRPC threads would live on and break a later fork.
         self._on_silent = lambda: None
 
@@ -81,12 +83,14 @@ class SocketMonitor:
         return info.bytes_received + info.bytes_acked if info else 0
 
     def _look(self) -> None:
-        self._timer, self.carries_bulk = None, False
+        self._timer = None
+        self.carries_bulk = False
         if not self.is_busy:
             return
         step_s = self._ping_s / 2
         self._timer = self._loop.call_later(step_s, self._look)
-        last, info = self._last, self._read()
+        last = self._last
+        info = self._read()
         self._last = info
         if info is None or last is None or not info.bytes_received:
             self._silent_s = 0.0

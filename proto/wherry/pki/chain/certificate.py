@@ -15,7 +15,8 @@ from wherry.pki import der
 from wherry.pki.chain.names import GeneralNames, parse_names, parse_subtrees
 from wherry.pki.chain.signature import PublicKey, parse_algorithm, parse_key
 
-_UTC_TIME, _GENERALIZED_TIME = 0x17, 0x18
+_UTC_TIME = 0x17
+_GENERALIZED_TIME = 0x18
 _STRINGS: Final = {
     0x0C: ("utf-8", r"(?s).*"),
     0x12: ("ascii", r"[0-9 ]*"),
@@ -80,7 +81,9 @@ def parse_certificate(encoded: bytes) -> ParsedCertificate:
     parse_algorithm(algorithm)
     if outer.read().encoded != algorithm:
         raise ValueError("inner and outer signature algorithm identifiers don't match")
-    issuer, validity, subject = _read_name(fields), fields.enter(), _read_name(fields)
+    issuer = _read_name(fields)
+    validity = fields.enter()
+    subject = _read_name(fields)
     key_info = fields.read().encoded
     certificate = ParsedCertificate(
         encoded=encoded,
@@ -140,7 +143,8 @@ def _read_time(validity: der.DerReader) -> datetime:
 def _read_extensions(certificate: ParsedCertificate, extensions: der.DerReader) -> None:
     seen = set()
     for extension in extensions.enter_each():
-        oid, critical = extension.read_oid(), extension.read_flag()
+        oid = extension.read_oid()
+        critical = extension.read_flag()
         value = extension.enter(der.OCTET_STRING)
         if oid in seen:
             raise ValueError(f"duplicate extension {oid}")
@@ -215,7 +219,8 @@ def _read_policies(certificate: ParsedCertificate, value: der.DerReader) -> None
 
 def _read_policy_mappings(certificate: ParsedCertificate, value: der.DerReader) -> None:
     for pair in value.enter().enter_each():
-        source, target = pair.read(der.OID).content, pair.read(der.OID).content
+        source = pair.read(der.OID).content
+        target = pair.read(der.OID).content
         certificate.policy_mappings.setdefault(source, set()).add(target)
 
 

@@ -163,7 +163,8 @@ def _check_name_constraint(
 
 
 def _in_domain(name: str, domain: str) -> bool | None:
-    name, domain = name.lower(), domain.lower()
+    name = name.lower()
+    domain = domain.lower()
     if not domain or name == domain or name.endswith("." + domain.removeprefix(".")):
         return True
     # `*.example.com` also stands for `secret.example.com`.

@@ -17,7 +17,8 @@ def has_valid_policies(path: Sequence[ParsedCertificate]) -> bool:
     """Check a path from the server's certificate to the root, whose own policies do not count."""
     if len(path) == 1:
         return True
-    expected, has_tree = {_ANY}, True
+    expected = {_ANY}
+    has_tree = True
     # How many more certificates may lack a policy, map policies, and use anyPolicy.
     optional = mapping = wildcard = len(path)
     for ca in reversed(path[1:-1]):

@@ -60,7 +60,8 @@ def parse_key(key_info: bytes) -> PublicKey | None:
 
 
 def _parse_rsa_key(fields: der.DerReader) -> rsa.RSAPublicKey | None:
-    modulus, exponent = fields.read_integer(), fields.read_count()
+    modulus = fields.read_integer()
+    exponent = fields.read_count()
     if modulus <= 0 or exponent == 0:
         raise ValueError("invalid RSA public key")
     is_odd = modulus % 2 == 1 and exponent % 2 == 1

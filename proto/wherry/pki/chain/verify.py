@@ -106,7 +106,9 @@ class _PathSearch:
         has_usage: Callable[[ParsedCertificate], bool],
     ) -> None:
         self._has_usage = has_usage
-        self._roots, self._intermediates, self._now = roots, intermediates, now
+        self._roots = roots
+        self._intermediates = intermediates
+        self._now = now
         self._candidates_left = _MAX_CANDIDATES
         self._comparisons_left = _MAX_COMPARISONS
         self._refusals: list[ChainError] = []
@@ -218,9 +220,13 @@ def _check_validity(certificate: ParsedCertificate, now: datetime) -> None:
     if certificate.has_unhandled_extension:
         raise ChainError(ChainErrorReason.UNHANDLED_EXTENSION, "unhandled critical extension")
     if now < certificate.not_before:
-        reason, side, bound = ChainErrorReason.NOT_YET_VALID, "before", certificate.not_before
+        reason = ChainErrorReason.NOT_YET_VALID
+        side = "before"
+        bound = certificate.not_before
     elif now > certificate.not_after:
-        reason, side, bound = ChainErrorReason.EXPIRED, "after", certificate.not_after
+        reason = ChainErrorReason.EXPIRED
+        side = "after"
+        bound = certificate.not_after
     else:
         return
     when = f"current time {now:%Y-%m-%dT%H:%M:%SZ} is {side} {bound:%Y-%m-%dT%H:%M:%SZ}"

@@ -51,7 +51,8 @@ def roles(rng: Random) -> Iterator[Step]:
             "resources": [rng.choice(("pods", "secrets"))],
             "verbs": [rng.choice(("get", "list"))],
         }
-        metadata, earlier = {"labels": {STORY: rng.choice("ab")}}, f"STORY-{rng.randint(0, number)}"
+        metadata = {"labels": {STORY: rng.choice("ab")}}
+        earlier = f"STORY-{rng.randint(0, number)}"
         yield weighted(
             rng,
             (3, create("ClusterRole", f"STORY-{number}", metadata, rules=[rule])),

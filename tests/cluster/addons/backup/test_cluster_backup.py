@@ -24,7 +24,8 @@ def test_app_of_a_lost_node_is_restored_from_backup_on_another_node(
 
         volume.deploy("node-2", claim={"backup.wherry.io/stop": "true"})
         volume.shell(FILL)
-        files, first = volume.shell(SUMS), volume.pod()["metadata"]["uid"]
+        files = volume.shell(SUMS)
+        first = volume.pod()["metadata"]["uid"]
         assert "whose pods were stopped" in volume("backup", "data")
         assert volume.pod()["metadata"]["uid"] != first
         volume.shell("echo later > /data/later")

@@ -39,7 +39,8 @@ def volume(system: Backups) -> Iterator[Backups]:
 def test_restore_of_an_older_backup_keeps_the_replaced_data(volume: Backups) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
-    files, pod = volume.shell(SUMS), volume.pod()["metadata"]["uid"]
+    files = volume.shell(SUMS)
+    pod = volume.pod()["metadata"]["uid"]
     assert "were not stopped" in volume("backup", "data")
     assert volume.pod()["metadata"]["uid"] == pod
     volume.shell("echo two > /data/second")
@@ -57,7 +58,8 @@ def test_restore_of_an_older_backup_keeps_the_replaced_data(volume: Backups) -> 
 
 
 def test_deleted_pvc_is_restored_but_not_into_a_recreated_namespace(volume: Backups) -> None:
-    kubectl, name = volume.kubectl, volume.kubectl.namespace
+    kubectl = volume.kubectl
+    name = volume.kubectl.namespace
     volume.deploy("node-1")
     volume.shell(FILL)
     files = volume.shell(SUMS)
@@ -110,7 +112,8 @@ def test_new_disk_is_restored_and_an_emptied_volume_is_not_backed_up(volume: Bac
 
 
 def test_a_host_path_is_restored_in_place(volume: Backups, tmp_path: Path) -> None:
-    name, data = volume.kubectl.namespace, tmp_path / "data"
+    name = volume.kubectl.namespace
+    data = tmp_path / "data"
     spec = {
         "capacity": {"storage": "1Gi"},
         "accessModes": ["ReadWriteOnce"],
@@ -198,7 +201,8 @@ def test_nightly_run_backs_up_new_pvcs_prunes_and_checks(system: Backups, volume
     assert sorted(left) == ["copy=stopped", "kind=files", "kind=record"]
 
     # The manual's lines for stock restic.
-    host, out = f"--host={volume.kubectl.namespace}/data", volume.directory / "out"
+    host = f"--host={volume.kubectl.namespace}/data"
+    out = volume.directory / "out"
     volume.restic("restore", "latest", host, "--tag=kind=files", "--target", out)
     assert (out / "data/a").read_text() == "one\n"
     assert volume.restic("forget", host, "--unsafe-allow-remove-all").returncode == 0

@@ -34,7 +34,8 @@ class Saving:
     """Backups of a claim that changes."""
 
     def __init__(self, volume: Backups) -> None:
-        self.volume, self.arguments = volume, ("backup", "data")
+        self.volume = volume
+        self.arguments = ("backup", "data")
         self.sums: list[str] = []
         self.saved: list[str] = []
 
@@ -54,10 +55,8 @@ class Restoring:
     """Restores of one backup over newer files."""
 
     def __init__(self, volume: Backups) -> None:
-        self.volume, self.files = (
-            volume,
-            volume.shell(f"head -c 15000000 /dev/urandom > /data/big; {SUM}"),
-        )
+        self.volume = volume
+        self.files = volume.shell(f"head -c 15000000 /dev/urandom > /data/big; {SUM}")
         volume("backup", "data")
         snapshot = volume("backups").splitlines()[1].split()[0]
         self.arguments = ("restore", "data", "--snapshot", snapshot)
@@ -81,7 +80,8 @@ def works(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Saving, Re
     flags = ("--masters", "1", "--nodes", "1", "--no-demo", "--enable", "backup")
     with running_lab(*flags) as (lab, _):
         system = Backups.set_up(lab, tmp_path_factory.mktemp("backups"))
-        first, second = system.namespace(), system.namespace()
+        first = system.namespace()
+        second = system.namespace()
         for volume, stop in ((first, "true"), (second, "false")):
             volume.deploy("node-1", claim={"backup.wherry.io/stop": stop})
             volume.shell(FILL)
@@ -101,13 +101,13 @@ class Moments:
                 work.prepare()
                 work.volume.kubectl("delete", "backuptasks", "--all", "--wait=false")
             moments = {work: rng.uniform(0, s) for work, s in self._whole_s.items()}
-            at, begun, commands = time.perf_counter() + max(moments.values()), {}, {}
+            at = time.perf_counter() + max(moments.values())
+            begun = {}
+            commands = {}
             for work in sorted(moments, key=lambda work: -moments[work]):
                 time.sleep(max(0, at - moments[work] - time.perf_counter()))
-                line, begun[work] = (
-                    work.volume.command("volume", *work.arguments),
-                    SystemClock().now(),
-                )
+                line = work.volume.command("volume", *work.arguments)
+                begun[work] = SystemClock().now()
                 commands[work] = subprocess.Popen(
                     line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
                 )
@@ -149,7 +149,8 @@ def kill(lab: Lab, victim: str, commands: Sequence[Command]) -> None:
 
 def outcome(work: Work, victim: str, command: Command) -> str:
     """Wait until all is at rest, check the files, and return how the task has ended."""
-    kubectl, code = work.volume.kubectl, command.wait(300)
+    kubectl = work.volume.kubectl
+    code = command.wait(300)
 
     def phases() -> list[str]:
         tasks = kubectl.json("backuptasks")["items"]
@@ -169,7 +170,8 @@ def outcome(work: Work, victim: str, command: Command) -> str:
 def test_backup_and_restore_survive_five_kinds_of_process_kill(
     works: tuple[Saving, Restoring], moments: Moments, seed: int, tmp_path: Path
 ) -> None:
-    rng, saving = Random(seed), works[0]
+    rng = Random(seed)
+    saving = works[0]
     volume = saving.volume
     for victim in VICTIMS:
         commands = moments.reach(rng)

@@ -156,7 +156,8 @@ def test_verify_finds_backup_damage_and_the_documented_repair_works(
     volume("backup", "data")
     pack = max(set(volume.directory.glob("share/volumes/data/*/*")) - before, key=os.path.getsize)
     assert " 3.8 MiB 20 never" in " ".join(volume("list").split())
-    pod, sums = volume.pod()["metadata"]["uid"], volume.shell("md5sum /data/*")
+    pod = volume.pod()["metadata"]["uid"]
+    sums = volume.shell("md5sum /data/*")
     assert "(20 file(s), 3.8 MiB) is intact: restored on node node-1" in volume("verify", "data")
     assert "security.NTACL of 1 file(s), such as photo-1" in volume.warns("verify", "data")
     assert [*volume.path().parent.glob(".incoming/*")] == []
@@ -177,7 +178,8 @@ def test_verify_finds_backup_damage_and_the_documented_repair_works(
     assert "failed its verification" in volume.why()
     assert "(failed)" in volume("list")
 
-    old, said = volume.path(), volume.fails("restore", "data")
+    old = volume.path()
+    said = volume.fails("restore", "data")
     assert (volume.path(), volume.pod()["metadata"]["uid"]) == (old, pod)
     volume.remedy(said.rpartition("To use them:")[2], "wherry volume restore")
     assert len(set(volume.shell("md5sum /data/*").splitlines()) & set(sums.splitlines())) == 19
@@ -281,10 +283,12 @@ def test_backup_and_restore_work_with_each_repository_type(
 ) -> None:
     volume.deploy("node-1")
     volume.shell(FILL)
-    files, layout = volume.shell(SUMS), state.running(volume.lab.name)
+    files = volume.shell(SUMS)
+    layout = state.running(volume.lab.name)
     volume("backup", "data")
     server = layout.host("master-1")
-    host, port = str(layout.address(server)), 9000
+    host = str(layout.address(server))
+    port = 9000
     for name in ("user", "host"):
         subprocess.run(["ssh-keygen", "-qN", "", "-ted25519", "-f", tmp_path / name], check=True)
     (tmp_path / "known").write_text(f"[{host}]:{port} {(tmp_path / 'host.pub').read_text()}")
@@ -303,10 +307,8 @@ def test_backup_and_restore_work_with_each_repository_type(
     }[protocol]
     (tmp_path / "served/backups").mkdir(parents=True)
     serve = [str(restic.program("rclone")), "serve", protocol, "--config=", f"--addr={host}:{port}"]
-    file, keys = (
-        volume.directory / "recovery.yaml",
-        {"AWS_ACCESS_KEY_ID": "KEY", "AWS_SECRET_ACCESS_KEY": "SECRET"},
-    )
+    file = volume.directory / "recovery.yaml"
+    keys = {"AWS_ACCESS_KEY_ID": "KEY", "AWS_SECRET_ACCESS_KEY": "SECRET"}
 
     def listens() -> bool:
         with socket.socket() as attempt:

@@ -89,7 +89,9 @@ def masters(tmp_path, monkeypatch):
 
 
 def test_helm_upgrades_succeed_while_a_master_is_killed_in_each(masters):
-    kubectl, rng, victims = masters.kubectl, Random(0), Counter()
+    kubectl = masters.kubectl
+    rng = Random(0)
+    victims = Counter()
     for number in range(1, 31):
         # helm uses the first API server that is ready.
         leader = masters.leader()
@@ -97,7 +99,8 @@ def test_helm_upgrades_succeed_while_a_master_is_killed_in_each(masters):
         pids = masters.pids(victim)
         masters.avoid(victim)
         # No helm can end before the kill: one hook waits for a label.
-        gate, held = {f"gate-{number}": "open"}, rng.choice(["pre-upgrade", "post-upgrade"])
+        gate = {f"gate-{number}": "open"}
+        held = rng.choice(["pre-upgrade", "post-upgrade"])
         hooks = {"pre-upgrade": {}, "post-upgrade": {}, held: {"gate": gate}}
         masters.want(image=f"app:{number}", hooks=hooks)
         for name in RELEASES:
@@ -120,7 +123,9 @@ def test_helm_upgrades_succeed_while_a_master_is_killed_in_each(masters):
 
 def test_upgrade_survives_new_leader_using_a_dying_masters_api_server(masters):
     """A master's processes die one by one, and the Lease passes on between two of them."""
-    lab, kubectl, (dying, *others) = masters.lab, masters.kubectl, MASTERS
+    lab = masters.lab
+    kubectl = masters.kubectl
+    (dying, *others) = MASTERS
     masters.avoid(dying)
     for master in others:
         lab("stop", master, "addon-helm")

@@ -40,7 +40,8 @@ def ask(address, name, port=80, sni=None, path="/"):
         client.connect()
         if sni:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
             client.sock = context.wrap_socket(client.sock, server_hostname=f"{sni}.test")
             seen["certificate"] = client.sock.getpeercert(binary_form=True)
         client.request("GET", path, headers={"Host": f"{name}.test"})
@@ -123,7 +124,8 @@ def publish(kubectl, name):
 
 @contextmanager
 def no_lost_request(address):
-    seen, done = Counter(), threading.Event()
+    seen = Counter()
+    done = threading.Event()
 
     def keep_asking():
         while not done.wait(0.05):
@@ -164,7 +166,8 @@ def test_an_internal_gateway_stays_internal(tmp_path):
         )
         made.stop(MASTER)
         made.up(MASTER, *flags, python=old)
-        outside, kubeconfig = made.address("node-1"), str(made.data(MASTER) / "admin.kubeconfig")
+        outside = made.address("node-1")
+        kubeconfig = str(made.data(MASTER) / "admin.kubeconfig")
         client, inside = (f"{outside.rpartition('.')[0]}.{n}" for n in (1, 200))
         admin, system = (Kubectl(debian_build(), kubeconfig, n) for n in ("default", "kube-system"))
 

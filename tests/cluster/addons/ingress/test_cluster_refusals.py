@@ -55,7 +55,8 @@ def status_of(address, host, path="/"):
 
 
 def statuses_during_rollout(kubectl, workload, address):
-    seen, done = Counter(), threading.Event()
+    seen = Counter()
+    done = threading.Event()
 
     def keep_asking():
         while not done.wait(0.02):
@@ -86,7 +87,8 @@ def test_refused_line_closes_one_ingress_and_an_old_configuration_is_reported(tm
             f"--address={made.address(MASTER)}",
             "--enable=ingress",
         )
-        address, kubeconfig = made.address("node-1"), str(made.data(MASTER) / "admin.kubeconfig")
+        address = made.address("node-1")
+        kubeconfig = str(made.data(MASTER) / "admin.kubeconfig")
         until(lambda: status_of(address, "web.test") == 404)
         admin, system = (Kubectl(debian_build(), kubeconfig, n) for n in ("default", "kube-system"))
         add = [WHERRY, "user", "add", "guest", "--namespace=blog"]
@@ -114,10 +116,8 @@ def test_refused_line_closes_one_ingress_and_an_old_configuration_is_reported(tm
             f"--annotation={redirect}=/planted",
         )
         admin("create", "deployment", "web", "--image=nginx", "--replicas=2")
-        probe, pause = (
-            {"httpGet": {"port": 80}, "periodSeconds": 1},
-            {"preStop": {"sleep": {"seconds": 5}}},
-        )
+        probe = {"httpGet": {"port": 80}, "periodSeconds": 1}
+        pause = {"preStop": {"sleep": {"seconds": 5}}}
         patch_pods(
             admin,
             "deployment/web",

@@ -39,15 +39,14 @@ def test_documented_updates_fail_no_request_and_keep_sticky_sessions(tmp_path):
         shell.env["KUBECONFIG"] = lab.kubeconfig
         shell.env["PATH"] += f":{Path(sys.executable).parent}"
         kubectl = Kubectl(debian_build(), lab.kubeconfig, "default")
-        url, done = f"http://{address}/", threading.Event()
+        url = f"http://{address}/"
+        done = threading.Event()
         shell.type(apply)
         shell.type(ready)
         until(lambda: get(url), "the route")
-        blue, green, passing = (
-            [Counter() for _ in range(4)],
-            [Counter() for _ in range(4)],
-            Counter(),
-        )
+        blue = [Counter() for _ in range(4)]
+        green = [Counter() for _ in range(4)]
+        passing = Counter()
         try:
             asking = [pool.submit(keep_asking, url, passing, done, session=False)]
             asking += [pool.submit(keep_asking, url, each, done, session=True) for each in blue]

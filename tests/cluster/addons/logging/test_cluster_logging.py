@@ -52,7 +52,8 @@ def write(kubectl: Kubectl, pod: str, command: str) -> None:
 
 
 def test_lines_arrive_in_opensearch_also_after_it_was_down(own_lab: Lab):
-    lab, kubectl = own_lab, Kubectl(debian_build(), own_lab.kubeconfig, "default")
+    lab = own_lab
+    kubectl = Kubectl(debian_build(), own_lab.kubeconfig, "default")
 
     def stored(pod: str, count: int) -> list[dict]:
         def enough() -> list[dict]:

@@ -28,7 +28,8 @@ from wherry.client.clock import SystemClock
 
 pytestmark = pytest.mark.release
 
-SECURITY, NETWORKING = "security.istio.io/v1", "networking.istio.io/v1"
+SECURITY = "security.istio.io/v1"
+NETWORKING = "networking.istio.io/v1"
 STRICT = {"mtls": {"mode": "STRICT"}}
 FRONT, DETAILS, RATINGS = (
     f"http://{name}.library:8080/" for name in ("front", "details", "ratings")
@@ -81,7 +82,8 @@ class Mesh:
     """`library` has the application and `tools` its clients, with sidecars; `default` has none."""
 
     def __init__(self, lab: Lab, ingress: str) -> None:
-        self.lab, self.ingress = lab, ingress
+        self.lab = lab
+        self.ingress = ingress
         self.library, self.tools, self.plain, self.system = (
             Kubectl(debian_build(), lab.kubeconfig, name)
             for name in ("library", "tools", "default", "kube-system")
@@ -161,7 +163,8 @@ def mesh() -> Iterator[Mesh]:
     with running_lab(*flags) as (lab, printed):
         made = Mesh(lab, re.search(r"Gateways are at ([\d.]+)", printed)[1])
         lab("image", "mariadb", timeout_s=900)
-        on, restricted = {"istio-injection": "enabled"}, "pod-security.kubernetes.io/enforce"
+        on = {"istio-injection": "enabled"}
+        restricted = "pod-security.kubernetes.io/enforce"
         for name, labels in (("library", on | {restricted: "restricted"}), ("tools", on)):
             apply(made.plain, obj("v1", "Namespace", name, {}, labels=labels))
         until(
@@ -184,7 +187,8 @@ def mesh() -> Iterator[Mesh]:
 
 @pytest.mark.needs("tcpdump")
 def test_a_capture_between_the_nodes_shows_no_clear_text(mesh: Mesh, tmp_path: Path):
-    details, layout = mesh.pod_of("details"), state.running(mesh.lab.name)
+    details = mesh.pod_of("details")
+    layout = state.running(mesh.lab.name)
     far = "client-2" if details["spec"]["nodeName"] == "node-1" else "client-1"
     server = pod("open", container("python3", "-m", "http.server", "8080"), "node-2")
     with applied(mesh.plain, server):
@@ -288,10 +292,8 @@ def test_one_request_is_one_trace_in_jaeger(mesh: Mesh):
         return None
 
     names = {f"{name}.library" for name in ("front", "details", "reviews", "ratings")}
-    address, port = (
-        str(state.running(mesh.lab.name).root_address),
-        {"name": "http", "port": ZIPKIN_PORT},
-    )
+    address = str(state.running(mesh.lab.name).root_address)
+    port = {"name": "http", "port": ZIPKIN_PORT}
     endpoints = {
         "apiVersion": "v1",
         "kind": "Endpoints",
@@ -411,7 +413,8 @@ def test_mariadb_is_reached_by_a_service_and_a_headless_one(mesh: Mesh):
         mariadb = ("mariadb", f"--host={host}", "--password=p", "--connect-timeout=10", "-Ne")
         return kubectl.printed("exec", client, "-c", "main", "--", *mariadb, "SELECT 6 * 7")
 
-    image, port = {"image": "mariadb:10.11"}, {"name": "mysql", "port": 3306}
+    image = {"image": "mariadb:10.11"}
+    port = {"name": "mysql", "port": 3306}
     server = {
         "name": "main",
         "env": [{"name": "MARIADB_ROOT_PASSWORD", "value": "p"}],
@@ -493,7 +496,8 @@ def test_no_request_fails_when_root_ca_and_certificates_rotate(mesh: Mesh):
 
 
 def test_expired_root_ca_is_replaced(mesh: Mesh):
-    old, root = serials(mesh), create_root(SystemClock().now() - ROOT_S - 1)
+    old = serials(mesh)
+    root = create_root(SystemClock().now() - ROOT_S - 1)
     data = {"tls.crt": root.certificate.decode(), "tls.key": root.key.decode()}
     mesh.system("patch", "secret", "wherry-mesh-ca", "-p", json.dumps({"stringData": data}))
     until(lambda: not old & serials(mesh), "certificates of an unrelated root")
@@ -513,7 +517,8 @@ def kill_container(container_id: str) -> None:
 
 
 def test_no_request_fails_without_masters_and_a_killed_sidecar_serves_again(mesh: Mesh):
-    layout, url = state.running(mesh.lab.name), "http://victim:8080/healthz"
+    layout = state.running(mesh.lab.name)
+    url = "http://victim:8080/healthz"
     processes = [(m.name, name) for m in layout.of(Role.MASTER) for name in layout.processes(m)]
 
     def served() -> int:

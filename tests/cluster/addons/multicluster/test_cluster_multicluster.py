@@ -158,7 +158,8 @@ class Side:
 
     def remains(self, nodes=NODES) -> list[str]:
         """What the nodes have of a link."""
-        layout, found = state.running(self.lab.name), []
+        layout = state.running(self.lab.name)
+        found = []
         for node in nodes:
             listed = self.on(node, "sh", "-c", "ip -br link; nft list tables; ss -uap")
             found += re.findall(r"wherry-[0-9a-f]{8}|wherry-link|wireguard-go", listed)
@@ -184,7 +185,8 @@ def linked() -> Iterator[tuple[Side, Side, str]]:
     flags = ("--masters", "1", "--nodes", "2", "--no-demo", "--enable", "multicluster")
     with running_lab(*flags) as (one, _), running_lab(*flags, "--proxy-mode=nftables") as (two, _):
         two("connect", one.name, "--mtu", "1380")
-        east, west = Side("east", "west", one), Side("west", "east", two)
+        east = Side("east", "west", one)
+        west = Side("west", "east", two)
         for side in (east, west):
             side.serve()
             side.on_every_node("client", "sleep", "3600")
@@ -256,7 +258,8 @@ def test_local_endpoints_are_preferred_and_remote_ones_are_the_fallback(sides):
 def test_only_exported_services_are_reachable_even_if_peer_drops_its_rules(sides):
     for side, other in (sides, sides[::-1]):
         assert "not known" in side.ask("node-1", "private")
-        spec, node = other.link["spec"], side.gateway
+        spec = other.link["spec"]
+        node = side.gateway
         tunnel, _ = LinkSpec(
             id=spec["id"], listen_port=spec.get("listenPort", 0)
         ).tunnel_addresses()
@@ -268,10 +271,8 @@ def test_only_exported_services_are_reachable_even_if_peer_drops_its_rules(sides
         side.gets("brief", "not known")
         assert "timed out" in side.ask(node, ports[other.name]), "pods enter only by an import"
 
-        private, pod = (
-            other.kubectl.json("service", "private")["spec"],
-            other.pod("server", other.gateway),
-        )
+        private = other.kubectl.json("service", "private")["spec"]
+        pod = other.pod("server", other.gateway)
         closed = [
             ports["brief"],
             f"{private['clusterIP']}:80",

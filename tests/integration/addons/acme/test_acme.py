@@ -30,7 +30,9 @@ class Stage:
     """The controller's clock, which can be set ahead, and what the tests ask."""
 
     def __init__(self, rig, authority):
-        self.rig, self.authority, self.ahead_s = rig, authority, 0
+        self.rig = rig
+        self.authority = authority
+        self.ahead_s = 0
         self.trusting = ssl.create_default_context(cadata=authority.root)
 
     def now(self):

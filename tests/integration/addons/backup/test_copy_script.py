@@ -23,7 +23,9 @@ class Pod:
     """A directory in the place of the container's root. Like the pod, it has no CAP_SYS_ADMIN."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self.data, self.repository = root, root / "data", root / "repository"
+        self.root = root
+        self.data = root / "data"
+        self.repository = root / "repository"
         for name in ("data", "password", "dev"):
             (root / name).mkdir()
         self.environment = {

@@ -50,7 +50,8 @@ def test_restic_saves_no_snapshot_when_its_input_stream_fails(tmp_path: Path) ->
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[HollowCluster]:
-    port, log = first_port(random.Random()), tmp_path / "up.log"
+    port = first_port(random.Random())
+    log = tmp_path / "up.log"
     argv = [w for w in command(tmp_path / "data", port, "--enable", "backup") if w != "--ephemeral"]
     with log.open("wb") as out, forks.popen([*forks.WHERRY, *argv], stdout=out, stderr=out) as run:
         try:
@@ -70,7 +71,8 @@ def wherry(*words: str | Path) -> str:
 def test_status_and_why_commands_report_backup_failures(
     cluster: HollowCluster, tmp_path: Path
 ) -> None:
-    share, config = tmp_path / "share", f"--kubeconfig={cluster.kubeconfig}"
+    share = tmp_path / "share"
+    config = f"--kubeconfig={cluster.kubeconfig}"
 
     def status() -> str:
         return wherry("status", "--data-dir", cluster.directory)

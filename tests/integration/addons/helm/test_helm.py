@@ -294,7 +294,8 @@ def test_chart_repository_credentials_and_custom_ca_are_used(team, tmp_path):
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "pair.pem")
     charts = {version: helm.archive(APP, version) for version in ("1.0.0", "1.1.0")}
-    pem, login = ca.certificate.decode(), f"me:{PASSWORD}"
+    pem = ca.certificate.decode()
+    login = f"me:{PASSWORD}"
     basic = ["--from-literal=username=me", f"--from-literal=password={PASSWORD}"]
     team("create", "secret", "generic", "basic", *basic)
     team("create", "configmap", "pem", f"--from-literal=ca.crt={pem}")
@@ -306,7 +307,8 @@ def test_chart_repository_credentials_and_custom_ca_are_used(team, tmp_path):
         auths = {registry.host: {"auth": base64.b64encode(login.encode()).decode()}}
         docker = f"--from-literal=.dockerconfigjson={json.dumps({'auths': auths})}"
         team("create", "secret", "generic", "docker", docker)
-        repo, auth = {"repo": url, "chart": "app"}, {"authSecret": {"name": "basic"}}
+        repo = {"repo": url, "chart": "app"}
+        auth = {"authSecret": {"name": "basic"}}
         oci = {"chart": f"oci://{registry.host}/charts/app", "plainHTTP": True}
         cases = {
             "ca": ({**repo, **auth, "repoCA": pem}, "Deployed", ""),

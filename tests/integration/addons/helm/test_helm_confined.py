@@ -102,7 +102,8 @@ def test_helm_cannot_read_host_files_when_run_without_root(public):
 def test_a_credential_helper_cannot_be_run(public, monkeypatch):
     """`inputs.py` drops such a key; this is the second line of defence."""
     monkeypatch.setenv("PATH", str(public), prepend=":")
-    ran, helper = public / "ran", public / "docker-credential-mine"
+    ran = public / "ran"
+    helper = public / "docker-credential-mine"
     helper.write_text(f"#!/bin/sh\necho >> {ran}\nexit 1\n")
     helper.chmod(0o755)
     files = {REGISTRY_CONFIG: b'{"credsStore": "mine"}'}

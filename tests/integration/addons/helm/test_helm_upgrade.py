@@ -25,7 +25,8 @@ SLOW = {"chartContent": CONTENT, "values": {"gate": {"a": "b"}}, "timeout": "5s"
 def running(python, directory, port):
     flags = hollow.command(directory / "data", port, "--enable=helm")
     flags.remove("--ephemeral")
-    log, argv = directory / "up.log", [python, "-P", "-m", "wherry.cli", *flags]
+    log = directory / "up.log"
+    argv = [python, "-P", "-m", "wherry.cli", *flags]
     with log.open("wb") as out, subprocess.Popen(argv, stdout=out, stderr=out) as process:
         try:
             until(lambda: process.poll() is not None or hollow.READY in log.read_text(), "up")

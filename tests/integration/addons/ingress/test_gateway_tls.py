@@ -92,7 +92,8 @@ def test_each_name_gets_its_certificate_and_a_misdirected_request_gets_421():
 
 def test_listener_without_a_hostname_serves_rsa_and_ecdsa_certificates_of_one_name():
     async def main():
-        key, subject = create_rsa_key(), Subject("a.test", hosts=("a.test",), server=True)
+        key = create_rsa_key()
+        subject = Subject("a.test", hosts=("a.test",), server=True)
         pem = (
             sign(CA, subject, load_pem_private_key(key, None).public_key(), now_s=CLOCK.now()) + key
         )

@@ -95,7 +95,8 @@ def test_last_good_rules_stay_while_the_config_is_truncated_or_invalid(capfd):
     async def main():
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("a")
-            part, said = rig.directory / "part-0", []
+            part = rig.directory / "part-0"
+            said = []
             invalid = TrustedProxies(("300.0.0.0/99",))
             refused = pack_config_archive((*STANDARD_PORTS, invalid), rig.setup).data
             for data in (part.read_bytes()[:-9], refused):
@@ -239,7 +240,8 @@ def test_grpc_passes_through():
 def test_deleted_gateway_is_cleaned_up_and_third_party_objects_are_kept():
     async def main():
         async with ingress_rig() as rig:
-            service, crd = "kube-system/wherry-ingress", f"gateways.{GROUP}"
+            service = "kube-system/wherry-ingress"
+            crd = f"gateways.{GROUP}"
             upstreams = {"annotations": {f"{GROUP}/bundle-version": "v1.4.0"}}
             await rig.put("CustomResourceDefinition", crd, metadata=upstreams, spec={})
             await rig.put("Service", service, spec={"ports": [{"port": 80}]})

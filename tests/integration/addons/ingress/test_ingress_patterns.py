@@ -58,7 +58,8 @@ ODD = [*"\"'\\%]$?#,{}-é \t\n", "%[", "$1", "${uri}", "$http_a", "if", "9999999
 
 
 def test_haproxy_compiles_every_regex_the_controller_accepts(tmp_path):
-    rng, pieces = Random(1), PIECES.split()
+    rng = Random(1)
+    pieces = PIECES.split()
     texts = {
         "".join(rng.choices(pieces, k=rng.randint(1, 7)))
         for _ in range(sized(20_000, release=200_000))

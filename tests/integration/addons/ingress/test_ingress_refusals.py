@@ -134,7 +134,8 @@ def test_nothing_closes_for_a_line_that_no_object_or_all_objects_have(word, wrap
         async with ingress_rig() as rig:
             await put_ingress(rig, "open", "/", {})
             async with rig.running() as haproxy:
-                version, said = await eventually(lambda: haproxy.version), []
+                version = await eventually(lambda: haproxy.version)
+                said = []
                 wrapper.write_text(wrapper.read_text().replace("planted", word))
                 await put_ingress(rig, "open", "/", {"x-forwarded-prefix": "/x"})
                 await eventually(

@@ -101,7 +101,8 @@ class Client:
 
 @pytest.mark.parametrize("session", [{}, {"type": "Header", "sessionName": "x-session"}])
 def test_a_blue_green_switch_moves_no_session_and_fails_no_request(run, rig, session):
-    host, done = f"switch{len(session)}", asyncio.Event()
+    host = f"switch{len(session)}"
+    done = asyncio.Event()
     sessions: list[Counter[str]] = []
 
     async def steady(seen: Counter[str]) -> None:
@@ -135,7 +136,8 @@ def test_a_blue_green_switch_moves_no_session_and_fails_no_request(run, rig, ses
 
 def test_new_sessions_follow_the_weights_and_rules_share_none(run, rig):
     async def main():
-        canary, other = {"blue": 1, "green": 1}, {"blue": 0, "green": 1}
+        canary = {"blue": 1, "green": 1}
+        other = {"blue": 0, "green": 1}
         rules = rule({"blue": 1}, "/a", sessionName="s"), rule(other, "/a/b", sessionName="s")
         await route(rig, "canary", rule(canary), *rules)
         assert {(await rig.ask("canary/"))["to"][:-2] for _ in range(40)} == {"blue", "green"}
@@ -157,7 +159,8 @@ def test_session_cookie_follows_session_persistence_settings(run, rig):
         ]
         await route(rig, "cookie", plain, rule({"blue": 1}, **lasting))
         client = Client(rig, "cookie/cart")
-        first, second = await client.ask(), await client.ask()
+        first = await client.ask()
+        second = await client.ask()
         assert re.fullmatch(r"s=[\w.]+; Path=/cart; HttpOnly; SameSite=Lax", first["set-cookie"])
         assert first["cache-control"] == "private"
         assert not second.keys() & {"set-cookie", "cache-control"}
@@ -199,7 +202,8 @@ def test_session_fails_over_within_its_version_then_to_another_version(run, rig)
     async def main():
         await rig.backend("old-1", "old")
         await route(rig, "gone", rule({"old": 1}))
-        client, switched = Client(rig, "gone/"), rule({"old": 0, "green": 1})
+        client = Client(rig, "gone/")
+        switched = rule({"old": 0, "green": 1})
         assert await client.servers() == {"old-1"}
         for name in ("old-2", "old-3"):
             await rig.backend(name, "old")

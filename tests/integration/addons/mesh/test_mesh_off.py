@@ -27,7 +27,8 @@ POD = {
 
 
 def test_up_status_and_why_report_leftovers_after_mesh_is_disabled(tmp_path):
-    port, log = first_port(random.Random()), tmp_path / "up.log"
+    port = first_port(random.Random())
+    log = tmp_path / "up.log"
 
     @contextmanager
     def up(*more):

@@ -30,7 +30,8 @@ async def listeners(folder) -> set[str]:
 
 
 async def answer_to(rig, user, group) -> grpc.StatusCode:
-    target, options = f"127.0.0.1:{rig.port}", [("grpc.use_local_subchannel_pool", 1), NO_RETRIES]
+    target = f"127.0.0.1:{rig.port}"
+    options = [("grpc.use_local_subchannel_pool", 1), NO_RETRIES]
     async with grpc.aio.secure_channel(target, rig.credentials(user, group), options) as channel:
         return await stream.open_xds_stream(channel).code()
 

@@ -141,17 +141,16 @@ def test_cluster_link_lifecycle_from_join_token_to_disabling_the_add_on(cluster,
         client.patch("clusterlink/west", {"status": status}, subresource="status")
 
     def endpoints(ready):
-        ports, found = (
-            [HTTP | {"port": 8080}],
-            [{"addresses": ["10.244.1.7"], "conditions": {"ready": ready}}],
-        )
+        ports = [HTTP | {"port": 8080}]
+        found = [{"addresses": ["10.244.1.7"], "conditions": {"ready": ready}}]
         one = make("discovery.k8s.io/v1", "EndpointSlice", "web", ports=ports, endpoints=found)
         one["metadata"]["labels"] = {"kubernetes.io/service-name": "web"}
         client.apply(one | {"addressType": "IPv4"})
 
     def warning():
         url = f"{cluster.server}{SERVICE_EXPORT.path('default')}?dryRun=All"
-        body, headers = json.dumps(export("x")).encode(), {"Content-Type": "application/json"}
+        body = json.dumps(export("x")).encode()
+        headers = {"Content-Type": "application/json"}
         with urlopen(Request(url, body, headers), context=cluster.tls()) as answer:  # noqa: S310
             return answer.headers["Warning"]
 

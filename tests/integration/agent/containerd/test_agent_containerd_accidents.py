@@ -28,7 +28,8 @@ def dead_share(path: Path) -> Iterator[None]:
     """Mount a FUSE file system that nobody serves: calls on it block until the block ends."""
     if not Path("/dev/fuse").exists():
         pytest.skip("the kernel has no FUSE")
-    libc, fd = ctypes.CDLL(None), os.open("/dev/fuse", os.O_RDWR)
+    libc = ctypes.CDLL(None)
+    fd = os.open("/dev/fuse", os.O_RDWR)
     try:
         options = b"fd=%d,rootmode=40000,user_id=0,group_id=0" % fd
         assert not libc.mount(b"nas", bytes(path), b"fuse", 0, options)

@@ -43,7 +43,8 @@ class Faults(grpc.ServerInterceptor):
         self.limit = 0
 
     def intercept_service(self, continuation, details):
-        handler, method = continuation(details), details.method.rpartition("/")[2]
+        handler = continuation(details)
+        method = details.method.rpartition("/")[2]
 
         def call(request, context):
             if method.startswith("Node") and method.endswith("Volume"):
@@ -203,7 +204,8 @@ async def update_limits(m):
 
 def test_a_pod_fails_on_a_node_that_can_take_no_more_volumes(with_driver, faults):
     async def story(world, m):
-        faults.failing["ControllerPublishVolume"], faults.limit = Code.RESOURCE_EXHAUSTED, 3
+        faults.failing["ControllerPublishVolume"] = Code.RESOURCE_EXHAUSTED
+        faults.limit = 3
         await start(m)
         await m.event("volume is not attached")
         assert phase((await m.until(POD))[0]) == "Pending", "its successor would come here again"

@@ -89,7 +89,8 @@ def test_force_deleted_pod_keeps_ip_volume_and_mesh_rules_while_it_runs(play):
         await world.until(await world.run(), runs)
         await world.agent._orphans.sweep()
 
-        uid, root = old["metadata"]["uid"], world.host.directory
+        uid = old["metadata"]["uid"]
+        root = world.host.directory
         held = [
             root / "cni-state/agenttest" / old["status"]["podIP"],
             root / "agent/mesh" / uid / mesh.SOCKET_FILE,

@@ -18,7 +18,8 @@ def test_new_pod_waits_until_the_proxy_enforces_its_network_policies(
     monkeypatch.setattr(policy_gate, "CONNECT_S", 0.3)
 
     async def story(w: World) -> None:
-        directory, agent = w.host.directory / "proxy", w.agent.agent
+        directory = w.host.directory / "proxy"
+        agent = w.agent.agent
         agent.plugins.append(policy_gate.PolicyGate(directory, "n1", agent.pods))
         asked: list[PolicyRequest] = []
 
@@ -46,7 +47,8 @@ def test_new_pod_waits_until_the_proxy_enforces_its_network_policies(
 
 def test_ip_of_a_deleted_pods_running_sandbox_is_reported_as_in_use(play: Play) -> None:
     async def story(w: World) -> None:
-        directory, agent = w.host.directory / "forced", w.agent.agent
+        directory = w.host.directory / "forced"
+        agent = w.agent.agent
         agent.plugins.append(
             policy_gate.PolicyGate(directory, "n1", agent.pods, agent.pod_ips_in_use)
         )

@@ -235,7 +235,8 @@ def test_pod_with_a_device_shows_up_in_agent_metrics(play: Play) -> None:
         for series in ("kubelet_pod_worker_duration_seconds_count", "kubernetes_build_info"):
             assert await sample(world, "/metrics", series)
         summary = orjson.loads((await world.ask("/stats/summary"))[1])
-        [stats], memory = summary["pods"], summary["node"]["memory"]
+        [stats] = summary["pods"]
+        memory = summary["node"]["memory"]
         assert 0 < memory["rssBytes"] < memory["usageBytes"] >= memory["workingSetBytes"]
         assert 8192 <= stats["volume"][0]["usedBytes"] < stats["ephemeral-storage"]["usedBytes"]
         config = orjson.loads((await world.ask("/configz"))[1])["kubeletconfig"]

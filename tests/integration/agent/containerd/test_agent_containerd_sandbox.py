@@ -46,7 +46,8 @@ def test_only_orphaned_network_namespaces_are_removed(play: Play, monkeypatch) -
         def there() -> set[Path]:
             return set(directory.iterdir())
 
-        of_pods, forgotten = there(), directory / "cni-forgotten"
+        of_pods = there()
+        forgotten = directory / "cni-forgotten"
         forgotten.touch()
         await asyncio.to_thread(subprocess.check_call, ["unshare", f"--net={forgotten}", "true"])
         assert leaked_netns_cleanup._unused_namespaces(there()) == {forgotten}

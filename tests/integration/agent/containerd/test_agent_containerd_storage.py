@@ -38,8 +38,10 @@ OWNED = {"runAsUser": 1000, "fsGroup": 2000}
 
 
 def test_directory_removal_never_crosses_a_mount_point(containerd: ContainerdHost) -> None:
-    mounter, base = LinuxMounter(), containerd.directory
-    host, volume = base / "host", base / "volume"
+    mounter = LinuxMounter()
+    base = containerd.directory
+    host = base / "host"
+    volume = base / "volume"
     for directory in (host, volume / "a b/mounted"):
         directory.mkdir(parents=True)
     (host / "file").write_text("kept")
@@ -54,7 +56,8 @@ def test_directory_removal_never_crosses_a_mount_point(containerd: ContainerdHos
 
 
 def test_fs_group_on_a_read_only_file_system_is_skipped(containerd: ContainerdHost) -> None:
-    mounter, path = LinuxMounter(), containerd.directory / "read-only"
+    mounter = LinuxMounter()
+    path = containerd.directory / "read-only"
     mounter.mount_tmpfs(path)
     try:
         (path / "file").touch()
@@ -66,7 +69,8 @@ def test_fs_group_on_a_read_only_file_system_is_skipped(containerd: ContainerdHo
 
 
 def test_a_tmpfs_stays_out_of_swap_where_the_kernel_can(containerd: ContainerdHost) -> None:
-    mounter, path = LinuxMounter(), containerd.directory / "memory"
+    mounter = LinuxMounter()
+    path = containerd.directory / "memory"
     path.mkdir()
     can = not subprocess.run(
         ["mount", "-t", "tmpfs", "-onoswap", "t", path], check=False
@@ -226,7 +230,8 @@ class Recorder(grpc.ServerInterceptor):
         self.failed: list[str] = []
 
     def intercept_service(self, continuation: Any, details: Any) -> Any:
-        handler, method = continuation(details), details.method.rpartition("/")[2]
+        handler = continuation(details)
+        method = details.method.rpartition("/")[2]
 
         def call(request: Any, context: Any) -> Any:
             if method.endswith("Volume"):
@@ -242,8 +247,10 @@ class Recorder(grpc.ServerInterceptor):
 def test_csi_volumes_are_unmounted_for_a_reboot_and_return_if_it_is_cancelled(
     play: Play, containerd: ContainerdHost
 ) -> None:
-    example, calls = runpy.run_path(str(EXAMPLE)), Recorder()
-    root, data = containerd.directory / "agent", containerd.directory / "csi-reboot"
+    example = runpy.run_path(str(EXAMPLE))
+    calls = Recorder()
+    root = containerd.directory / "agent"
+    data = containerd.directory / "csi-reboot"
     socket = root / "plugins_registry/csi.sock"
 
     def csi_mounts() -> list[Path]:
@@ -297,8 +304,10 @@ def test_csi_volumes_are_unmounted_for_a_reboot_and_return_if_it_is_cancelled(
 
 
 def test_csi_volume_lifecycle_works_end_to_end(play: Play, containerd: ContainerdHost) -> None:
-    example, calls = runpy.run_path(str(EXAMPLE)), Recorder()
-    name, data = example["NAME"], containerd.directory / "csi"
+    example = runpy.run_path(str(EXAMPLE))
+    calls = Recorder()
+    name = example["NAME"]
+    data = containerd.directory / "csi"
     socket = containerd.directory / "agent/plugins_registry/csi.sock"
 
     async def story(world: World, m: Masters) -> None:

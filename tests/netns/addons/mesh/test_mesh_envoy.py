@@ -251,7 +251,8 @@ def test_http_routes_rewrite_and_redirect_requests(run):
         with closing(await s.client.connect(WEB, 80)) as one:
             counts = Counter([(await one.ask("web"))["to"] for _ in range(500)])
         assert 15 < counts["web-v2"] < 95
-        caller, edges = ObjectMeta(name="client", namespace="shop"), []
+        caller = ObjectMeta(name="client", namespace="shop")
+        edges = []
 
         async def have_latencies():  # Envoy updates counters at once, and histograms every 5 s
             later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
@@ -363,7 +364,8 @@ def test_no_request_fails_during_mesh_configuration_changes(run):
         async with asyncio.TaskGroup() as tasks:
             loads = [tasks.create_task(load(method)) for method in ("GET", "GET", "POST")]
             for n in range(10):  # each time a new cluster and its route, and the old ones go
-                version, balance = f"v{n % 2 + 1}", ("RANDOM", "ROUND_ROBIN")[n % 2]
+                version = f"v{n % 2 + 1}"
+                balance = ("RANDOM", "ROUND_ROBIN")[n % 2]
                 subsets = [
                     {"name": f"s{i}", "labels": {"version": f"v{i % 2 + 1}"}} for i in (n - 1, n)
                 ]

@@ -123,10 +123,8 @@ def test_probes_reach_the_application_behind_the_rules(tmp_path):
             await server.start()
             stack.push_async_callback(server.stop, None)
             await redirect(inside, tmp_path)
-            runner, own = (
-                LinuxProbeRunner(OneSandbox(inside.path)),
-                OWN_NAMESPACE.readlink(),
-            )
+            runner = LinuxProbeRunner(OneSandbox(inside.path))
+            own = OWN_NAMESPACE.readlink()
             for kind, port in (("httpGet", 80), ("tcpSocket", 25), ("grpc", 50051)):
                 for asked, expected in ((port, ""), (81, "connection refused")):
                     probe = msgspec.convert({kind: {"port": asked}, "timeoutSeconds": 60}, Probe)

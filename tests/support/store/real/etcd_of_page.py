@@ -23,7 +23,8 @@ class Etcd:
     """Members by name, of the page's e1 to e3, on other hosts and ports than the page's."""
 
     def __init__(self, directory: Path, hosts: Mapping[str, Host]) -> None:
-        self.directory, self.hosts = directory, hosts
+        self.directory = directory
+        self.hosts = hosts
         self.port = claim_row(2)
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         script = self.localize(block("mkdir -p /etc/etcd"))

@@ -81,7 +81,8 @@ def real() -> Iterator[Server]:
     """Debian's etcd, one member."""
     directory = Path(tempfile.mkdtemp(prefix="wherry-etcd-"))
     client, peer = claim(2)
-    url, peer_url = f"http://127.0.0.1:{client}", f"http://127.0.0.1:{peer}"
+    url = f"http://127.0.0.1:{client}"
+    peer_url = f"http://127.0.0.1:{peer}"
     with (directory / "log").open("wb") as log:
         process = subprocess.Popen(
             [

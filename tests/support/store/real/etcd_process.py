@@ -16,7 +16,8 @@ class EtcdProcesses(Processes):
 
     def start(self, name: str) -> None:
         cluster = ",".join(f"{n}=http://{self.peer(n)}" for n in self.names)
-        client, peer = f"https://{self.etcd(name)}", f"http://{self.peer(name)}"
+        client = f"https://{self.etcd(name)}"
+        peer = f"http://{self.peer(name)}"
         tls = self.tls(name)
         with (self.directory / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen(

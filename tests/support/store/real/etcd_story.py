@@ -110,7 +110,8 @@ class Clients:
                 body = json.loads(await self._api.get(CONFIG_MAP, "counter", SPACE))
                 value = int(body["data"]["n"])
                 assert self.counted <= value <= self.counts_tried, "lost or doubled"
-                self.counted, self.counts_tried = value, value + 1
+                self.counted = value
+                self.counts_tried = value + 1
                 body["data"]["n"] = str(value + 1)
                 await self._api.update(CONFIG_MAP, "counter", orjson.dumps(body), SPACE)
                 self.counted = value + 1

@@ -31,7 +31,8 @@ from wherry.api.objects.acme import CertificateStatus, ManagedCertificate
 from wherry.pki.certificates import create_ca, create_key, issue
 from wherry.pki.subject import Subject
 
-NOW, DAY = 1_800_000_000, 86_400
+NOW = 1_800_000_000
+DAY = 86_400
 SECRETS = {"account": {"tls.key": create_key()}, "dns": {"t": b"x\r\n"}, "f": {"A_FILE": b"/x"}}
 PAIR = issue(create_ca("ca", now_s=NOW), Subject("a", hosts=("a.test",)), now_s=NOW, days=90)
 HTTP = "{http01: {ingress: {}}}"
@@ -97,7 +98,9 @@ def test_ready_condition_and_reason_follow_from_certificate_state(given, ready, 
 
 
 def test_failed_orders_back_off_and_a_changed_order_starts_at_once():
-    old, minutes, issuers = NEW, [], {"ca": issuer()}
+    old = NEW
+    minutes = []
+    issuers = {"ca": issuer()}
     for minute in range(0, 1500, 2):
         decision = decided(old, now_s=NOW + 60 * minute, issuers=issuers)
         if decision.due:

@@ -201,7 +201,8 @@ def test_backup_concern_message_follows_from_pvc_state(of: BackupClusterView, sa
 
 
 def test_a_host_path_is_saved_where_its_pod_has_run() -> None:
-    source, nodes = {"hostPath": {"path": "/p"}}, (node("n1"), node("n2"))
+    source = {"hostPath": {"path": "/p"}}
+    nodes = (node("n1"), node("n2"))
     assert changes(world(None, source, *nodes, pod("n1", "Pending"))) == {}
     assert changes(world(None, source, *nodes, pod("n2", "Succeeded"))) == {backup.USED_ON: "n2"}
 
@@ -258,7 +259,10 @@ def test_one_namespace_cannot_take_all_task_slots_and_waiting_tasks_say_why() ->
 def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) -> BackupClusterView:
     """Claims with local-path volumes on n1, which have backups; each of `pods` names some."""
     of = world(notes)
-    claim, volume, found, volumes = of.claims["ns/db"], of.volumes["pv"], {}, {}
+    claim = of.claims["ns/db"]
+    volume = of.volumes["pv"]
+    found = {}
+    volumes = {}
     for name in names:
         meta = replace(claim.metadata, name=name)
         found[meta.key] = replace(claim, metadata=meta, spec=replace(claim.spec, volume_name=name))
@@ -339,7 +343,8 @@ def test_a_dump_ends_the_warning_of_a_live_database() -> None:
 
 def test_each_claim_is_verified_in_turn_about_monthly() -> None:
     names = [f"c{number}" for number in range(45)]
-    of, turns = claims(*names, notes=saved(1)), {name: [] for name in names}
+    of = claims(*names, notes=saved(1))
+    turns = {name: [] for name in names}
     for key, claim in of.claims.items():
         notes = {**claim.metadata.annotations, backup.UID: key}
         of.claims[key] = replace(
@@ -349,7 +354,8 @@ def test_each_claim_is_verified_in_turn_about_monthly() -> None:
         spec = replace(volume.spec, claim_ref=replace(volume.spec.claim_ref, uid=key))
         of.volumes[claim.metadata.name] = replace(volume, spec=spec)
     for day in range(90):
-        night, tasks = NIGHT + day * 24 * HOUR, {}
+        night = NIGHT + day * 24 * HOUR
+        tasks = {}
         while due := [
             *schedule.verification_tasks(dataclasses.replace(of, tasks=tasks), night, night + HOUR)
         ]:

@@ -161,7 +161,8 @@ def test_dump_of_a_reinitialized_database_is_refused_until_acknowledged(
         c.report = ScriptReport(oldest=50, now=100)
         await back_up_claim(await c.work("Backup"))
         assert backup.SAVED in c.api.objects(PV)[0]["metadata"]["annotations"], "the agent's guard"
-        c.report, output[0] = then, bytes(size)
+        c.report = then
+        output[0] = bytes(size)
         for _ in range(2):
             with (
                 pytest.raises(TaskError, match="kept as incomplete")

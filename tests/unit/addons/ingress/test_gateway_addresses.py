@@ -41,7 +41,9 @@ from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.explain.dispatch import explain_state
 from wherry.explain.reader import CachedReader
 
-SHARED, SECOND, THIRD = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+SHARED = "192.0.2.1"
+SECOND = "192.0.2.2"
+THIRD = "192.0.2.3"
 HTTP = {"name": "http", "port": 80, "protocol": "HTTP"}
 TCP = {"name": "tcp", "port": 2222, "protocol": "TCP"}
 
@@ -105,7 +107,8 @@ class Home:
 
     async def reached(self) -> dict[str, str]:
         """Return the hosts that the ports of each address lead to."""
-        table, found = self.tables[-1], {}
+        table = self.tables[-1]
+        found = {}
         listening = {each.number for each in table if isinstance(each, Port)}
         for service in await self.w.objects(SERVICE, "kube-system"):
             ports = listening & {each["targetPort"] for each in service["spec"]["ports"]}
@@ -140,7 +143,8 @@ def story(tell: Callable[[Home], Awaitable[None]]) -> Callable[[], None]:
     """Run `tell` with the load balancer and a pool of three; it starts the ingress controller."""
 
     async def main(w: World) -> None:
-        h, caches = Home(w), SharedInformers(w.api, Random(1))
+        h = Home(w)
+        caches = SharedInformers(w.api, Random(1))
         balancer = Driver(LoadBalancerController(), w.api, caches, clock=w.clock, rng=Random(1))
         async with running(caches.run(), balancer.run()):
             for name in ("kube-system", "home"):
@@ -316,7 +320,8 @@ async def test_a_fenced_namespace_takes_no_address_and_displaces_nobody(h: Home)
 
 @story
 async def test_ingress_classes_that_share_an_address_are_warned_and_can_be_parted(h: Home) -> None:
-    ours, to = {"controller": CONTROLLER}, {"service": {"name": "web", "port": {"number": 80}}}
+    ours = {"controller": CONTROLLER}
+    to = {"service": {"name": "web", "port": {"number": 80}}}
     paths = {"paths": [{"path": "/", "pathType": "Prefix", "backend": to}]}
     async with h.controller():
         for name in "xy":

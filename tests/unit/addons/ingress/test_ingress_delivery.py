@@ -53,7 +53,8 @@ def test_config_is_split_over_secrets_and_an_oversized_namespace_is_dropped() ->
             text = gzip.decompress(b"".join(parts)).decode()
             return len(delivery.writes), set(delivery.refused), text
 
-        usual, many = certificates("shop", 30), certificates("large", 31)
+        usual = certificates("shop", 30)
+        many = certificates("large", 31)
         written, _, text = await deliver(*usual)
         assert written > 4
         assert all(each.pem in text for each in usual)
@@ -79,7 +80,9 @@ def test_haproxy_pods_mount_every_config_secret() -> None:
 
 def test_change_renders_only_its_own_object(monkeypatch: pytest.MonkeyPatch) -> None:
     rules = [Rule(f"Ingress/shop/{n}", 80, RequestMatch(host=n), RoutingAction()) for n in "abc"]
-    setup, cache, calls = HaproxySettings(default_pem=""), ReuseCache(), []
+    setup = HaproxySettings(default_pem="")
+    cache = ReuseCache()
+    calls = []
     fresh = render.render((*STANDARD_PORTS, *rules), setup, ReuseCache())
     render.render((*STANDARD_PORTS, *rules[1:]), setup, cache)
     real = render.render_object

@@ -14,7 +14,8 @@ from wherry.addons.ingress.views import SecretData
 @pytest.mark.parametrize("label", [b"RSA PRIVATE", b"EC PRIVATE", b"ECDSA PRIVATE"])
 def test_mislabelled_pem_key_is_relabelled_for_haproxy(label):
     own = drafts.leaf(None)
-    certificate, key = own.sign(), drafts.key_pem(own.key)
+    certificate = own.sign()
+    key = drafts.key_pem(own.key)
     mislabelled = b64encode(key.replace(b"PRIVATE", label)).decode()
     data = SecretData(certificate=b64encode(certificate).decode(), key=mislabelled)
     assert parse_tls_secret(data).encode() == certificate + key
@@ -26,7 +27,8 @@ def secret_data(certificate, key):
 
 def test_chain_with_a_bit_string_as_common_name_is_only_an_invalid_secret():
     own = drafts.leaf(None)
-    certificate, common_name = own.sign(), bytes.fromhex("0603550403")
+    certificate = own.sign()
+    common_name = bytes.fromhex("0603550403")
     der = ssl.PEM_cert_to_DER_cert(certificate.decode())
     damaged = ssl.DER_cert_to_PEM_cert(der.replace(common_name + b"\x0c", common_name + b"\x03"))
     with pytest.raises(ValueError, match="not a PEM certificate"):
@@ -35,7 +37,8 @@ def test_chain_with_a_bit_string_as_common_name_is_only_an_invalid_secret():
 
 def test_rsa_key_is_refused_if_its_numbers_do_not_fit():
     key = rsa.generate_private_key(65537, 2048)
-    certificate, good = drafts.leaf(None, key=key).sign(), key.private_numbers()
+    certificate = drafts.leaf(None, key=key).sign()
+    good = key.private_numbers()
     assert parse_tls_secret(secret_data(certificate, drafts.key_pem(key)))
     bad = rsa.RSAPrivateNumbers(
         good.p, good.q, good.d, good.dmp1 - 2, good.dmq1, good.iqmp, good.public_numbers

@@ -32,7 +32,8 @@ class OnePodCluster:
 
     def __init__(self):
         self.api = FakeApi(VirtualClock())
-        self.stuck_at, self.lines = "", f"script {SCRIPT_REVISION}\n"
+        self.stuck_at = ""
+        self.lines = f"script {SCRIPT_REVISION}\n"
 
     async def put(self, kind, namespace, name, labels=(), **fields):
         body = json.dumps({"metadata": {"name": name, "labels": dict(labels)}, **fields})

@@ -62,7 +62,8 @@ def translated(
 
 def outcome(annotations: dict[str, str], host: str = "shop.example") -> str:
     result = translated(annotations, host)
-    action, reasons = result.rules[0].action, {reason for reason, _ in result.warnings}
+    action = result.rules[0].action
+    reasons = {reason for reason, _ in result.warnings}
     if action.status:
         assert (action.endpoints, reasons) == ((), {"InvalidAnnotation"})
         return "closed"

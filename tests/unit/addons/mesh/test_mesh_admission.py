@@ -16,7 +16,8 @@ from wherry.apiserver.verbs import ApiRequest
 
 TO_WEB = "route: [{destination: {host: web}}]"
 SELECTED = "selector: {matchLabels: {app: web}}"
-POLICY, PEER = "AuthorizationPolicy", "PeerAuthentication"
+POLICY = "AuthorizationPolicy"
+PEER = "PeerAuthentication"
 
 
 def source(text):
@@ -187,7 +188,8 @@ async def a_deny_for_http_without_ports_gets_a_warning(w):
 
 
 async def an_object_from_before_can_be_changed_but_for_its_spec(w):
-    binding, kind = kinds.VALIDATING_ADMISSION_POLICY_BINDING, KINDS[POLICY]
+    binding = kinds.VALIDATING_ADMISSION_POLICY_BINDING
+    kind = KINDS[POLICY]
     await w.api.delete(binding, kind.qualified)
     await asyncio.sleep(2)
     await w.api.create(

@@ -42,7 +42,10 @@ class Node:
     """The volumes of n1; `changed` counts how often the agent would rewrite a pod's."""
 
     def __init__(self, w, root):
-        self.root, self.changed, self.lacking, rng = root, 0, set(), Random(2)
+        self.root = root
+        self.changed = 0
+        self.lacking = set()
+        rng = Random(2)
         api = Rights(LocalApi(w.registry, user_named(NODE)), NODE, self.lacking)
         api.related = w.registry.authorizer._graph.belongs_to_node
         events = EventRecorder(api, w.clock, "kubelet", rng=rng)
@@ -120,7 +123,8 @@ def test_pod_certificate_names_its_service_account_and_is_renewed_in_time(tmp_pa
             assert "PRIVATE" not in str(await w.objects(kinds.POD_CERTIFICATE_REQUEST))
 
             short = await pod_with(w, certificate("ED25519", maxExpirationSeconds=3600))
-            before, changed = (await node.files(short))["both"], node.changed
+            before = (await node.files(short))["both"]
+            changed = node.changed
             assert before.startswith(b"-----BEGIN PRIVATE KEY-----")
             assert has_key(before, before)
             await asyncio.sleep(930)  # a third of its life ends after 960 s
@@ -259,10 +263,12 @@ def test_old_root_ca_is_trusted_until_its_leaf_certificates_expire():
 def test_openssl_accepts_every_pair_of_pods_during_a_root_ca_rotation(tmp_path):
     now = SystemClock().now()  # OpenSSL has the machine's date
     old = roots.create_root(now)
-    new, other = roots.create_root(now, old), roots.create_root(now)
+    new = roots.create_root(now, old)
+    other = roots.create_root(now)
 
     def accepted(signed_by, trusting) -> bool:
-        key, file = create_key(), tmp_path / "pem"
+        key = create_key()
+        file = tmp_path / "pem"
         chain = roots.issue_svid(
             signed_by, "spiffe://a/b", public_key_of(key), now - 60, now + DAY_S
         )
@@ -271,8 +277,10 @@ def test_openssl_accepts_every_pair_of_pods_during_a_root_ca_rotation(tmp_path):
         serving.load_cert_chain(file)
         asking = ssl.create_default_context(cadata=trusting.trust_bundle)
         asking.check_hostname = False
-        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-        client, server = asking.wrap_bio(down, up), serving.wrap_bio(up, down, server_side=True)
+        up = ssl.MemoryBIO()
+        down = ssl.MemoryBIO()
+        client = asking.wrap_bio(down, up)
+        server = serving.wrap_bio(up, down, server_side=True)
         for end in (client, server):
             with suppress(ssl.SSLWantReadError):
                 end.do_handshake()

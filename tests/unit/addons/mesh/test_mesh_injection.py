@@ -16,7 +16,8 @@ from wherry.apiserver.verbs import ApiRequest
 from wherry.control.manager import run_controllers
 from wherry.kinds.catalogue import BUILT_IN
 
-YES, NO = {mesh.INJECT_LABEL: "true"}, {mesh.INJECT_LABEL: "false"}
+YES = {mesh.INJECT_LABEL: "true"}
+NO = {mesh.INJECT_LABEL: "false"}
 RESTRICTED = {
     "runAsNonRoot": True,
     "allowPrivilegeEscalation": False,

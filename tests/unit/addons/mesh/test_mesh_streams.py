@@ -70,7 +70,9 @@ class Envoy:
     """The sidecar of pod `p`, which has the cluster `a` and the routes `r`."""
 
     def __init__(self):
-        self.session, self.store, self.nonces = DeltaSession("p"), {}, {}
+        self.session = DeltaSession("p")
+        self.store = {}
+        self.nonces = {}
         self.change({("p", LISTENER, "inbound"): "1", ("other", LISTENER, "secret"): "1"})
         self.change(
             {
@@ -172,7 +174,8 @@ def test_pilot_publishes_while_objects_keep_changing(monkeypatch):
         api = FakeApi(VirtualClock())
 
         async def put(body):
-            meta, data = body["metadata"], json.dumps(body).encode()
+            meta = body["metadata"]
+            data = json.dumps(body).encode()
             await api.apply(KINDS[body["kind"]], meta["name"], data, meta["namespace"], manager="t")
 
         for kind in KINDS.values():

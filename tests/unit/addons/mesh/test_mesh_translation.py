@@ -11,7 +11,8 @@ from wherry.api.objects.service import derived_name
 from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, ResourceKey
 
 WEB = service("web", "10.96.0.1", [("http", 80, 8080), ("db", 3306, 3306)])
-V1, V2 = pod("web-v1", "10.1.0.1"), pod("web-v2", "10.1.0.2", node="n2")
+V1 = pod("web-v1", "10.1.0.1")
+V2 = pod("web-v2", "10.1.0.2", node="n2")
 BARE = pod("web-bare", "10.1.0.3", sidecar=False)
 SHOP = (WEB, V1, V2, endpoints(WEB, [V1, V2]))
 HTTP = "outbound|80||shop/web"
@@ -48,7 +49,8 @@ def chains(found: Translated, port: int) -> list[str]:
 def test_endpoints_get_mutual_tls_if_they_have_a_sidecar():
     ingress = pod("web-ingress", "10.1.0.4")
     ingress["metadata"]["annotations"] = {mesh.INBOUND_PORTS: ""}
-    unseen, ended = pod("web-unseen", "10.1.0.5"), pod("web-ended", "10.1.0.6")
+    unseen = pod("web-unseen", "10.1.0.5")
+    ended = pod("web-ended", "10.1.0.6")
     ended["status"]["phase"] = "Failed"
     found = Translated(
         WEB, V1, BARE, ingress, ended, endpoints(WEB, [V1, BARE, ingress, unseen, ended])
@@ -82,11 +84,9 @@ def test_reused_pod_ip_belongs_to_the_newest_pod():
     assert ResourceKey("", LISTENER, "10.1.0.1_8080") not in found.resources
 
 
-STRICT, OPEN, FOR_V1 = (
-    "mtls: {mode: STRICT}",
-    "mtls: {mode: PERMISSIVE}",
-    "selector: {matchLabels: {version: v1}}",
-)
+STRICT = "mtls: {mode: STRICT}"
+OPEN = "mtls: {mode: PERMISSIVE}"
+FOR_V1 = "selector: {matchLabels: {version: v1}}"
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,8 @@ def test_tcp_port_has_filter_chains_only_for_clients_a_policy_allows(spec, expec
     ],
 )  # fmt: skip
 def test_status_explains_why_a_mesh_object_has_no_effect(bodies, reason, words):
-    found, meta = Translated(*SHOP, *bodies), bodies[-1]["metadata"]
+    found = Translated(*SHOP, *bodies)
+    meta = bodies[-1]["metadata"]
     ((said, message),) = found.verdicts(bodies[-1]["kind"], f"{meta['namespace']}/{meta['name']}")
     assert (said, words in message) == (reason, True), message
 
@@ -211,16 +212,15 @@ def test_a_route_makes_the_only_port_http_unless_it_has_another_protocol(name, n
 
 @pytest.mark.parametrize("kind", ["VirtualService", "HTTPRoute"])
 def test_clusterset_host_name_resolves_to_the_service_import(kind):
-    host, ref = (
-        "web.shop.svc.clusterset.local",
-        "group: multicluster.x-k8s.io, kind: ServiceImport, name: web",
-    )
+    host = "web.shop.svc.clusterset.local"
+    ref = "group: multicluster.x-k8s.io, kind: ServiceImport, name: web"
     spec = {
         "VirtualService": f"{{hosts: [{host}], http: [{{route: [{{destination: {{host: {host}}}}}]}}]}}",
         "HTTPRoute": f"{{parentRefs: [{{{ref}}}], rules: [{{backendRefs: [{{{ref}, port: 80}}]}}]}}",
     }[kind]
     found = Translated(*SHOP, service(derived_name("web"), "10.96.0.9"))
-    before, imported = found.resources, f"outbound|80||shop/{derived_name('web')}"
+    before = found.resources
+    imported = f"outbound|80||shop/{derived_name('web')}"
     found.put(obj(kind, "web", spec))
     ((key, table),) = [(k, v) for k, v in found.resources.items() if before[k] != v]
     assert key.name == table["virtual_hosts"][0]["routes"][0]["route"]["cluster"] == imported
@@ -268,7 +268,8 @@ def test_a_policy_changes_only_the_chains_of_its_ports(before, after, closed):
         ]
         return found["filter_chains"]
 
-    old, new = listed(before), listed(after)
+    old = listed(before)
+    new = listed(after)
     gone = {
         each["filter_chain_match"].get("destination_port", 0) for each in old if each not in new
     }
@@ -345,7 +346,9 @@ VARIANTS = [
 
 
 def test_incremental_translation_equals_a_full_translation():
-    rng, found, encoded = Random(1), Translated(), set()
+    rng = Random(1)
+    found = Translated()
+    encoded = set()
     for _ in range(200):
         found.put(*rng.sample(VARIANTS, rng.randint(1, 3)), delete=rng.random() < 0.25)
         fresh = Translated(*found.bodies.values())

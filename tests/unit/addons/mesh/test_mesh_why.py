@@ -7,8 +7,10 @@ from wherry.addons.mesh import why
 from wherry.control.explanation import Connection
 
 WEB = service("web", "10.96.0.1")
-V1, V2 = pod("web-v1", "10.1.0.1"), pod("web-v2", "10.1.0.2")
-CLIENT, BARE = pod("client-v1", "10.1.0.3"), pod("client-bare", "10.1.0.4", sidecar=False)
+V1 = pod("web-v1", "10.1.0.1")
+V2 = pod("web-v2", "10.1.0.2")
+CLIENT = pod("client-v1", "10.1.0.3")
+BARE = pod("client-bare", "10.1.0.4", sidecar=False)
 SUBSETS = [{"name": each, "labels": {"version": each}} for each in ("v1", "v2", "v3")]
 ROUTES = """
 hosts: [web]
@@ -57,7 +59,8 @@ def test_the_most_specific_match_of_all_http_routes_decides():
         "c": {"path": {"value": "/x"}, "method": "PUT"},
         "d": {"path": {"type": "Exact", "value": "/x/y"}},
     }
-    parents, to = [{"group": "", "kind": "Service", "name": "web"}], [{"name": "web", "port": 80}]
+    parents = [{"group": "", "kind": "Service", "name": "web"}]
+    to = [{"name": "web", "port": 80}]
     given = [
         obj(
             "HTTPRoute",

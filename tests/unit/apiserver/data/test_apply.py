@@ -374,7 +374,8 @@ def test_apply_without_force_changes_no_other_managers_fields(
         after = apply(live, manager, config)
     except ConflictError:
         return
-    was, now = leaves(live), leaves(after)
+    was = leaves(live)
+    now = leaves(after)
     for entry in live["metadata"].get("managedFields", []):
         if entry["manager"] != manager:
             assert owned(after, entry["manager"]) == entry["fieldsV1"]
@@ -418,7 +419,8 @@ def test_an_update_leaves_each_changed_field_with_one_owner(
     if not live["metadata"].get("managedFields"):
         return
     after = update(live, manager, {**new, "metadata": {**new["metadata"]}})
-    was, now = leaves(live), leaves(after)
+    was = leaves(live)
+    now = leaves(after)
     entries = decode(after["metadata"]["managedFields"]) or {}
     for path, value in now.items():
         owners = [o for o in entries.values() if path in set(iter_paths(o.fields))]
@@ -435,7 +437,8 @@ def test_force_takes_differing_fields_and_shares_equal_ones(
 ) -> None:
     live = history(before)
     after = apply(live, "eve", config, force=True)
-    was, now = leaves(live), leaves(after)
+    was = leaves(live)
+    now = leaves(after)
     for entry in live["metadata"].get("managedFields", []):
         kept = set(iter_paths(owned(after, entry["manager"]) or {}))
         for path in iter_paths(entry["fieldsV1"]):

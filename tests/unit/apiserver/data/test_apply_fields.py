@@ -31,7 +31,8 @@ def field_set(of: Paths) -> FieldSet:
     """Build FieldsV1 the plain way: insert each path."""
     root: FieldSet = {}
     for path in sorted(of):
-        node, fresh = root, True
+        node = root
+        fresh = True
         for step in path:
             fresh = step not in node
             node = node.setdefault(step, {})
@@ -53,7 +54,8 @@ def test_a_set_of_paths_survives_its_wire_form(one: Paths) -> None:
 
 @given(some_paths, some_paths)
 def test_field_set_operations_match_set_operations_on_paths(one: Paths, other: Paths) -> None:
-    a, b = field_set(one), field_set(other)
+    a = field_set(one)
+    b = field_set(other)
     assert set(iter_paths(union(a, b))) == one | other
     assert set(iter_paths(difference(a, b))) == one - other
     assert set(iter_paths(intersection(a, b))) == one & other

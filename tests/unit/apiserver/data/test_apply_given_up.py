@@ -79,7 +79,8 @@ def deployment(container, **pod):
 
 def test_struct_no_longer_applied_is_removed_with_its_defaults():
     async def story(w):
-        probe, volume = {"livenessProbe": {"httpGet": {"port": 80}}}, {"name": "v"}
+        probe = {"livenessProbe": {"httpGet": {"port": 80}}}
+        volume = {"name": "v"}
         await apply(
             w,
             kinds.DEPLOYMENT,

@@ -19,7 +19,8 @@ from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
 Object = dict[str, Any]
-V1, V2 = kinds.HORIZONTAL_POD_AUTOSCALER_V1, kinds.HORIZONTAL_POD_AUTOSCALER
+V1 = kinds.HORIZONTAL_POD_AUTOSCALER_V1
+V2 = kinds.HORIZONTAL_POD_AUTOSCALER
 C = {"name": "c", "image": "i"}
 AT = '.spec.containers[name="c"]'
 APP_ARMOR = {"container.apparmor.security.beta.kubernetes.io/c": "runtime/default"}
@@ -37,10 +38,8 @@ async def write(
     """Create the object `x`, or patch it."""
     meta = {"name": "x"} | obj.get("metadata", {})
     body = {"apiVersion": kind.api_version, "kind": kind.kind, **obj, "metadata": meta}
-    verbs, at = (
-        VersionConvertingVerbs(w.registry, clock=w.clock),
-        "default" if kind.namespaced else "",
-    )
+    verbs = VersionConvertingVerbs(w.registry, clock=w.clock)
+    at = "default" if kind.namespaced else ""
     verb, name = ("patch", "x") if how else ("create", "")
     request = ApiRequest(verb, BUILT_IN[kind], at, name, user=ADMIN, field_manager=by, **more)
     written = await (verbs.patch(request, body, how) if how else verbs.create(request, body))
@@ -118,7 +117,8 @@ def cpu(percent: int) -> Object:
 
 def test_managers_of_two_versions_conflict_and_keep_each_others_fields() -> None:
     async def run(w: World) -> None:
-        spec, percent = SCALER | {"maxReplicas": 2}, ".spec.targetCPUUtilizationPercentage"
+        spec = SCALER | {"maxReplicas": 2}
+        percent = ".spec.targetCPUUtilizationPercentage"
         await write(w, V1, {"spec": spec | {"targetCPUUtilizationPercentage": 70}}, PatchType.APPLY)
         with pytest.raises(ConflictError, match=f'conflict with "me": {percent}'):
             await write(w, V2, {"spec": cpu(50)}, PatchType.APPLY, "b")

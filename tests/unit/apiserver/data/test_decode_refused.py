@@ -21,7 +21,8 @@ TYPE_META = (
     'struct { APIVersion string "json:\\"apiVersion,omitempty\\""; '
     'Kind string "json:\\"kind,omitempty\\"" }'
 )
-JSON, YAML = "application/json", "application/yaml"
+JSON = "application/json"
+YAML = "application/yaml"
 SYNTAX = {
     "": "unexpected end of JSON input",
     " ": "unexpected end of JSON input",

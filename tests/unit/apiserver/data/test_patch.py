@@ -203,7 +203,8 @@ def merge_diff(old: Any, new: Any) -> Any:
 
 @given(OBJECTS, OBJECTS)
 def test_merge_patch_applies_a_diff(old: Any, new: Any) -> None:
-    old, new = without_nulls(old), without_nulls(new)
+    old = without_nulls(old)
+    new = without_nulls(new)
     assert json_equal(merge_patch(old, merge_diff(old, new)), new)
 
 

@@ -79,10 +79,8 @@ def pod(*containers: tuple[ProxyPort, ...]) -> ProxyPod:
     )
 
 
-WEB, ADMIN = (
-    ProxyPort(name="web", container_port=8080),
-    ProxyPort(name="admin", container_port=9000),
-)
+WEB = ProxyPort(name="web", container_port=8080)
+ADMIN = ProxyPort(name="admin", container_port=9000)
 POD_PORTS: list[tuple[ProxyPod, ProxyTarget, int | str]] = [
     (pod((), (WEB, ADMIN)), ProxyTarget("p"), 8080),
     (pod(()), ProxyTarget("p"), 80),
@@ -143,7 +141,8 @@ def ref(name: str, namespace: str = "a", kind: str = "Pod") -> ObjectReference:
 
 
 def test_only_ready_pod_endpoints_of_endpoint_slices_are_proxy_candidates() -> None:
-    ready, unready = EndpointConditions(ready=True), EndpointConditions(ready=False)
+    ready = EndpointConditions(ready=True)
+    unready = EndpointConditions(ready=False)
     endpoints = [
         Endpoint(addresses=["10.0.0.1", "10.0.0.2"], conditions=ready, target_ref=ref("p")),
         Endpoint(addresses=["10.0.0.3"], target_ref=ref("q")),

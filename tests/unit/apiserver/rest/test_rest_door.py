@@ -298,7 +298,8 @@ def test_openapi_documents_are_served_with_caching_headers() -> None:
             "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
         )
         assert (await world.get("/openapi/v3/apis/nosuch/v1")).status == 404
-        v3, small = v2.replace("v2", "v3"), "/openapi/v3/apis/coordination.k8s.io/v1"
+        v3 = v2.replace("v2", "v3")
+        small = "/openapi/v3/apis/coordination.k8s.io/v1"
         assert (await world.get(small, accept=v3)).content_type == v3.replace("@", ".")
         assert (await world.get(small, accept="text/html")).status == 406
 

@@ -48,7 +48,8 @@ def test_table_and_partial_metadata_are_served_in_v1_and_v1beta1(version: str) -
         return f"application/json;as={kind};g=meta.k8s.io;v={version}"
 
     async def story(world: World) -> None:
-        pods, api_version = "/api/v1/namespaces/a/pods", f"meta.k8s.io/{version}"
+        pods = "/api/v1/namespaces/a/pods"
+        api_version = f"meta.k8s.io/{version}"
         for url in (pods, f"{pods}/p"):
             table = content(await world.get(url, accept=accept("Table")))
             assert (table["kind"], table["apiVersion"]) == ("Table", api_version)

@@ -51,10 +51,12 @@ def test_protobuf_watch_events_are_length_prefixed():
         reply = await world.ask("GET", f"{MAPS}?watch=1", accept=PROTOBUF)
         assert isinstance(reply, StreamingResponse)
         assert reply.content_type == f"{PROTOBUF};stream=watch"
-        left, seen = b"".join([piece async for piece in reply.chunks]), []
+        left = b"".join([piece async for piece in reply.chunks])
+        seen = []
         while left:
             end = 4 + int.from_bytes(left[:4], "big")
-            told, left = dict(_iter_wire_fields(left[4:end])), left[end:]
+            told = dict(_iter_wire_fields(left[4:end]))
+            left = left[end:]
             seen.append((told[1], decode(dict(_iter_wire_fields(told[2]))[1])["metadata"]["name"]))
         assert seen == [(b"ADDED", "a"), (b"ADDED", "b")]
 

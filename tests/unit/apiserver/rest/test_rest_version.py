@@ -22,7 +22,8 @@ def test_version_schema_and_clients_name_the_same_release() -> None:
 
 
 def test_the_schema_has_the_fields_of_the_generated_client() -> None:
-    ours, theirs = {}, {}
+    ours = {}
+    theirs = {}
     for name, definition in SCHEMA["definitions"].items():
         *_, group_version, kind = name.split(".")
         model = getattr(models, group_version.capitalize() + kind, None)

@@ -227,7 +227,8 @@ def test_an_expensive_evaluation_is_stopped(text):
 
 
 def test_evaluations_share_a_budget():
-    budget, items = CostBudget(1000), list(range(500))
+    budget = CostBudget(1000)
+    items = list(range(500))
     assert run("object.all(a, a >= 0)", items, budget=budget)
     with pytest.raises(BudgetError):
         run("true", budget=budget)

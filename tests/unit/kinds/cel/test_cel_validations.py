@@ -4,7 +4,8 @@ import pytest
 
 from wherry.kinds.cel.custom_resource_validator import Validator, check_validation_rules
 
-INT, TEXT = {"type": "integer"}, {"type": "string"}
+INT = {"type": "integer"}
+TEXT = {"type": "string"}
 
 
 def obj(**properties):

@@ -73,7 +73,8 @@ def public_port(listener: Listener) -> Port:
 
 def narrower_hostnames(listener: Listener, gateway: Gateway) -> tuple[str, ...]:
     """Return the hostnames that more specific listeners on the same port take from `listener`."""
-    own, place = listener.hostname, (listener.port, listener.protocol)
+    own = listener.hostname
+    place = (listener.port, listener.protocol)
     others = (e.hostname for e in gateway.spec.listeners if (e.port, e.protocol) == place)
     return tuple(each for each in others if each != own and pattern_covers_host(own, each))
 
@@ -96,7 +97,8 @@ def add_certificates(
     A new domain's Secret is named before its certificate is issued, and the listener's other sites
     must not wait for that.
     """
-    spec, meta = listener.spec, gateway.metadata
+    spec = listener.spec
+    meta = gateway.metadata
     if not listener.port.tls:
         return None
     if not spec.tls.certificate_refs:

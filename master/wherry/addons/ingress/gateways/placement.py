@@ -69,7 +69,9 @@ def place_gateways(
     A new Gateway among the `refused` gets no place yet.
     """
     found: dict[str, str] = {}
-    everyone, unfenced = _SharedListeners(), _SharedListeners()  # a tenant displaces only tenants
+    # A tenant displaces only tenants.
+    everyone = _SharedListeners()
+    unfenced = _SharedListeners()
 
     def place(gateway: Gateway, why_own: str) -> None:
         found[gateway.metadata.key] = why_own

@@ -55,7 +55,8 @@ def _desired_records(
     addresses: OwnAddresses, actual: dict[str, AddressRecord], now: float
 ) -> dict[str, AddressRecord]:
     held = {name: ip for name, each in addresses.services.items() for ip in addresses_of(each)[:1]}
-    taken, found = set(held.values()), {}
+    taken = set(held.values())
+    found = {}
     needed = (name for name, each in addresses.desired.items() if each.ports)
     for name in sorted({*actual, *needed, *addresses.services} - addresses.released):
         old = actual.get(name, AddressRecord(since_s=now))
@@ -83,7 +84,8 @@ def _record_write(
 
 
 def _service_body(address: OwnAddress, shared: Service) -> Json:
-    labels, annotations = dict(address.labels), dict(address.annotations)
+    labels = dict(address.labels)
+    annotations = dict(address.annotations)
     if address.kind == GATEWAY and len(address.meta.name) <= 63:
         labels[f"{GROUP}/gateway-name"] = address.meta.name
     annotations[OWNER_ANNOTATION] = f"{address.kind.kind}/{address.meta.key}"
@@ -119,7 +121,8 @@ def _service_body(address: OwnAddress, shared: Service) -> Json:
 
 
 def _is_applied(address: OwnAddress, shared: Service) -> bool:
-    actual, desired = address.service, msgspec.convert(_service_body(address, shared), Service)
+    actual = address.service
+    desired = msgspec.convert(_service_body(address, shared), Service)
     targets = {each.port: each.target_port for each in actual.spec.ports}
     return (
         desired.metadata.annotations.items() <= actual.metadata.annotations.items()
@@ -134,17 +137,21 @@ def address_problem(
     address: OwnAddress, addresses: OwnAddresses, shared: Service
 ) -> ConditionProblem | None:
     """Return why clients do not reach an own address as it is asked for; None if they do."""
-    service, given = f"Service {NAMESPACE}/{address.name}", addresses_of(address.service)
+    service = f"Service {NAMESPACE}/{address.name}"
+    given = addresses_of(address.service)
     if not _is_applied(address, shared):
         return ConditionProblem(
             "Pending", f"{service} is not written yet; if that lasts, an Event says why"
         )
     if not addresses.is_separate(address):
-        reason, why = "AddressNotUsable", "has the shared address or a node's, so it is not served"
+        reason = "AddressNotUsable"
+        why = "has the shared address or a node's, so it is not served"
     elif missing := [each for each in address.requested if each not in given]:
-        reason, why = "AddressNotUsable", f"does not get {', '.join(missing)}"
+        reason = "AddressNotUsable"
+        why = f"does not get {', '.join(missing)}"
     elif not given:
-        reason, why = "AddressNotAssigned", "has no address"
+        reason = "AddressNotAssigned"
+        why = "has no address"
     else:
         return None
     if (condition := condition_of(address.service)) and condition.status == "False":

@@ -148,7 +148,8 @@ def _requested_addresses(gateway: Gateway) -> tuple[str, ...]:
 
 
 def _assign_address(state: GatewayState, addresses: OwnAddresses) -> None:
-    gateway, meta = state.gateway, state.gateway.metadata
+    gateway = state.gateway
+    meta = state.gateway.metadata
     if state.why_own == "":
         addresses.released.add(service_name(GATEWAY, meta))
     elif state.why_own and state.is_fenced:

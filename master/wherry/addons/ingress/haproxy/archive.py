@@ -48,8 +48,10 @@ def pack_config_archive(
         for name, text in (
             rendered | {"version": version, "report": f"version {version}\n"}
         ).items():
-            info, data = tarfile.TarInfo(name), text.encode()
-            info.size, info.mode = len(data), 0o600
+            info = tarfile.TarInfo(name)
+            data = text.encode()
+            info.size = len(data)
+            info.mode = 0o600
             tar.addfile(info, io.BytesIO(data))
     return ConfigArchive(zlib.compress(output.getvalue(), wbits=_GZIP), version)
 

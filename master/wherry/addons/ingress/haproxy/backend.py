@@ -240,7 +240,8 @@ def _forward_auth_lines(owner: str, forward: ForwardAuth, exempt: str) -> Iterat
     yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
     for name in (f"txn.auth_cookie{n}" for n in range(1, _MAX_COOKIES + 1)):
         yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
-    status, challenge = "var(txn.auth_status) -m int", "var(txn.auth_challenge)"
+    status = "var(txn.auth_status) -m int"
+    challenge = "var(txn.auth_challenge)"
     if forward.signin:
         yield f"http-request redirect location {translate_nginx_template(forward.signin)} if {{ {status} 401 }}"
     else:
@@ -300,7 +301,8 @@ def _rewrite_lines(rewrite: UrlRewrite) -> Iterator[str]:
 
 
 def _redirect_location(to: Redirect) -> str:
-    host, port = escape_log_format(to.host) or "%[var(txn.host)]", f":{to.port}" if to.port else ""
+    host = escape_log_format(to.host) or "%[var(txn.host)]"
+    port = f":{to.port}" if to.port else ""
     return (
         translate_nginx_template(to.location)
         or f"{escape_log_format(to.scheme)}://{host}{port}%[pathq]"

@@ -103,7 +103,8 @@ class LocalHaproxy:
         )
         if archive.data != self._data:
             atomic_write(self._directory / "part-0", archive.data, mode=0o600)
-            self._data, self._ports = archive.data, ports.difference(refused)
+            self._data = archive.data
+            self._ports = ports.difference(refused)
         async with asyncio.timeout(_START_S):
             while self.version != archive.version:  # noqa: ASYNC110
                 await asyncio.sleep(0.02)

@@ -85,7 +85,9 @@ def regex_steps(rules: Iterable[Rule]) -> dict[tuple[int, str], int]:
 def render_object(rules: Sequence[PlacedRule]) -> ObjectConfig:
     """Render the rules of one owner."""
     first = rules[0].rule
-    owner, namespace, reported = first.owner, owner_namespace(first), report_name(first.owner)
+    owner = first.owner
+    namespace = owner_namespace(first)
+    reported = report_name(first.owner)
     prefix = re.sub("[^a-zA-Z0-9.-]", "_", owner)  # shows the object in logs and metrics
     actions = dict.fromkeys(each.rule.action for each in rules)
     backends = {action: f"{prefix}_{at}" for at, action in enumerate(actions)}
@@ -150,7 +152,8 @@ def _routing_lines(
     if not match.path_type.startswith("regex"):
         yield f"  use_backend {backend} if {' '.join(terms)}"
         return
-    test, pattern = "var(txn.path) -m reg --", path_pattern(match)
+    test = "var(txn.path) -m reg --"
+    pattern = path_pattern(match)
     subtree = _literal_acl(
         "var(txn.path),lower", "beg", literal_prefix(match.path).lower().encode()
     )

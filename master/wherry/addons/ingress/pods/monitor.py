@@ -146,7 +146,8 @@ class PodMonitor:
         delivery = self._delivery
         has_sidecar = any(mesh.SIDECAR_LABEL in pod.metadata.labels for pod in self._pods.values())
         if (delivery.closed, delivery.has_sidecar) != (state.closed, has_sidecar):
-            delivery.closed, delivery.has_sidecar = state.closed, has_sidecar
+            delivery.closed = state.closed
+            delivery.has_sidecar = has_sidecar
             self._on_change()
 
     async def _record_state(self, state: ServedState) -> None:

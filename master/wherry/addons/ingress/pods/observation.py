@@ -50,7 +50,8 @@ class PodObservation:
 
     def pod_state(self, pod: Pod, recorded: tuple[PodState, ...]) -> PodState:
         """Return the state of `pod`. What a former leader has `recorded` needs no second wait."""
-        name, node = pod.metadata.name, pod.spec.node_name
+        name = pod.metadata.name
+        node = pod.spec.node_name
         if self.report is None or not self.answers:
             return PodState(name, node, "unknown")
         outdated = PodState(name, node, "outdated", self.report.version)

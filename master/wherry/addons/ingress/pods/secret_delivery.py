@@ -89,7 +89,9 @@ class SecretDelivery:
         table = tuple(each for each in table if not (isinstance(each, Port) and each in refused))
         if table != self._table:
             archive, self._refused = self._pack_within_limit(table)
-            self._table, self._data, self.version = table, archive.data, archive.version
+            self._table = table
+            self._data = archive.data
+            self.version = archive.version
         refused |= closed_entries(table, self.closed) | self._refused
         script = secrets.get(f"{NAMESPACE}/{NAME}-0", Secret()).data.script
         self.has_delivered_script = script == base64.b64encode(SCRIPT).decode()
@@ -126,7 +128,8 @@ class SecretDelivery:
 
     def _outdated_secrets(self, secrets: Mapping[str, Secret]) -> Iterator[tuple[str, SecretData]]:
         for number in range(PARTS):
-            name, at = f"{NAME}-{number}", number * self._part_bytes
+            name = f"{NAME}-{number}"
+            at = number * self._part_bytes
             desired = SecretData(
                 part=base64.b64encode(self._data[at : at + self._part_bytes]).decode() or None,
                 script=None if number else base64.b64encode(SCRIPT).decode(),

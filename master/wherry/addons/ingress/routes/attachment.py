@@ -118,7 +118,8 @@ def _translate_namespace(
     cluster: IngressClusterView,
 ) -> list[RouteState]:
     found = sorted((RouteState(*each) for each in routes), key=_age)
-    budget, closings_left = NamespaceBudget(), MAX_NAMESPACE_RULES
+    budget = NamespaceBudget()
+    closings_left = MAX_NAMESPACE_RULES
     for state in found:
         translator = RuleTranslator(state.kind, state.route.metadata, cluster, demands)
         attacher = _RouteAttacher(state, translator, targets, budget)
@@ -130,7 +131,8 @@ def _translate_namespace(
         if budget.exceeded:
             why = f"the routes of the namespace exceed its limit of {budget.exceeded}"
             state.parents = dict.fromkeys(state.parents, ConditionProblem("UnsupportedValue", why))
-            state.rules, state.listeners = {}, set()
+            state.rules = {}
+            state.listeners = set()
             attacher.oversized += attacher.served
         attacher.close_protected_hosts(attacher.oversized[: max(closings_left, 0)])
         closings_left -= len(attacher.oversized)
@@ -204,14 +206,16 @@ class _RouteAttacher:
         """Keep other routes from serving the protected paths that are left out."""
         for place in places:
             if place.listener.can_serve and self._protection(place)[0].restricts_access:
-                match, port = replace(place.host, closes_host=True), place.listener.port.number
+                match = replace(place.host, closes_host=True)
+                port = place.listener.port.number
                 self.state.rules[
                     Rule(self.state.owner_name, port, match, self.translator.closed)
                 ] = 0
 
     def _protection(self, place: _Place) -> tuple[RoutingAction, str]:
         """Return the action that all rules begin with, and why it closes the route, or ""."""
-        state, parent = self.state, f"Gateway/{place.gateway}"
+        state = self.state
+        parent = f"Gateway/{place.gateway}"
         for target in ((state.owner_name, ""), (parent, ""), (parent, place.listener.spec.name)):
             if target in self.targets:
                 return self.translator.closed, self.targets[target]
@@ -226,7 +230,8 @@ class _RouteAttacher:
         return self._annotated[host]
 
     def _add_rules(self, place: _Place, protection: RoutingAction) -> None:
-        state, port = self.state, place.listener.port
+        state = self.state
+        port = place.listener.port
         for index, rule in enumerate(state.route.spec.rules):
             for given in rule.matches or [RouteMatch()]:
                 if self.budget.exceeded:
@@ -269,7 +274,8 @@ def _find_places(
 def _listener_allows_route(
     listener: ListenerState, gateway: GatewayState, state: RouteState, cluster: IngressClusterView
 ) -> bool:
-    allowed, namespace = listener.spec.allowed_routes.namespaces, state.route.metadata.namespace
+    allowed = listener.spec.allowed_routes.namespaces
+    namespace = state.route.metadata.namespace
     if state.kind not in listener.route_kinds:
         return False
     if allowed.source != "Selector":
@@ -287,7 +293,8 @@ def _host_matches(
 
     Each match excludes the hostnames of more specific listeners on the same port.
     """
-    own, narrower = listener.spec.hostname, narrower_hostnames(listener.spec, gateway.gateway)
+    own = listener.spec.hostname
+    narrower = narrower_hostnames(listener.spec, gateway.gateway)
     for wanted in route.spec.hostnames or [""]:
         if pattern_covers_host(own, wanted) or pattern_covers_host(wanted, own):
             yield RequestMatch(

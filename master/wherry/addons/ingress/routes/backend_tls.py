@@ -29,7 +29,8 @@ class PolicyState:
     @property
     def targets(self) -> list[tuple[str, str]]:
         """Return the key of each Service, with the name of a port or "" for all."""
-        namespace, refs = self.policy.metadata.namespace, self.policy.spec.targets
+        namespace = self.policy.metadata.namespace
+        refs = self.policy.spec.targets
         return [(f"{namespace}/{ref.name}", ref.section_name) for ref in refs if ref.is_a(SERVICE)]
 
 
@@ -80,7 +81,8 @@ def _route_problem(state: PolicyState) -> ConditionProblem:
 def _read_validation(
     state: PolicyState, cluster: IngressClusterView, pem_bytes: Counter[str]
 ) -> None:
-    given, namespace = state.policy.spec.validation, state.policy.metadata.namespace
+    given = state.policy.spec.validation
+    namespace = state.policy.metadata.namespace
     try:
         _check_supported(given)
         if pem_bytes[namespace] > MAX_PEM_BYTES:

@@ -27,8 +27,10 @@ def apply_filters(
     Raises:
         ValueError: a filter is invalid or not supported.
     """
-    request, response = list(action.request_headers), list(action.response_headers)
-    rewrite, redirect = action.rewrite, action.redirect
+    request = list(action.request_headers)
+    response = list(action.response_headers)
+    rewrite = action.rewrite
+    redirect = action.redirect
     for each in filters:
         if each.type == "RequestHeaderModifier":
             request += _header_changes(each.request_header_modifier)

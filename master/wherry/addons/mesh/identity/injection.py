@@ -124,7 +124,8 @@ class MissingSidecarController:
 
 
 def _missing_sidecar_events(pod: Json) -> Iterator[Emit]:
-    meta, spec = msgspec.convert(pod["metadata"], ObjectMeta), pod["spec"]
+    meta = msgspec.convert(pod["metadata"], ObjectMeta)
+    spec = pod["spec"]
     names = ([each["name"] for each in spec.get(f, ())] for f in ("initContainers", "volumes"))
     wish = meta.labels.get(mesh.INJECT_LABEL, meta.annotations.get(mesh.INJECT_LABEL))
     ended = meta.deleting or pod.get("status", {}).get("phase") in ("Succeeded", "Failed")

@@ -83,7 +83,8 @@ class RootCA:
 def create_root(now: float, old: RootCA | None = None) -> RootCA:
     """Create a new root CA for the mesh; `old`, if still valid, cross-signs and stays trusted."""
     pem = create_key()
-    key, serial = _load_private_key(pem), x509.random_serial_number()
+    key = _load_private_key(pem)
+    serial = x509.random_serial_number()
     name = x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, TRUST_DOMAIN),

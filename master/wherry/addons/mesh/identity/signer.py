@@ -177,7 +177,8 @@ def sign_or_deny_request(request: CertificateRequest, root: RootCA, now: float) 
         text = f"{mesh.SIGNER} does not accept userAnnotations"
         return status_with_condition("Denied", "InvalidUnverifiedUserAnnotations", text)
     identity = mesh.spiffe_id(request.metadata.namespace, spec.service_account_name)
-    begin, life_s = int(now) - roots.BACKDATE_S, min(spec.max_expiration_seconds, roots.LEAF_S)
+    begin = int(now) - roots.BACKDATE_S
+    life_s = min(spec.max_expiration_seconds, roots.LEAF_S)
     key = requested_key(msgspec.to_builtins(spec))
     return {
         **status_with_condition("Issued", "Issued", identity),

@@ -46,7 +46,8 @@ class _Retry(StrictView, frozen=True, kw_only=True):
 
 def translate(objects: ObjectIndex, route: HttpRoute) -> RouteTranslation:
     """Translate an HTTPRoute to Envoy routes in rule order; callers sort by `precedence_key`."""
-    found, namespace = RouteTranslation(), route.metadata.namespace
+    found = RouteTranslation()
+    namespace = route.metadata.namespace
     for index, rule in enumerate(route.spec.rules):
         clusters = [
             _backend_cluster_name(objects, found, namespace, each) for each in rule.backend_refs
@@ -57,7 +58,8 @@ def translate(objects: ObjectIndex, route: HttpRoute) -> RouteTranslation:
                 match = _translate_match(given)
                 what = _translate_rule_action(rule, match, clusters)
             except ValueError as error:
-                found.invalid[index], what = str(error), _FAILURE
+                found.invalid[index] = str(error)
+                what = _FAILURE
             if match:
                 name = route_parts.route_name(HTTP_ROUTE, route.metadata, index)
                 found.routes.append({"name": name, "match": match, **what})
@@ -200,7 +202,8 @@ def _translate_path_rewrite(to: PathModifier | None, match: Json) -> Json:
     if to is None:
         return {}
     if to.replace_full_path is not None:
-        old, new = "^.*$", to.replace_full_path
+        old = "^.*$"
+        new = to.replace_full_path
     elif "path" in match or "safe_regex" in match:
         raise ValueError("replacePrefixMatch needs a match of the type PathPrefix")
     else:

@@ -76,10 +76,8 @@ class RouteTranslation:
 
         The result is then `UNRESOLVED`. `written` is the destination as the user wrote it.
         """
-        service, rule = (
-            objects.get_service(target.service),
-            find_destination_rule(objects, target.service),
-        )
+        service = objects.get_service(target.service)
+        rule = find_destination_rule(objects, target.service)
         if service is None:
             why = "is not found"
         elif service.spec.type == "ExternalName":

@@ -136,6 +136,7 @@ def _invalid_certificate_error(certificate: Certificate, why: str) -> Unauthoriz
 
 
 def _describe_validity_violation(certificate: Certificate, now_s: float) -> str:
-    now, end = datetime.fromtimestamp(now_s, UTC), certificate.not_valid_after_utc
+    now = datetime.fromtimestamp(now_s, UTC)
+    end = certificate.not_valid_after_utc
     side, bound = ("after", end) if now > end else ("before", certificate.not_valid_before_utc)
     return f"current time {now:%Y-%m-%dT%H:%M:%SZ} is {side} {bound:%Y-%m-%dT%H:%M:%SZ}"

@@ -30,7 +30,8 @@ class CredentialCache(Generic[V]):
 
     def put(self, digest: bytes, value: V) -> None:
         """Cache a value, and evict entries that are idle for `IDLE_S` or over the size limit."""
-        values, now = self._values, self._monotonic()
+        values = self._values
+        now = self._monotonic()
         values[digest] = now, value
         values.move_to_end(digest)
         while len(values) > _REMEMBERED or next(iter(values.values()))[0] < now - IDLE_S:

@@ -65,10 +65,8 @@ def user_from_claims(claims: dict[str, Any], config: OidcConfig, now: float) -> 
         token = msgspec.convert(claims, _RegisteredClaims)
         listed = claims.get(config.groups_claim) if config.groups_claim else None
         groups = msgspec.convert(_string_as_list(listed or []), list[str])
-        begin_s, end_s = (
-            0.0 if token.nbf is None else _time_claim_s(token.nbf),
-            _time_claim_s(token.exp),
-        )
+        begin_s = 0.0 if token.nbf is None else _time_claim_s(token.nbf)
+        end_s = _time_claim_s(token.exp)
     except msgspec.DecodeError as error:
         raise InvalidTokenError(f"oidc: parse claims: {error}") from error
     if token.iss != config.issuer or config.client_id not in _string_as_list(token.aud):

@@ -100,7 +100,8 @@ class ProviderKeys:
             provider = await self._fetch_document(url, _DiscoveryDocument)
             if provider.issuer != self._issuer:
                 raise _FetchError(f"the provider reports its issuer as {provider.issuer!r}")
-            self._jwks_uri, self._discovered_s = provider.jwks_uri, self._clock.monotonic()
+            self._jwks_uri = provider.jwks_uri
+            self._discovered_s = self._clock.monotonic()
         found = await self._fetch_document(self._jwks_uri, _KeySet)
         return jwt.PyJWKSet([key for key in found.keys if key.get("use", "sig") == "sig"]).keys
 

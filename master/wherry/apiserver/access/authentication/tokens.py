@@ -183,7 +183,8 @@ class TokenIssuer:
             raise InvalidTokenError(str(error)) from error
         wanted = audiences or self._config.audiences
         if not set(wanted) & set(who.audiences):
-            made, asked = format_go_strings(who.audiences), format_go_strings(wanted)
+            made = format_go_strings(who.audiences)
+            asked = format_go_strings(wanted)
             why = f"token audiences {made} is invalid for the target audiences {asked}"
             raise InvalidTokenError(why)
         return who

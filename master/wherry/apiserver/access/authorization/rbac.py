@@ -113,7 +113,9 @@ def _grants_by_subject(binding: Object) -> dict[_Subject, _Grant]:
     reason = f'RBAC: allowed by {by} of {ref["kind"]} "{ref["name"]}"'
     grants = {}
     for subject in binding.get("subjects") or ():
-        kind, who, shown = subject["kind"], subject["name"], subject["name"]
+        kind = subject["kind"]
+        who = subject["name"]
+        shown = subject["name"]
         if kind == "ServiceAccount":
             home = subject.get("namespace") or namespace
             kind, who, shown = "User", f"system:serviceaccount:{home}:{who}", f"{who}/{home}"

@@ -27,7 +27,8 @@ class CertificateRequester(AdmissionPlugin):
 
     async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Overwrite `spec.username`, `uid`, `groups` and `extra` with the authenticated user's."""
-        spec, user = attempt.object.setdefault("spec", {}), attempt.user
+        spec = attempt.object.setdefault("spec", {})
+        user = attempt.user
         told = {
             "username": user.name,
             "uid": user.uid,
@@ -54,7 +55,8 @@ class CertificateSubjectRestriction(AdmissionPlugin):
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a CertificateSigningRequest whose subject has a reserved user or group."""
         spec = attempt.object["spec"]
-        signer, asked = spec["signerName"], parse_request(decode_base64(spec["request"]))
+        signer = spec["signerName"]
+        asked = parse_request(decode_base64(spec["request"]))
         if asked.user in TRUSTED_USERS:
             raise attempt.forbidden_error(
                 f"use of {signer} signer with {asked.user} user is not allowed"
@@ -111,7 +113,8 @@ class ClusterTrustBundleAttest(AdmissionPlugin):
 
         The garbage collector changes only other metadata, and so needs no such permission.
         """
-        new, old = attempt.object, attempt.old
+        new = attempt.object
+        old = attempt.old
         if new["spec"].get("signerName") and (
             old is None or _attested_fields(old) != _attested_fields(new)
         ):

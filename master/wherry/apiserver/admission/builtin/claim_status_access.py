@@ -44,10 +44,12 @@ class ClaimStatusAccess(AdmissionPlugin):
 
 
 def _missing_rights(attempt: AdmissionAttempt, view: AdmissionView) -> Iterator[Cause]:
-    request, user = attempt.request, attempt.user
+    request = attempt.request
+    user = attempt.user
     new = attempt.object.get("status", {})
     old = (attempt.old or {}).get("status", {})
-    group, plural = RESOURCE_CLAIM.group, RESOURCE_CLAIM.plural
+    group = RESOURCE_CLAIM.group
+    plural = RESOURCE_CLAIM.plural
     binding = RequestAttributes(request.verb, group, RESOURCE_CLAIM.version, plural, "binding")
     binds = any(new.get(part) != old.get(part) for part in ("allocation", "reservedFor"))
     if binds and not view.authorizer.authorize(user, binding).allowed:

@@ -38,15 +38,19 @@ class PrivilegeEscalation(AdmissionPlugin):
 
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a role or binding that grants more than its writer holds."""
-        new, old, request = attempt.object, attempt.old or {}, attempt.request
+        new = attempt.object
+        old = attempt.old or {}
+        request = attempt.request
         if old and _comparable_content(new) == _comparable_content(old):
             return
         # As in authorization, a create has no name, so no rule with resourceNames applies to it.
         name = "" if request.verb == "create" else new["metadata"]["name"]
-        verb, kind = "escalate", request.resource.kind
+        verb = "escalate"
+        kind = request.resource.kind
         if (ref := new.get("roleRef")) is not None:
             kind = kinds.ROLE if ref["kind"] == "Role" else kinds.CLUSTER_ROLE
-            verb, name = "bind", ref["name"]
+            verb = "bind"
+            name = ref["name"]
         special = RequestAttributes(verb, kind.group, "*", kind.plural, "", request.namespace, name)
         if view.authorizer.authorize(attempt.user, special).allowed:
             return

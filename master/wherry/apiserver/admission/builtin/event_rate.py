@@ -46,7 +46,8 @@ class _TokenBuckets:
 
     def take_token(self, attempt: AdmissionAttempt, now: float) -> str:
         """Take a token from the request's bucket; return "", or a message if it is empty."""
-        limit, key = self._limit, self._bucket_key(attempt)
+        limit = self._limit
+        key = self._bucket_key(attempt)
         digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
         tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
         tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)

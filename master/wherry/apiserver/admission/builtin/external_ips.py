@@ -45,10 +45,12 @@ class ClusterPortProtection(_ServiceWritePlugin):
     """Refuses an external IP and port at which a master, a node or the cluster's DNS listens."""
 
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
-        addresses, ports = _external_ips(attempt.object), _service_ports(attempt.object)
+        addresses = _external_ips(attempt.object)
+        ports = _service_ports(attempt.object)
         if not addresses:
             return
-        old_addresses, old_ports = _external_ips(attempt.old), _service_ports(attempt.old)
+        old_addresses = _external_ips(attempt.old)
+        old_ports = _service_ports(attempt.old)
         own_ports = cluster_ports(_api_server_ports(view))
         dns = _cached_object(view, kinds.SERVICE, "kube-system", "kube-dns").get("spec", {})
         for holders, reserved in (

@@ -96,7 +96,9 @@ async def refusals(
     The write's transaction holds only if no other object of the sum has been written meanwhile, so
     concurrent requests cannot each take the same remainder.
     """
-    request, new, old = attempt.request, attempt.object, attempt.old
+    request = attempt.request
+    new = attempt.object
+    old = attempt.old
     if (bounds := _BOUNDS.get(request.resource.kind)) is None:
         return []
     growing = [t for t in bounds.totals if t.measure(new) > (t.measure(old) if old else 0)]

@@ -18,7 +18,8 @@ from wherry.kinds.catalogue import BUILT_IN
 
 async def refuse_foreign_pod_cidr(attempt: AdmissionAttempt, view: AdmissionView) -> None:
     """Raise `ConflictError` if a new SubnetLease overlaps the podCIDR of another Node."""
-    name, holder = attempt.object["metadata"].get("name", ""), attempt.object.get("node", "")
+    name = attempt.object["metadata"].get("name", "")
+    holder = attempt.object.get("node", "")
     leased = _parse_subnets(name.replace("-", "/").split("&"))
     await view.wait_for_cache_sync()
     nodes = dict(view.list_parsed(BUILT_IN[kinds.NODE], _name_and_pod_cidrs))

@@ -44,7 +44,8 @@ class LimitRanger(AdmissionPlugin):
 
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a pod or PersistentVolumeClaim whose resources violate a LimitRange."""
-        kind, obj = attempt.request.resource.kind, attempt.object
+        kind = attempt.request.resource.kind
+        obj = attempt.object
         claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
         if obj["metadata"].get("deletionTimestamp"):
             return
@@ -160,10 +161,8 @@ def _max_violations(item: Object, needed: str, amounts: Amounts, others: Amounts
 def _ratio_violations(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
     for name, most in sorted(item.get("maxLimitRequestRatio", {}).items()):
         bound = f"{name} max limit to request ratio per {item['type']} is {most}"
-        attempt, limit = (
-            quantity_value(requests.get(name, "0")),
-            quantity_value(limits.get(name, "0")),
-        )
+        attempt = quantity_value(requests.get(name, "0"))
+        limit = quantity_value(limits.get(name, "0"))
         if not attempt:
             yield f"{bound}, but no request is specified or request is 0"
         elif not limit:

@@ -75,7 +75,8 @@ def is_summed_by_fence(request: ApiRequest, view: AdmissionView) -> bool:
 
 def _check_namespace(attempt: AdmissionAttempt) -> None:
     """Refuse a label that was meant to fence and would not, and a bound that cannot be read."""
-    meta, wrong = attempt.object["metadata"], []
+    meta = attempt.object["metadata"]
+    wrong = []
     value = meta.get("labels", {}).get(fence.LABEL, "false")
     if value not in ("true", "false"):
         wrong.append(
@@ -106,7 +107,8 @@ def _parse_size(text: str) -> int | None:
 
 
 def _fence_violations(attempt: AdmissionAttempt, view: AdmissionView) -> Iterator[str]:
-    kind, new = attempt.request.resource.kind, attempt.object
+    kind = attempt.request.resource.kind
+    new = attempt.object
     if kind == kinds.SERVICE and added_external_ips(attempt):
         yield "spec.externalIPs is not allowed. Use an Ingress or a NodePort"
     if kind == kinds.SERVICE:

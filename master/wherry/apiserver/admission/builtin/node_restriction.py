@@ -113,7 +113,8 @@ async def _why_write_denied(node: str, attempt: AdmissionAttempt, view: Admissio
 
 def _why_driver_write_denied(node: str, attempt: AdmissionAttempt) -> str:
     """Return why `node` may not write this CSINode, ResourceSlice or PVC status; "" if it may."""
-    new, old = attempt.object, attempt.old or {}
+    new = attempt.object
+    old = attempt.old or {}
     match attempt.request.resource.kind:
         case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
             return OWN_CSI_NODE
@@ -134,7 +135,9 @@ def _pvc_without_resize_fields(claim: Object) -> list[Object]:
 
 
 async def _why_pod_write_denied(node: str, attempt: AdmissionAttempt, view: AdmissionView) -> str:
-    request, new, old = attempt.request, attempt.object, attempt.old
+    request = attempt.request
+    new = attempt.object
+    old = attempt.old
     if attempt.operation is AdmissionOperation.CREATE and not request.subresource:
         return await _why_mirror_pod_denied(node, new, view)
     if old is None and request.subresource == "eviction":
@@ -154,7 +157,8 @@ async def _why_pod_write_denied(node: str, attempt: AdmissionAttempt, view: Admi
 
 
 async def _why_mirror_pod_denied(node: str, pod: Object, view: AdmissionView) -> str:
-    meta, only = pod["metadata"], f'node "{node}" can only create'
+    meta = pod["metadata"]
+    only = f'node "{node}" can only create'
     if MIRROR not in meta.get("annotations", {}):
         return f'pod does not have "{MIRROR}" annotation, {only} mirror pods'
     if pod["spec"].get("nodeName") != node:
@@ -233,13 +237,15 @@ async def _why_pod_certificate_denied(
     """
     if attempt.operation is not AdmissionOperation.CREATE:
         return f"unexpected operation {attempt.operation.name}"
-    spec, namespace = attempt.object["spec"], attempt.request.namespace
+    spec = attempt.object["spec"]
+    namespace = attempt.request.namespace
     if spec["nodeName"] != node:
         named = f'PodCertificateRequest.Spec.NodeName="{spec["nodeName"]}"'
         return f'{named}, which is not the requesting node "{node}"'
     found: dict[str, Object] = {}
     for what, kind in _CERTIFIED.items():
-        name, uid = spec[f"{what}Name"], spec[f"{what}UID"]
+        name = spec[f"{what}Name"]
+        uid = spec[f"{what}UID"]
         entry = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
         found[what] = orjson.loads(entry.object) if entry else {"metadata": {}}
         if found[what]["metadata"].get("uid") != uid:
@@ -248,7 +254,9 @@ async def _why_pod_certificate_denied(
 
 
 def _why_request_mismatches_pod(named: str, pod: Object, spec: Object) -> str:
-    node, account, signer = spec["nodeName"], spec["serviceAccountName"], spec["signerName"]
+    node = spec["nodeName"]
+    account = spec["serviceAccountName"]
+    signer = spec["signerName"]
     if pod["spec"].get("nodeName") != node:
         return f'{named} is not running on node "{node}" named in the PodCertificateRequest'
     if MIRROR in pod["metadata"].get("annotations", {}):
@@ -284,7 +292,8 @@ def _mark_lease_node_only(attempt: AdmissionAttempt) -> None:
 
 async def _why_subnet_lease_denied(attempt: AdmissionAttempt, view: AdmissionView) -> str:
     """Return why a write of a SubnetLease is refused, "" if it is not (ADR 99)."""
-    node, old = node_name_of_user(attempt.user), attempt.old or {}
+    node = node_name_of_user(attempt.user)
+    old = attempt.old or {}
     if attempt.user.name == _OVERLAY:
         marked = NODE_ONLY in old.get("metadata", {}).get("annotations", {})
         return f'only node "{old.get("node")}" may write its subnet lease' if marked else ""

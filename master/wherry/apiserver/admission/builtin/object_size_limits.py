@@ -32,7 +32,8 @@ def count_service_rules(service: Object) -> int:
 
 
 def _count_network_policy_rules(policy: Object) -> int:
-    spec, most = policy.get("spec", {}), 0
+    spec = policy.get("spec", {})
+    most = 0
     for direction, side in (("ingress", "from"), ("egress", "to")):
         rules = spec.get(direction, ())
         ports = sum(len(rule.get("ports", ())) for rule in rules)

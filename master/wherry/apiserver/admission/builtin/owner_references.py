@@ -27,11 +27,9 @@ class OwnerReferencesPermissionEnforcement(AdmissionPlugin):
 
         An owner is blocked by an ownerReference with `blockOwnerDeletion`.
         """
-        new, old, request = (
-            _owner_references(attempt.object),
-            _owner_references(attempt.old or {}),
-            attempt.request,
-        )
+        new = _owner_references(attempt.object)
+        old = _owner_references(attempt.old or {})
+        request = attempt.request
         if new == old:
             return
 

@@ -78,8 +78,10 @@ def quota_with_usage_added(
         kind, obj, quota
     ):
         return None
-    name, status = quota["metadata"]["name"], quota.get("status", {})
-    hard, used = status.get("hard", {}), status.get("used", {})
+    name = quota["metadata"]["name"]
+    status = quota.get("status", {})
+    hard = status.get("hard", {})
+    used = status.get("used", {})
     counted = tracked_resource_names(kind, hard)
     if kind == kinds.POD and (lacking := missing_resources_error(obj, counted)):
         raise QuotaExceededError(f"failed quota: {name}: {lacking}")
@@ -140,12 +142,14 @@ class ResourceQuota(AdmissionPlugin):
         attempt.guards += guards
 
     def _charge_quotas(self, attempt: AdmissionAttempt, view: AdmissionView) -> list[TxnGuard]:
-        request, kind = attempt.request, attempt.request.resource.kind
+        request = attempt.request
+        kind = attempt.request.resource.kind
         entries = view.list_in_namespace(QUOTA, request.namespace)
         limited = self._configuration.limits_for_kind(kind)
         if not entries and not limited:
             return []
-        guards, now = [], self._clock.now()
+        guards = []
+        now = self._clock.now()
         quotas = [orjson.loads(entry.object) for entry in entries]
         if limited and (
             why := missing_quota_message(
@@ -187,7 +191,8 @@ def _increases_usage(attempt: AdmissionAttempt) -> bool:
     request = attempt.request
     if attempt.old is None or request.resource.kind != kinds.POD or request.subresource:
         return True
-    spec, was = attempt.object["spec"], attempt.old["spec"]
+    spec = attempt.object["spec"]
+    was = attempt.old["spec"]
     return ("activeDeadlineSeconds" in spec) != ("activeDeadlineSeconds" in was)
 
 

@@ -28,7 +28,8 @@ class RuntimeClass(AdmissionPlugin):
 
     async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Copy the RuntimeClass's overhead, nodeSelector and tolerations into the pod."""
-        spec, chosen = attempt.object["spec"], await _get_runtime_class(attempt, view)
+        spec = attempt.object["spec"]
+        chosen = await _get_runtime_class(attempt, view)
         if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
             spec["overhead"] = overhead
         scheduling = chosen.get("scheduling", {})
@@ -46,10 +47,8 @@ class RuntimeClass(AdmissionPlugin):
 
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a pod whose `spec.overhead` differs from its RuntimeClass's."""
-        own, chosen = (
-            attempt.object["spec"].get("overhead", {}),
-            await _get_runtime_class(attempt, view),
-        )
+        own = attempt.object["spec"].get("overhead", {})
+        chosen = await _get_runtime_class(attempt, view)
         if "overhead" in chosen:
             if _parse_quantities(own) != _parse_quantities(chosen["overhead"].get("podFixed", {})):
                 why = "Pod's Overhead doesn't match RuntimeClass's defined Overhead"

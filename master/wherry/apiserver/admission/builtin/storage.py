@@ -52,7 +52,8 @@ class StorageObjectInUseProtection(AdmissionPlugin):
 
     async def mutate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Add the kind's protection finalizer, such as `kubernetes.io/pvc-protection`."""
-        meta, finalizer = attempt.object["metadata"], _FINALIZERS[attempt.request.resource.kind]
+        meta = attempt.object["metadata"]
+        finalizer = _FINALIZERS[attempt.request.resource.kind]
         if finalizer not in meta.setdefault("finalizers", []):
             meta["finalizers"].append(finalizer)
 

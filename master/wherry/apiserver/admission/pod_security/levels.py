@@ -58,10 +58,8 @@ def read_policy(
     standards = []
     for mode, default in zip(NamespacePolicy._fields, defaults, strict=True):
         key = PREFIX + mode
-        level, version = (
-            labels.get(key, default.level),
-            labels.get(f"{key}-version", default.version),
-        )
+        level = labels.get(key, default.level)
+        version = labels.get(f"{key}-version", default.version)
         if level not in checks.LEVELS:
             detail = f"must be one of {', '.join(checks.LEVELS)}"
             wrong.append(fields.invalid(f"metadata.labels[{key}]", level, detail))
@@ -74,7 +72,8 @@ def read_policy(
     enforce, audit, warn = standards
     chosen = labels.get(f"{PREFIX}enforce") == enforce.level
     if is_fenced(labels) and not enforce.strictness:
-        enforce, chosen = SecurityStandard("baseline"), True
+        enforce = SecurityStandard("baseline")
+        chosen = True
     follows = chosen and f"{PREFIX}warn" not in labels
     if follows and enforce.strictness > warn.strictness:
         warn = (

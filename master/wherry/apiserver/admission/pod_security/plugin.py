@@ -123,7 +123,8 @@ class PodSecurity(AdmissionPlugin):
         )
         if wrong and wrong != wrong_before:
             raise status_errors.invalid(_NAMESPACE, name, wrong)
-        now, before = new.enforce, old.enforce
+        now = new.enforce
+        before = old.enforce
         if not now.strictness or (
             now.version == before.version and now.strictness <= before.strictness
         ):

@@ -46,7 +46,8 @@ class MutatingAdmissionPolicy(PolicyPlugin):
                 denials += [Denial(invocation.policy, invocation.binding, why) for why in errors]
         if denials:
             causes = [Cause("", f"policy {denial}") for denial in denials]
-            kind, name = attempt.request.resource.kind, attempt.request.name
+            kind = attempt.request.resource.kind
+            name = attempt.request.name
             raise ForbiddenError(
                 causes[0].message, name=name, kind=kind.plural, group=kind.group, causes=causes
             )
@@ -56,7 +57,8 @@ async def _apply_policy(
     invocation: PolicyInvocation, attempt: AdmissionAttempt, view: AdmissionView
 ) -> list[str]:
     """Apply a policy's mutations, and return the errors of those that failed."""
-    policy, params = invocation.policy, invocation.params
+    policy = invocation.policy
+    params = invocation.params
     key = ("policy", invocation.binding.name, params["metadata"]["name"] if params else "")
     # Unlike a webhook, a policy with `IfNeeded` also runs again after its own change.
     again = attempt.patched_by_policy and attempt.is_reinvocable(key)
@@ -70,7 +72,8 @@ async def _apply_policy(
             return []
     except (ExpressionError, StatusError) as error:
         return [str(error)]
-    errors, budget = [], CostBudget()
+    errors = []
+    budget = CostBudget()
     for mutation in policy.spec.get("mutations", ()):
         try:
             await _apply_mutation(mutation, invocation, attempt, view, budget)

@@ -96,18 +96,23 @@ class ParamAccess(AdmissionPlugin):
     async def validate(self, attempt: AdmissionAttempt, view: AdmissionView) -> None:
         """Refuse a new or changed `paramKind` or `paramRef` whose objects the user cannot read."""
         resource = attempt.request.resource
-        spec, old = attempt.object["spec"], (attempt.old or {}).get("spec", {})
+        spec = attempt.object["spec"]
+        old = (attempt.old or {}).get("spec", {})
         field = "paramRef" if resource.kind in POLICY_OF else "paramKind"
         if field not in spec or all(spec.get(f) == old.get(f) for f in (field, "policyName")):
             return
         if field == "paramKind":
-            named, verb, namespace, name = spec[field], "get", "", ""
+            named = spec[field]
+            verb = "get"
+            namespace = ""
+            name = ""
             what = f"all objects of the referenced paramKind (kind={named['kind']}, apiVersion={named['apiVersion']})"
         else:
             policies = BUILT_IN[POLICY_OF[resource.kind]]
             policy = await view.find(policies, "", spec["policyName"], fresh=True)
             named = orjson.loads(policy.object)["spec"].get("paramKind") if policy else None
-            namespace, name = spec[field].get("namespace", ""), spec[field].get("name", "")
+            namespace = spec[field].get("namespace", "")
+            name = spec[field].get("name", "")
             verb = "get" if name else "list"
             what = (
                 "the object referenced by paramRef"

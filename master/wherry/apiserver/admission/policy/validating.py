@@ -80,7 +80,8 @@ class _PolicyEvaluation:
     def __init__(
         self, invocation: PolicyInvocation, activation: Activation, outcome: _PolicyResults
     ) -> None:
-        self._policy, self._binding = invocation.policy, invocation.binding
+        self._policy = invocation.policy
+        self._binding = invocation.binding
         self._activation = activation
         self._outcome = outcome
         self._budget = CostBudget()
@@ -121,7 +122,8 @@ class _PolicyEvaluation:
             self._record_failure(index, str(error), "Invalid")
 
     def _record_failure(self, index: int, message: str, reason: str) -> None:
-        policy, binding = self._policy, self._binding
+        policy = self._policy
+        binding = self._binding
         actions = binding.spec.get("validationActions", ())
         if "Deny" in actions:
             self._outcome.denials.append(Denial(policy, binding, message, reason))

@@ -73,7 +73,8 @@ class Webhook:
             *("open" if self.fails_open else "closed", why, self.configuration),
             extra={"suppressed": self._unlogged},
         )
-        self._logged_s, self._unlogged = now_s, 0
+        self._logged_s = now_s
+        self._unlogged = 0
 
     async def match_request(
         self, attempt: AdmissionAttempt, view: AdmissionView
@@ -165,7 +166,8 @@ class WebhookCaller:
             "apiVersion": f"{GROUP}/{known[0]}",
             "request": {"uid": uid, **admission_request},
         }
-        config, timeout_s = hook.spec.get("clientConfig", {}), hook.spec.get("timeoutSeconds", 10)
+        config = hook.spec.get("clientConfig", {})
+        timeout_s = hook.spec.get("timeoutSeconds", 10)
         try:
             body = await self._outbound.post_to_webhook(
                 config, orjson.dumps(review), timeout_s=timeout_s

@@ -51,7 +51,8 @@ class MutatingAdmissionWebhook(_WebhookPlugin):
             if invocation is None:
                 continue
             key = f"mutation.webhook.admission.k8s.io/round_{attempt.round}_index_{index}"
-            response, mutated = await self._caller.call(invocation, attempt), False
+            response = await self._caller.call(invocation, attempt)
+            mutated = False
             if response is None:
                 attempt.request.add_audit_annotation(f"failed-open.{key}", hook.name)
             elif operations := response.patch_operations():

@@ -85,11 +85,9 @@ class DeniedError(StatusError):
 
     def __init__(self, webhook: str, response: AdmissionResponse) -> None:
         status = response.status or _Status()
-        details, why, code = (
-            status.details or _StatusDetails(),
-            status.message or status.reason,
-            status.code or 0,
-        )
+        details = status.details or _StatusDetails()
+        why = status.message or status.reason
+        code = status.code or 0
         causes = [each or _StatusCause() for each in details.causes or ()]
         denied = f'admission webhook "{webhook}" denied the request'
         super().__init__(

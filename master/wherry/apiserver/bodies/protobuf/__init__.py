@@ -133,7 +133,8 @@ def _decode_envelope(data: bytes) -> dict[str, Any]:
 
 def _iter_wire_fields(data: bytes) -> Iterator[tuple[int, Wire]]:
     """Yield (number, value) of a message: an int for varints, bytes for everything else."""
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     while position < end:
         key, position = _read_varint(data, position)
         wire_type = key & 7
@@ -257,7 +258,8 @@ def _decode_string_list(value: Wire) -> list[str]:
 
 def _decode_time(value: Wire, precision: str) -> str | None:
     parts = dict(_iter_wire_fields(_decode_bytes(value)))
-    seconds, nanos = _decode_integer(parts.get(1, 0)), _decode_integer(parts.get(2, 0))
+    seconds = _decode_integer(parts.get(1, 0))
+    nanos = _decode_integer(parts.get(2, 0))
     if not parts or (seconds, nanos) == (_ZERO_TIME_S, 0):  # 0 seconds is 1970, not unset
         return None
     if not _ZERO_TIME_S <= seconds <= _MAX_TIME_S or not 0 <= nanos < 10**9:

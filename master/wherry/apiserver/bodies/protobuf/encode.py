@@ -36,7 +36,8 @@ def can_encode(api_version: str, kind: str) -> bool:
 
 def encode(obj: Object) -> bytes:
     """Encode an object, list, PartialObjectMetadata or Status in the protobuf envelope."""
-    api_version, kind = obj["apiVersion"], obj["kind"]
+    api_version = obj["apiVersion"]
+    kind = obj["kind"]
     type_meta = _string_field(1, api_version) + _string_field(2, kind)
     return (
         MAGIC

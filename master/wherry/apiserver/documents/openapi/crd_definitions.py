@@ -21,10 +21,12 @@ def with_custom_definitions(
     definitions: Definitions, rows: Sequence[Resource], *, v2: bool
 ) -> Definitions:
     """Return `definitions` plus those of the custom resources in `rows` and their list kinds."""
-    types, names = dict(definitions.types), dict(definitions.names)
+    types = dict(definitions.types)
+    names = dict(definitions.names)
 
     def add_definition(row: Resource, kind: str, schema: Schema) -> str:
-        group, version = row.kind.group, row.kind.version
+        group = row.kind.group
+        version = row.kind.version
         name = names[group, version, kind] = ".".join([*reversed(group.split(".")), version, kind])
         address = [{"group": group, "kind": kind, "version": version}]
         types.setdefault(name, schema | {"x-kubernetes-group-version-kind": address})

@@ -75,7 +75,9 @@ _OPTIONS: dict[str, tuple[tuple[str, str], ...]] = {
     "portforward": (("ports", "integer"),),
 }
 """What a subresource is asked for in the query (`PodLogOptions` and the like)."""
-OK, CREATED, ACCEPTED = ("200", "OK"), ("201", "Created"), ("202", "Accepted")
+OK = ("200", "OK")
+CREATED = ("201", "Created")
+ACCEPTED = ("202", "Accepted")
 UNAUTHORIZED = ("401", "Unauthorized")
 _CODES: dict[str, tuple[tuple[str, str], ...]] = {
     "post": (OK, CREATED, ACCEPTED),
@@ -149,10 +151,8 @@ def list_operations(row: Resource, definitions: Definitions) -> Iterator[OpenApi
 def _resource_operations(row: Resource, definitions: Definitions) -> Iterator[OpenApiOperation]:
     kind = row.kind
     gvk = (kind.group, kind.version, kind.kind)
-    name, listed = (
-        definitions.definition_name(gvk),
-        definitions.definition_name((*gvk[:2], row.list_kind)),
-    )
+    name = definitions.definition_name(gvk)
+    listed = definitions.definition_name((*gvk[:2], row.list_kind))
     collection = kind.path("{namespace}" if kind.namespaced else "")
     item = f"{collection}/{{name}}"
     words = kind.group.replace("-", ".").split(".")[: None if row.custom else 1]

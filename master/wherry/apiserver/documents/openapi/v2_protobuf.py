@@ -116,7 +116,8 @@ def _parameter_field(parameter: bytes) -> bytes:
 
 
 def _encode_parameter(parameter: Mapping[str, Any]) -> bytes:
-    name, place = parameter["name"], parameter["in"]
+    name = parameter["name"]
+    place = parameter["in"]
     if place == "body":
         required = true_field(4) if parameter.get("required") else b""
         schema = length_delimited_field(5, _encode_schema(parameter["schema"]))

@@ -14,8 +14,12 @@ from typing import Final
 import orjson
 
 _HEADER_BYTES: Final = 9
-_DATA, _HEADERS, _RST_STREAM, _GOAWAY = 0, 1, 3, 7
-_END_STREAM, _END_HEADERS = 1, 4
+_DATA = 0
+_HEADERS = 1
+_RST_STREAM = 3
+_GOAWAY = 7
+_END_STREAM = 1
+_END_HEADERS = 4
 _NO_ERROR: Final = bytes(4)
 _GRPC: Final = b"application/grpc"
 _GRPC_HUFFMAN: Final = bytes.fromhex("1d75d0620d263d4c4d6564")
@@ -49,12 +53,14 @@ class PlainHttp2Refusal:
 
     def rewrite_reply(self, data: bytes) -> bytes:
         """Return what the client gets in the place of grpcio's next bytes."""
-        data, self._partial_frame = self._partial_frame + data, b""
+        data = self._partial_frame + data
+        self._partial_frame = b""
         if self.is_grpc:
             return data
         start = 0
         while (end := start + _HEADER_BYTES + int.from_bytes(data[start : start + 3])) <= len(data):
-            kind, stream = data[start + 3], data[start + 5 : start + _HEADER_BYTES]
+            kind = data[start + 3]
+            stream = data[start + 5 : start + _HEADER_BYTES]
             if kind in (_HEADERS, _RST_STREAM):
                 self.is_refused = True
                 return data[:start] + _refusal(stream)

@@ -34,7 +34,8 @@ class ConnectionRelay:
         self.calls = 0
         self.streams = 0
         self.held = 0
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._http = http
         self._refusal = PlainHttp2Refusal()
         self.ended = asyncio.Event()

@@ -119,10 +119,8 @@ class CrdController:
         stops the deletion of its objects.
         """
         meta = entry.index.metadata
-        request, options = (
-            ApiRequest("delete", stored, meta.namespace, meta.name),
-            DeleteOptions(uid=meta.uid),
-        )
+        request = ApiRequest("delete", stored, meta.namespace, meta.name)
+        options = DeleteOptions(uid=meta.uid)
 
         async def transform(current: CurrentObject) -> WritePlan:
             old = current.decode()

@@ -77,7 +77,8 @@ class ConvertingReader(RegistryReader):
     async def _watch_custom_resource(
         self, resource: Resource, version: CustomVersion, namespace: str, options: WatchOptions
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        kind, selection = resource.kind, None
+        kind = resource.kind
+        selection = None
         if terms := parse_custom_field_selector(resource, options.fields):
             selected, revision = await self._initial_objects(resource, namespace, options)
             selection = FieldFilteredWatch(terms, selected)

@@ -156,7 +156,8 @@ class CrdTracker:
             )
             self.known[uid] = known
             self._publish_resources(known, served_resources(crd) if is_established(crd) else ())
-        known.revision, known.object = entry.revision, crd
+        known.revision = entry.revision
+        known.object = crd
 
     async def _start_watch_cache(self, uid: str, row: Resource) -> CacheSubscriber | None:
         if row.kind.qualified in _BUILT_IN:

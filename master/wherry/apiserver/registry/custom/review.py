@@ -50,7 +50,8 @@ def read_converted_objects(review: Object, answer: bytes) -> list[Object]:
     Raises:
         ValueError: the answer is unusable; the text continues "conversion webhook for KIND".
     """
-    sent, wanted = review["request"]["objects"], review["request"]["desiredAPIVersion"]
+    sent = review["request"]["objects"]
+    wanted = review["request"]["desiredAPIVersion"]
     try:
         objects = _validate_response_objects(review, answer)
     except (UnreadableError, msgspec.ValidationError, ValueError) as error:
@@ -67,7 +68,8 @@ def read_converted_objects(review: Object, answer: bytes) -> list[Object]:
 
 def _validate_response_objects(review: Object, answer: bytes) -> list[Object]:
     got = msgspec.convert(json_body.decode(answer, duplicates=False)[0], _ConversionReview)
-    version, uid = review["apiVersion"], review["request"]["uid"]
+    version = review["apiVersion"]
+    uid = review["request"]["uid"]
     if got.response is None:
         raise ValueError("no response provided")
     if version.endswith("/v1"):
@@ -92,7 +94,8 @@ def _converted_metadata(old: Object, new: Object, api_version: str) -> Object:
     ):
         if found != wanted:
             raise ValueError(f"invalid {what} (expected {wanted}, received {found})")
-    meta, got = dict(old["metadata"]), msgspec.convert(new.get("metadata") or {}, Object)
+    meta = dict(old["metadata"])
+    got = msgspec.convert(new.get("metadata") or {}, Object)
     for field in ("name", "namespace", "uid"):
         if (wanted := meta.get(field, "")) != (found := got.get(field, "")):
             raise ValueError(f"must have the same {field}: {wanted} != {found}")

@@ -86,7 +86,8 @@ async def _evict_pod(parts: RegistryDependencies, request: ApiRequest, body: Obj
     options, dry_run = eviction_options(request, body)
 
     async def transform(current: CurrentObject) -> WritePlan:
-        pod, now = current.decode(), parts.clock.now()
+        pod = current.decode()
+        now = parts.clock.now()
         last = eviction.with_disruption_target(pod, now=now)
         plan = plan_deletion(parts, request, last, pod, current, options)
         if eviction.can_ignore_pdb(pod):

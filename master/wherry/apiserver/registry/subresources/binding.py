@@ -19,7 +19,9 @@ def bind_pod_to_node(request: ApiRequest, pod: Object, binding: Object, *, now: 
         InvalidError: the binding names no node, or has an invalid label.
         BadRequestError: the binding is for another pod.
     """
-    meta, to, name = binding.get("metadata", {}), binding.get("target", {}), request.name
+    meta = binding.get("metadata", {})
+    to = binding.get("target", {})
+    name = request.name
     if meta.get("name", "") not in ("", name):
         raise BadRequestError("name in URL does not match name in Binding object")
     causes = []
@@ -31,7 +33,8 @@ def bind_pod_to_node(request: ApiRequest, pod: Object, binding: Object, *, now: 
     if causes:
         raise status_errors.invalid(request.resource, name, causes)
     check_uid(request, binding, pod["metadata"]["uid"])
-    stated, actual = meta.get("resourceVersion"), pod["metadata"]["resourceVersion"]
+    stated = meta.get("resourceVersion")
+    actual = pod["metadata"]["resourceVersion"]
     if stated and stated != actual:
         raise failed_precondition(request, "ResourceVersion", stated, actual)
     if why := _why_unbindable(name, pod):

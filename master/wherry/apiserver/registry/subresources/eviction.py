@@ -95,8 +95,10 @@ def charge_eviction_to_pdb(budget: Object, pod: Object, *, now: float) -> Object
     """
     if not _is_pod_ready(pod) and _allows_unhealthy_eviction(budget):
         return budget
-    meta, status = budget["metadata"], budget.get("status", {})
-    name, left = meta["name"], status.get("disruptionsAllowed", 0)
+    meta = budget["metadata"]
+    status = budget.get("status", {})
+    name = meta["name"]
+    left = status.get("disruptionsAllowed", 0)
     disrupted = status.get("disruptedPods", {})
     if status.get("observedGeneration", 0) < meta.get("generation", 0):
         text = f"The disruption budget {name} is still being processed by the server."
@@ -154,7 +156,8 @@ def _is_pod_ready(pod: Object) -> bool:
 
 def _insufficient_pods_conditions(status: Object, now: float) -> list[Object]:
     """Return a PodDisruptionBudget's conditions with DisruptionAllowed set to False."""
-    before, old = status.get("conditions", []), _disruption_allowed_condition(status)
+    before = status.get("conditions", [])
+    old = _disruption_allowed_condition(status)
     condition = {
         "type": "DisruptionAllowed",
         "status": "False",

@@ -52,7 +52,8 @@ def _validate_container_order(new: Object, old: Object) -> list[Cause]:
     """Refuse a resize that adds, removes, renames or reorders containers."""
     wrong = []
     for field in _LISTS:
-        now, was = new.get(field, ()), old.get(field, ())
+        now = new.get(field, ())
+        was = old.get(field, ())
         if len(now) != len(was):
             why = f"{field} may not be added or removed on resize"
             return [fields.forbidden(f"spec.{field}", why)]
@@ -75,7 +76,8 @@ def _validate_pod_is_resizable(pod: Object) -> list[Cause]:
 
 
 def _validate_resize(new: Object, pod: Object) -> list[Cause]:
-    old, wrong = pod["spec"], []
+    old = pod["spec"]
+    wrong = []
     if qos_class(new) != (qos := qos_class(old)):
         why = "Pod QOS Class may not change as a result of resizing"
         wrong.append(fields.invalid("spec", qos, why))
@@ -107,7 +109,8 @@ def _validate_init_container(path: str, container: Object, was: Object) -> list[
 
 
 def _validate_pod_level_resources(new: Object, pod: Object) -> list[Cause]:
-    old, status = pod["spec"], pod.get("status", {})
+    old = pod["spec"]
+    status = pod.get("status", {})
     if new.get("resources", {}) == old.get("resources", {}):
         return []
     if "resources" not in new:
@@ -126,7 +129,8 @@ def _validate_pod_level_resources(new: Object, pod: Object) -> list[Cause]:
 
 
 def _validate_no_resource_removed(path: str, holder: Object, was: Object, what: str) -> list[Cause]:
-    new, old = holder.get("resources", {}), was.get("resources", {})
+    new = holder.get("resources", {})
+    old = was.get("resources", {})
     return [
         fields.forbidden(f"{path}.{part}", f"{what} {part} cannot be removed")
         for part in ("requests", "limits")

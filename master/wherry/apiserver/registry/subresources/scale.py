@@ -26,7 +26,8 @@ def with_replicas(resource: Resource, obj: Object, replicas: int) -> Object:
 
 def build_scale(resource: Resource, obj: Object) -> Object:
     """Return the Scale of a workload or custom resource."""
-    meta, paths = obj["metadata"], _scale_field_paths(resource)
+    meta = obj["metadata"]
+    paths = _scale_field_paths(resource)
     replicas = value_at(obj, paths["specReplicasPath"])
     scale_status: Object = {"replicas": value_at(obj, paths["statusReplicasPath"]) or 0}
     if resource.custom is None:
@@ -53,7 +54,8 @@ def apply_scale(request: ApiRequest, old: Object, scale: Object) -> Object:
         InvalidError: `spec.replicas` is negative.
     """
     check_name_and_namespace(request, scale)
-    meta, spec = scale["metadata"], scale.get("spec", {})
+    meta = scale["metadata"]
+    spec = scale.get("spec", {})
     stated = meta.get("resourceVersion")
     replicas = spec.get("replicas", 0)
     if replicas < 0:
@@ -68,7 +70,8 @@ def apply_scale(request: ApiRequest, old: Object, scale: Object) -> Object:
 
 def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
     """Raise `ConflictError` if a Scale has another uid than `old`, the scaled object."""
-    uid, actual = (scale.get("metadata") or {}).get("uid"), old["metadata"]["uid"]
+    uid = (scale.get("metadata") or {}).get("uid")
+    actual = old["metadata"]["uid"]
     if uid and uid != actual:
         why = f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}"
         raise status_errors.conflict(request.resource, request.name, why, "scale")

@@ -179,7 +179,8 @@ class ProxyHandler:
             return StreamingResponse(
                 _empty_body(), answer.status, content_type="", headers=headers, length=length
             )
-        page, length = None, body_length(answer.headers)
+        page = None
+        length = body_length(answer.headers)
         if prefix and is_rewritable_html(answer.status, headers):
             gzipped = any(name.lower() == _ENCODING for name, _ in headers)
             page = HtmlUrlRewriter(

@@ -108,7 +108,8 @@ class HtmlUrlRewriter:
         return self._rewrite_chunk(b"", final=True)
 
     def _rewrite_chunk(self, data: bytes, *, final: bool = False) -> bytes:
-        text, at = self._held + data, 0
+        text = self._held + data
+        at = 0
         out: list[bytes] = []
 
         def copy_until(to: int) -> None:

@@ -80,7 +80,8 @@ class Attacher:
     async def _attach(self, attachment: VolumeAttachment, env: Environment) -> list[Action]:
         if attachment.status.attached:
             return []
-        meta, volume = attachment.metadata, _attachment_volume(attachment, env)
+        meta = attachment.metadata
+        volume = _attachment_volume(attachment, env)
         node_id = self._node_id(attachment, env)
         if self._finalizer in meta.finalizers:
             context = await self._driver.attach(volume, node_id, env)
@@ -109,7 +110,8 @@ class Attacher:
     def _node_id(self, attachment: VolumeAttachment, env: Environment) -> str:
         if noted := attachment.metadata.annotations.get(_NODE_ID):
             return noted
-        name, driver = attachment.spec.node_name, self._driver.name
+        name = attachment.spec.node_name
+        driver = self._driver.name
         node = env.caches[CSI_NODE].get(name)
         if node is None or (entry := node.driver(driver)) is None:
             raise BackendError(f"CSINode {name} does not contain driver {driver}")

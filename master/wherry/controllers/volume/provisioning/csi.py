@@ -74,7 +74,8 @@ class CSIBackend:
         """Connect and ask for the driver's capabilities each time: it may have been replaced."""
         try:
             async with connect(self._endpoint) as channel:
-                identity, stub = rpc.IdentityStub(channel), rpc.ControllerStub(channel)
+                identity = rpc.IdentityStub(channel)
+                stub = rpc.ControllerStub(channel)
                 info = await identity.GetPluginInfo(pb.Empty(), timeout=CALL_TIMEOUT_S)
                 if info.name != self.name:
                     raise BackendError(f'the driver at {self._endpoint} is "{info.name}"')
@@ -91,7 +92,8 @@ class CSIBackend:
 
     async def create(self, order: ProvisionRequest, env: Environment) -> ProvisionedVolume:
         """Call the driver's CreateVolume, and return the data for the PersistentVolume."""
-        claim, chosen = order.claim, order.storage_class
+        claim = order.claim
+        chosen = order.storage_class
         source: Json = {
             field: {"name": ref.name, "namespace": ref.namespace}
             for use, field in parameters.SECRET_FIELDS.items()

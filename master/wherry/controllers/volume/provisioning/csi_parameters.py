@@ -57,7 +57,8 @@ def secret_reference_for(order: ProvisionRequest, use: str) -> SecretReference |
     The namespace template cannot use the claim's name or annotations, so a claim's author cannot
     choose the namespace.
     """
-    given, claim = order.storage_class.parameters, order.claim.metadata
+    given = order.storage_class.parameters
+    claim = order.claim.metadata
     name, namespace = (given.get(f"{_PREFIX}{use}-secret-{part}") for part in ("name", "namespace"))
     if not name and not namespace:  # the class may have one Secret for all uses
         name, namespace = (given.get(f"{_PREFIX}secret-{part}") for part in ("name", "namespace"))

@@ -91,7 +91,8 @@ class LocalPathBackend:
 
     async def create(self, order: ProvisionRequest, env: Environment) -> ProvisionedVolume:
         """Choose the volume's directory on the selected node; the agent creates it on mount."""
-        spec, node = order.claim.spec, order.node
+        spec = order.claim.spec
+        node = order.node
         if spec.volume_mode == "Block":
             raise BackendError("a directory cannot be a block volume")
         if not set(spec.access_modes) <= {"ReadWriteOnce", "ReadWriteOncePod"}:
@@ -115,7 +116,8 @@ class LocalPathBackend:
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
         """Ask the node's agent to delete the directory; None once it or the Node is gone."""
-        meta, owner = volume.metadata, local_path.owner(volume.metadata.annotations)
+        meta = volume.metadata
+        owner = local_path.owner(volume.metadata.annotations)
         node = env.caches[NODE].get(owner)
         if node is None:
             return Result(again_s=RETRY_S) if owner and await env.fetch(NODE, owner) else None

@@ -37,7 +37,8 @@ class UseRecorder:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Handle the reports of the Node `key`; a node cannot mark another one's volumes."""
-        actions, finished = [], []
+        actions = []
+        finished = []
         for name in _reported_volumes(env.caches[NODE].get(key)):
             volume = env.caches[VOLUME].get(name) or await env.fetch(VOLUME, name)
             notes = volume.metadata.annotations if volume is not None else {}

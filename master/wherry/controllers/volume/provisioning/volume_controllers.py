@@ -95,7 +95,8 @@ class Provisioner:
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
         if claim is None or claim.spec.volume_name or claim.metadata.deleting or not env.current:
             return NOTHING
-        meta, name = claim.metadata, f"pvc-{claim.metadata.uid}"
+        meta = claim.metadata
+        name = f"pvc-{claim.metadata.uid}"
         chosen: StorageClass | None = env.caches[STORAGE_CLASS].get(claim.class_name)
         selected = meta.annotations.get(SELECTED_NODE, "")
         if (
@@ -146,7 +147,8 @@ def _build_provision_request(
 
 
 def _build_persistent_volume(order: ProvisionRequest, created: ProvisionedVolume) -> Json:
-    claim, chosen = order.claim, order.storage_class
+    claim = order.claim
+    chosen = order.storage_class
     terms = [
         {
             "matchExpressions": [
@@ -245,7 +247,8 @@ class VolumeResizer:
     async def _expand(
         self, claim: PersistentVolumeClaim, volume: PersistentVolume, env: Environment
     ) -> Result:
-        meta, wanted = claim.metadata, max(claim.requested_bytes, volume.capacity_bytes)
+        meta = claim.metadata
+        wanted = max(claim.requested_bytes, volume.capacity_bytes)
         try:
             size_bytes, on_node = await self._backend.expand(volume, wanted, env)
         except BackendError as error:

@@ -48,9 +48,13 @@ def _format_value(value: Any) -> str:
 
 def _format_time(value: datetime | timedelta) -> str:
     if isinstance(value, timedelta):
-        function, text, unit = "duration", f"{value.total_seconds():.6f}", "s"
+        function = "duration"
+        text = f"{value.total_seconds():.6f}"
+        unit = "s"
     else:
-        function, text, unit = "timestamp", value.isoformat(timespec="microseconds")[:26], "Z"
+        function = "timestamp"
+        text = value.isoformat(timespec="microseconds")[:26]
+        unit = "Z"
     return f'{function}("{re.sub(r"[.]?0{1,6}$", "", text)}{unit}")'
 
 

@@ -53,7 +53,8 @@ def _parse(text: str) -> Quantity:
         value = parse_quantity(f"0{suffix}" if is_zero else text)
     except InvalidQuantityError as error:
         raise ValueError(str(error)) from error
-    length, exponent = max(len(whole.lstrip("0")), 1) + len(fraction), -len(fraction)
+    length = max(len(whole.lstrip("0")), 1) + len(fraction)
+    exponent = -len(fraction)
     if is_binary := suffix.endswith("i"):
         is_small = not fraction and length + _EXPONENTS[suffix[0].replace("K", "k")] <= 14
     else:
@@ -74,7 +75,8 @@ def _add(left: Quantity, right: Quantity) -> Quantity:
     if not (is_big or (left.value and right.value)):
         return right if right.value else left
     exponent = min(left.exponent, right.exponent)
-    a, b = left.scaled_value(exponent), right.scaled_value(exponent)
+    a = left.scaled_value(exponent)
+    b = right.scaled_value(exponent)
     is_big = is_big or any(each not in INT64 for each in (a, b, a + b))
     return Quantity(left.value + right.value, exponent, is_big)
 

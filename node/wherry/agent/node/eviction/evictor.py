@@ -162,7 +162,8 @@ class Evictor(PodPlugin):
         while True:
             rounds = 0 if self._kept is None else self._kept.rounds
             supplies = await self._measure_supplies()
-            now, transition_s = self._clock.monotonic(), self._policy.transition_s
+            now = self._clock.monotonic()
+            transition_s = self._policy.transition_s
             state = self.pressure.next_state(self._thresholds, supplies, now, transition_s)
             short = any(SIGNALS[t.signal].condition == "DiskPressure" for t in state.met_since)
             if not short or self._kept is None:
@@ -218,7 +219,8 @@ class Evictor(PodPlugin):
         ranked = victims.rank_for_eviction(pods, threshold.signal, one_disk=self._one_disk)
         if not ranked:
             return False
-        pod, message = ranked[0].pod, victims.eviction_message(ranked[0], threshold, supply)
+        pod = ranked[0].pod
+        message = victims.eviction_message(ranked[0], threshold, supply)
         grace_s = 0 if threshold.grace_s is None else pod.spec.termination_grace_period_seconds
         if self._policy.most_grace_s >= 0:
             grace_s = min(grace_s, self._policy.most_grace_s)

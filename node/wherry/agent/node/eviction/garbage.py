@@ -134,7 +134,8 @@ class GarbageCollector:
         for worker in self._agent.workers():
             if worker.pod is None:
                 continue
-            status, runtime = worker.pod.status, worker.runtime
+            status = worker.pod.status
+            runtime = worker.runtime
             evicted = worker.released.is_set() and (worker.rejection or status).reason == EVICTED
             over = evicted or status.phase in ("Succeeded", "Failed")
             for record in runtime.containers if evicted or pressure else ():
@@ -150,7 +151,8 @@ class GarbageCollector:
     async def _remove_images(self, policy: ImageGcPolicy, *, loaded: bool = False) -> bool:
         runtime = self._agent.runtime
         disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
-        images, in_use = await runtime.list_images(), await self._images_in_use()
+        images = await runtime.list_images()
+        in_use = await self._images_in_use()
         now = self._clock.monotonic()
         self._used_at = {
             i.id: now if _is_image_in_use(i, in_use) else self._used_at.get(i.id, now)
@@ -165,7 +167,8 @@ class GarbageCollector:
         return bool(chosen)
 
     async def _images_in_use(self) -> set[str]:
-        runtime, named = self._agent.runtime, set[str]()
+        runtime = self._agent.runtime
+        named = set[str]()
         for pod in self._agent.active_pods():
             named |= {c.image for c in (*pod.spec.init_containers, *pod.spec.containers)}
             named |= {v.image.reference for v in pod.spec.volumes if v.image is not None}

@@ -48,7 +48,8 @@ def shortages(disk: Filesystem, thresholds: Sequence[Threshold], store_bytes: in
     `store_bytes` is the size of a store's directory on this disk, or 0. A store needs room for a
     segment of its log, and 1.5 times its data for a snapshot.
     """
-    size, count = disk.bytes.capacity, disk.inodes.capacity
+    size = disk.bytes.capacity
+    count = disk.inodes.capacity
     store = _SEGMENT_BYTES + 2 * store_bytes if store_bytes else 0
     least_bytes = highest_level(thresholds, "fs.available", size)
     least_inodes = highest_level(thresholds, "fs.inodesFree", count)
@@ -112,8 +113,11 @@ class KeptVolumeRoom:
         store: Path | None,
         measure_disk: Callable[[Path], Filesystem] = filesystem_stats,
     ) -> None:
-        self._kept, self._thresholds, self._store = kept, thresholds, store
-        self._remove_images, self._measure_disk = remove_images, measure_disk
+        self._kept = kept
+        self._thresholds = thresholds
+        self._store = store
+        self._remove_images = remove_images
+        self._measure_disk = measure_disk
         self.rounds = 0
         self.can_prevent_eviction = False
         self.risk = ""
@@ -191,10 +195,12 @@ class KeptVolumeRoom:
         return found
 
     def _read_disk(self) -> tuple[_Measurement, str]:
-        root, store = self._kept.root, self._store
+        root = self._kept.root
+        store = self._store
         if not root.exists():
             return _Measurement(0, Shortages()), ""
-        disk, store_bytes = self._measure_disk(root), 0
+        disk = self._measure_disk(root)
+        store_bytes = 0
         if store is not None and store.exists() and store.stat().st_dev == disk.device:
             store_bytes = measure_tree(store)[0]
         lacking = shortages(disk, self._thresholds, store_bytes)

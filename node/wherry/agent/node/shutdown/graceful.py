@@ -73,7 +73,8 @@ class GracefulShutdown(PodPlugin):
             )
         self._keeps_pods = not self._total_s
         if self._keeps_pods:
-            self._total_s, self._critical_s = reboot_s, reboot_s / 3
+            self._total_s = reboot_s
+            self._critical_s = reboot_s / 3
         self._warned = ""
         self._agent = agent
         self._logind = logind

@@ -78,7 +78,8 @@ class MirrorPods:
         failed: dict[str, str] = {}
         while True:
             self._wake.clear()
-            told, failed = failed, {}
+            told = failed
+            failed = {}
             static = {p.metadata.key: p for p in self._agent.pods() if p.is_static}
             mirrors = {p.metadata.key: p for p in self._pods.values() if _is_mirror(p)}
             for key in sorted(static.keys() | mirrors.keys()):

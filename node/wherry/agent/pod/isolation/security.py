@@ -22,8 +22,10 @@ def effective_security(
     Raises:
         ContainerConfigError: runAsNonRoot is set, and the user is root or a name.
     """
-    whole, own = pod.spec.security_context, container.security_context
-    user, username = _container_or_pod_value(own.run_as_user, whole.run_as_user), ""
+    whole = pod.spec.security_context
+    own = container.security_context
+    user = _container_or_pod_value(own.run_as_user, whole.run_as_user)
+    username = ""
     group = _container_or_pod_value(own.run_as_group, whole.run_as_group)
     if _container_or_pod_value(own.run_as_non_root, whole.run_as_non_root) and (
         why := _non_root_violation(user, image)

@@ -140,10 +140,8 @@ def containers_to_resize(pod: Pod, runtime: RuntimePod, applied: Applied) -> lis
         if old_pod_level is None and same_cpu_and_memory(actual, container.resources):
             continue
         pod_level = pod.spec.resources
-        before, after = (
-            _with_pod_level_limits(actual, old_pod_level or pod_level),
-            _with_pod_level_limits(container.resources, pod_level),
-        )
+        before = _with_pod_level_limits(actual, old_pod_level or pod_level)
+        after = _with_pod_level_limits(container.resources, pod_level)
         runs_once = not container.is_sidecar and container in pod.spec.init_containers
         restart = not runs_once and _resize_needs_restart(container, before, after)
         found.append(PendingResize(record, container, restart))
@@ -193,7 +191,8 @@ def resize_refusal(
     asked = requested_cpu_and_memory(pod)
     deferred = ""
     for name in ("cpu", "memory"):
-        wants, most = asked.amount_of(name), size.amount_of(name)
+        wants = asked.amount_of(name)
+        most = size.amount_of(name)
         if most and wants > most:
             why = f"Node didn't have enough capacity: {name}, requested: {wants}, capacity: {most}"
             return "Infeasible", why
@@ -271,7 +270,8 @@ def plan_resize(snapshot: PodSnapshot, pod: Pod) -> SyncPlan:
 
 def resource_fields(pod: Pod, container: Container, snapshot: PodSnapshot) -> dict[str, Any]:
     """Return `resources` (actual) and `allocatedResources` (reserved) of a container status."""
-    record, asked = latest_attempt(snapshot.runtime, container.name), container.resources
+    record = latest_attempt(snapshot.runtime, container.name)
+    asked = container.resources
     if record is None:
         return {}
     return _resource_status_fields(

@@ -207,7 +207,8 @@ def _plan_container(
     snapshot: PodSnapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
 ) -> SyncPlan:
     """Plan the next step for one container: start it, kill it, or wait for its back-off."""
-    name, round_ = container.name, restart_all_count(pod, snapshot.runtime)
+    name = container.name
+    round_ = restart_all_count(pod, snapshot.runtime)
     record = latest_attempt(snapshot.runtime, name)
     if record is not None and record.sandbox_id == sandbox.id:
         match record.state:

@@ -49,7 +49,8 @@ def next_kills(snapshot: PodSnapshot) -> tuple[KillContainer, ...]:
 
 def _kill_deadline(snapshot: PodSnapshot, record: ContainerRecord) -> float:
     since = snapshot.now if snapshot.ending_since is None else snapshot.ending_since
-    pod, rejection = snapshot.pod or snapshot.last_seen, snapshot.rejection
+    pod = snapshot.pod or snapshot.last_seen
+    rejection = snapshot.rejection
     if pod is None:
         return since + float(record.annotations.get(GRACE_ANNOTATION, "30"))
     meta = pod.metadata

@@ -130,10 +130,8 @@ def _container_statuses(
 ) -> list[Json]:
     result = []
     for container in containers:
-        record, before = (
-            latest_attempt(snapshot.runtime, container.name),
-            pod.container_status(container.name),
-        )
+        record = latest_attempt(snapshot.runtime, container.name)
+        before = pod.container_status(container.name)
         subject = _ContainerContext(
             container, init, ephemeral, pod, snapshot, observed, record, before
         )
@@ -142,7 +140,9 @@ def _container_statuses(
 
 
 def _container_status(of: _ContainerContext) -> Json:
-    record, before, container = of.record, of.before, of.container
+    record = of.record
+    before = of.before
+    container = of.container
     state = _container_state(of)
     started = "running" in state and record is not None and record.id in of.snapshot.started
     ready = started and record is not None and record.id in of.observed.ready

@@ -99,7 +99,9 @@ class StatusWriter:
             entry = self._entries[pod.uid] = _PendingStatus(pod, status, revision, conflicted)
         elif entry.status == status and entry.remove == remove and entry.written:
             return
-        entry.status, entry.revision, entry.remove = status, revision, remove
+        entry.status = status
+        entry.revision = revision
+        entry.remove = remove
         wait_s = self._gather_s
         if starting and wait_s:  # until a full second, so that the pods of a burst share a call
             wait_s = _STARTING_S + -asyncio.get_running_loop().time() % 1
@@ -171,7 +173,9 @@ class StatusWriter:
                 self._queue.done(uid)
 
     async def _write(self, entry: _PendingStatus) -> None:
-        pod, status, remove = entry.pod, entry.status, entry.remove
+        pod = entry.pod
+        status = entry.status
+        remove = entry.remove
         uid = self._mirrors.get(pod.uid, pod.uid)
         body = orjson.dumps((uid, status))
         try:
@@ -185,7 +189,8 @@ class StatusWriter:
                 answer = await self._api.patch(
                     POD, pod.name, patch, pod.namespace, subresource="status"
                 )
-                entry.written, entry.at = body, int(_decode(answer).metadata.resource_version)
+                entry.written = body
+                entry.at = int(_decode(answer).metadata.resource_version)
             if remove:
                 await self._api.delete(POD, pod.name, pod.namespace, uid=pod.uid, grace_s=0)
         except NotFoundError:

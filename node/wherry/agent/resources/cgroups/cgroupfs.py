@@ -128,9 +128,11 @@ class LinuxCgroups:
         the first access kills the program with SIGBUS.
         """
         if self._unified:
-            path, file = self._create_v2_directory(cgroup.path, "+hugetlb"), "max"
+            path = self._create_v2_directory(cgroup.path, "+hugetlb")
+            file = "max"
         else:
-            path, file = self._base / "hugetlb" / cgroup.path.lstrip("/"), "limit_in_bytes"
+            path = self._base / "hugetlb" / cgroup.path.lstrip("/")
+            file = "limit_in_bytes"
             if (self._base / "hugetlb").is_dir():
                 self._mkdir(path)
         for size, limit in cgroup.hugepage_limits:
@@ -153,7 +155,8 @@ class LinuxCgroups:
         for controller in _V1:
             if (self._base / controller).is_dir():
                 self._mkdir(self._base / controller / relative)
-        cpu, memory = self._base / "cpu" / relative, self._base / "memory" / relative
+        cpu = self._base / "cpu" / relative
+        memory = self._base / "memory" / relative
         self._write(cpu / "cpu.shares", cgroup.cpu_shares)
         self._set_limit(cpu / "cpu.cfs_quota_us", cgroup.cpu_quota_us, "-1")
         self._set_limit(memory / "memory.limit_in_bytes", cgroup.memory_limit_bytes, "-1")

@@ -141,7 +141,8 @@ def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int
     A sidecar goes no earlier than the first app container. A pod-level request beyond the requests
     of the containers is divided equally among them.
     """
-    qos, spec = qos_class(pod), pod.spec
+    qos = qos_class(pod)
+    spec = pod.spec
     if qos == "Guaranteed" or spec.priority_class_name == "system-node-critical":
         return GUARANTEED_OOM_SCORE
     if qos == "BestEffort":
@@ -213,7 +214,8 @@ def pod_cgroup(
 
     A limit binds the pod if it is the pod's own, or if every container has one.
     """
-    spec, limits = pod.spec, pod_limits(pod)
+    spec = pod.spec
+    limits = pod_limits(pod)
     every = [c.resources.limits for c in (*spec.containers, *spec.init_containers)]
     for name, of in (("cpu", millicores), ("memory", memory_bytes)):
         if not of((spec.resources or NO_RESOURCES).limits) and not all(map(of, every)):

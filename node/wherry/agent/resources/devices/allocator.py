@@ -74,7 +74,8 @@ class DeviceAllocator(PodPlugin):
 
         Later containers reuse the devices of an init container.
         """
-        plugin, uid = self.registry.plugins[resource], pod.metadata.uid
+        plugin = self.registry.plugins[resource]
+        uid = pod.metadata.uid
         reusable: set[str] = set()
         for container in (*pod.spec.init_containers, *pod.spec.containers):
             count = parse_amount(resource, container.resources.limits.get(resource, 0))
@@ -87,7 +88,8 @@ class DeviceAllocator(PodPlugin):
             if not plugin.healthy.issuperset(ids):
                 raise PluginError(f"previously allocated devices of {resource} are not healthy")
             if not known:
-                answer, pre_start = await _allocate(plugin, ids), plugin.options.pre_start_required
+                answer = await _allocate(plugin, ids)
+                pre_start = plugin.options.pre_start_required
                 new = DeviceAllocation(uid, container.name, resource, ids, answer, pre_start)
                 self._save([*self._allocations, new])
             ends = container in pod.spec.init_containers and not container.is_sidecar
@@ -98,7 +100,8 @@ class DeviceAllocator(PodPlugin):
     ) -> list[str]:
         plugin = self.registry.plugins[resource]
         taken = {i for a in self._allocations if a.resource == resource for i in a.ids}
-        reused, free = sorted(reusable)[:count], sorted(plugin.healthy - taken)
+        reused = sorted(reusable)[:count]
+        free = sorted(plugin.healthy - taken)
         if len(reused) + len(free) < count:
             raise PluginError(
                 f"requested number of devices unavailable for {resource}. "

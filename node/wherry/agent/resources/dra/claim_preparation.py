@@ -144,7 +144,8 @@ class ResourceClaims(PodPlugin):
 
         The API server is read only at the pod's first use of the claim.
         """
-        meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
+        meta = pod.metadata
+        name = claim_name(entry, pod.status.resource_claim_statuses)
         if name is None:
             raise WherryError(f'pod "{meta.key}": ResourceClaim not created yet')
         if not name:

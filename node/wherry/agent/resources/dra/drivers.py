@@ -101,7 +101,8 @@ class DraDrivers:
         """
         plugin = self.find(driver)
         service = next(each for each in _SERVICES if each in plugin.versions)
-        request, response = getattr(pb, f"{method}Request"), getattr(pb, f"{method}Response")
+        request = getattr(pb, f"{method}Request")
+        response = getattr(pb, f"{method}Response")
         named = pb.Claim(namespace=claim.namespace, name=claim.name, uid=claim.uid)
         async with connect(plugin.endpoint) as channel:
             path = f"/k8s.io.kubelet.pkg.apis.dra.{service}/{method}"

@@ -386,7 +386,9 @@ class CriRuntime:
     async def events(self) -> AsyncIterator[RuntimeEvent]:
         """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
         # containerd may have restarted with another configuration.
-        self._driver, self._shown, self._features = self._given_driver, None, None
+        self._driver = self._given_driver
+        self._shown = None
+        self._features = None
         request = events_pb2.SubscribeRequest(filters=[TASK_FILTER])
         call = self._events.Subscribe(
             request, metadata=(("containerd-namespace", NAMESPACE),), wait_for_ready=True

@@ -65,7 +65,8 @@ def raise_unless_not_found(error: RuntimeRefusedError) -> None:
 
 def _convert_grpc_error(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
     """Convert a gRPC error: either the runtime did not answer (retry), or it refused."""
-    code, details = error.code(), error.details() or ""
+    code = error.code()
+    details = error.details() or ""
     if code is grpc.StatusCode.DEADLINE_EXCEEDED and _OWN_DEADLINE in details:
         details = _OWN_DEADLINE  # without the "Stream removed" that gRPC may put around it
     if code is grpc.StatusCode.UNAVAILABLE or details in (_OWN_DEADLINE, _STARTING):

@@ -42,7 +42,8 @@ class LeakedShimCleaner:
 
         `sandboxes` are the ids of the sandboxes that exist.
         """
-        found, parents = set(), set()
+        found = set()
+        parents = set()
         for entry in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 parents.add(int((entry / "stat").read_bytes().rpartition(b")")[2].split()[1]))

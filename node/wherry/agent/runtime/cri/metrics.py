@@ -38,7 +38,8 @@ def instrument_stub(stub: Stub) -> Stub:
 
 def _timed_call(operation: str, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     now = asyncio.get_running_loop().time
-    began, call = now(), method(*args, **kwargs)
+    began = now()
+    call = method(*args, **kwargs)
     _operations[call] = operation
     _CALLS.labels(operation).inc()
     call.add_done_callback(lambda _: _SECONDS.labels(operation).observe(now() - began))

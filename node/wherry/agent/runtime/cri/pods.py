@@ -67,7 +67,8 @@ class PodReader:
 
     async def read_created(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
         """Return `known` with the new sandbox or containers in `made`, reading only those."""
-        sandboxes, containers = list(known.sandboxes), list(known.containers)
+        sandboxes = list(known.sandboxes)
+        containers = list(known.containers)
         for new in made:
             if known.sandbox is None:
                 if (status := (await self._sandbox_status(new)).status).id:

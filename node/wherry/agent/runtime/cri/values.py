@@ -48,7 +48,8 @@ def to_sandbox(
     item: pb.PodSandbox | pb.PodSandboxStatus, network: pb.PodSandboxNetworkStatus
 ) -> Sandbox:
     """Convert a CRI sandbox and its network status to a `Sandbox`."""
-    meta, root_id = item.metadata, item.annotations.get(ROOT_ID_ANNOTATION, "")
+    meta = item.metadata
+    root_id = item.annotations.get(ROOT_ID_ANNOTATION, "")
     return Sandbox(
         id=item.id,
         pod=PodRef(meta.namespace, meta.name, meta.uid),

@@ -86,7 +86,8 @@ class SharedLoad:
         """Add a container to a group that shares `cpus`; return its baseline for `cpu_seconds_used`."""
         use = self._groups.setdefault(group, _GroupLoad())
         began = use.advance(now)
-        use.cpus, use.running = cpus, use.running + 1
+        use.cpus = cpus
+        use.running = use.running + 1
         return began
 
     def remove_container(self, group: Group, now: float) -> None:

@@ -68,7 +68,8 @@ class ContainerMatch(_StrictStruct, frozen=True, kw_only=True):
 
     def matches(self, pod: Pod, container: Container) -> bool:
         """Tell whether `container` of `pod` matches all fields of the selector."""
-        meta, labels = pod.metadata, self.labels
+        meta = pod.metadata
+        labels = self.labels
         owner = self.owner if "/" in self.owner else f"{self.owner}/*"
         return (
             fnmatchcase(meta.namespace, self.namespace)

@@ -36,9 +36,11 @@ class RulesFile:
         while True:
             await asyncio.sleep(READ_S)
             try:
-                rules, self._problem = self._read(), None
+                rules = self._read()
+                self._problem = None
             except ConfigError as error:
-                said, self._problem = self._problem, f"{error}; the earlier rules stay in use"
+                said = self._problem
+                self._problem = f"{error}; the earlier rules stay in use"
                 if said != self._problem:
                     log.warning("%s", self._problem)
                 continue

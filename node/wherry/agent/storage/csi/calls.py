@@ -52,7 +52,8 @@ class NodeServiceCalls:
 
     async def publish(self) -> None:
         """Call the driver's NodePublishVolume, which makes the volume available to the pod."""
-        record, source = self.record, self.record.source
+        record = self.record
+        source = self.record.source
         message = pb.NodePublishVolumeRequest(
             volume_id=source.volume_handle,
             publish_context=record.publish_context,

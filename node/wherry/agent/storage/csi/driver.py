@@ -145,11 +145,10 @@ class CSIVolumes:
         if record.attached:
             await self.plugins.report_volumes_in_use()
             record = await self._wait_for_attachment(request.pod, record)
-        before, record = (
-            replace(record, published=False),
-            replace(record, called=True, published=False),
-        )
-        calls, target = await self._node_service_calls(request, record), Path(record.target)
+        before = replace(record, published=False)
+        record = replace(record, called=True, published=False)
+        calls = await self._node_service_calls(request, record)
+        target = Path(record.target)
         await self._save(request.directory, record)
         self.plugins.schedule_volumes_in_use()
         if record.staging:
@@ -255,7 +254,8 @@ class CSIVolumes:
         self.plugins.schedule_volumes_in_use()
 
     async def _unpublish(self, record: CSIVolumeRecord) -> None:
-        plugin, handle = await self.plugins.get(record.source.driver), record.source.volume_handle
+        plugin = await self.plugins.get(record.source.driver)
+        handle = record.source.volume_handle
         with _ignore_not_found():
             async with plugin.connect_node_service() as node:
                 message = pb.NodeUnpublishVolumeRequest(volume_id=handle, target_path=record.target)
@@ -269,7 +269,8 @@ class CSIVolumes:
         After a failure the record stays, for a retry.
         """
         record = self._staged[directory]
-        staging, handle = Path(record.staging), record.source.volume_handle
+        staging = Path(record.staging)
+        handle = record.source.volume_handle
         active = (each for path, each in self._records.items() if path not in self._suspended)
         if any(each.called and each.staging == record.staging for each in active):
             return

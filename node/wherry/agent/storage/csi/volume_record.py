@@ -45,7 +45,8 @@ def csi_source(request: VolumeRequest) -> CSISource:
     """Return the CSI source of the volume; an inline volume gets a generated `volumeHandle`."""
     if request.persistent is not None:
         return request.persistent.spec.csi or CSISource()
-    inline, meta = request.volume.csi or InlineCSISource(), request.pod.metadata
+    inline = request.volume.csi or InlineCSISource()
+    meta = request.pod.metadata
     secret = inline.node_publish_secret_ref
     return CSISource(
         driver=inline.driver,
@@ -66,7 +67,8 @@ def new_record(
     Raises:
         MountError: the CSIDriver does not allow this kind of volume.
     """
-    source, persistent = csi_source(request), request.persistent is not None
+    source = csi_source(request)
+    persistent = request.persistent is not None
     mode = "Persistent" if persistent else "Ephemeral"
     if mode not in (driver.volume_lifecycle_modes or ["Persistent"]):
         raise MountError(f'volume mode "{mode}" not supported by driver {source.driver}')

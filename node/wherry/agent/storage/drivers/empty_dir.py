@@ -36,7 +36,9 @@ class EmptyDirDriver(BuiltInDriver):
         return MountedVolume(request.directory, relabel=True)
 
     def _create_empty_dir(self, request: VolumeRequest) -> None:
-        pod, path, source = request.pod, request.directory, _empty_dir_source(request)
+        pod = request.pod
+        path = request.directory
+        source = _empty_dir_source(request)
         group = pod.spec.security_context.fs_group
         mode = 0o1777 if source.medium == "Memory" else 0o777  # sticky, as programs want /tmp
         owner = [f"mode={mode:o}"] if group is None else [f"mode={mode | 0o2000:o}", f"gid={group}"]

@@ -21,7 +21,8 @@ class HostPathDriver(BuiltInDriver):
 
 
 def _check_type(source: HostPathSource) -> None:
-    path, kind = Path(source.path), source.type
+    path = Path(source.path)
+    kind = source.type
     if kind == "DirectoryOrCreate":
         path.mkdir(mode=0o755, parents=True, exist_ok=True)
     elif kind == "FileOrCreate" and not path.exists():

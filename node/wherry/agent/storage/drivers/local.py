@@ -112,10 +112,12 @@ def _apply_fs_group(request: VolumeRequest, path: Path) -> str:
     PostgreSQL, for one, refuses a data directory that its group may write. Each pod that uses the
     volume has a mark in its directory, until its volumes are torn down.
     """
-    security, name = request.pod.spec.security_context, request.directory.name
+    security = request.pod.spec.security_context
+    name = request.directory.name
     group = None if request.read_only or "ro" in request.mount_options else security.fs_group
     pod_dir = request.directory.parents[2]
-    mark, warning = pod_dir / STATE / f"group-{'none' if group is None else group}" / name, ""
+    mark = pod_dir / STATE / f"group-{'none' if group is None else group}" / name
+    warning = ""
     if group is not None and not mark.exists():
         if not is_used_by_pod(pod_dir.parent, name):
             apply_fs_group(path, group, security.fs_group_change_policy)

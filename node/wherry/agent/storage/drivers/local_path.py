@@ -37,7 +37,8 @@ class LocalPathDirectories:
 
     def owns(self, volume: PersistentVolume) -> bool:
         """Tell whether `volume` is a local-path volume of this node, with its directory in `root`."""
-        path, name = Path(local_path.path_of(volume)), volume.metadata.name
+        path = Path(local_path.path_of(volume))
+        name = volume.metadata.name
         ours = local_path.owner(volume.metadata.annotations) == self.kept.node
         return ours and path.parent == self.root and name in (path.name, path.stem)
 

@@ -38,7 +38,9 @@ class DirectorySurvey:
     """Surveys one node; `pods` is the directory of its pods, if it has one."""
 
     def __init__(self, api: Api, directories: LocalPathDirectories, pods: Path | None) -> None:
-        self._api, self.directories, self._pods = api, directories, pods
+        self._api = api
+        self.directories = directories
+        self._pods = pods
         self._kept = directories.kept
         self._kept.before_expiry = self._return_to_owners
         self._seen: set[str] = set()
@@ -69,7 +71,8 @@ class DirectorySurvey:
                     await self._due.wait()
 
     async def _survey(self) -> None:
-        seen, entries = self._seen, await self._kept.list_volumes(with_directories=True)
+        seen = self._seen
+        entries = await self._kept.list_volumes(with_directories=True)
         seen &= {each.id for each in entries}
         for each in entries:
             if each.id not in seen:

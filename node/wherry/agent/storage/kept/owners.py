@@ -25,7 +25,8 @@ class DirectoryOwners:
     """The volumes' directories in `root`, and their records. The methods block."""
 
     def __init__(self, root: Path, node: str) -> None:
-        self._root, self._node = root, node
+        self._root = root
+        self._node = node
 
     def read(self, directory: Path) -> KeptVolume | None:
         with suppress(FileNotFoundError, msgspec.MsgspecError, UnicodeError):

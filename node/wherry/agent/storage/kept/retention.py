@@ -122,7 +122,8 @@ def _fresh(volumes: Sequence[KeptVolume], uptime_s: float) -> list[KeptVolume]:
 
 def _newest(volumes: Sequence[KeptVolume]) -> set[KeptVolume]:
     """Return the `MAX_FRESH` last deletions of each namespace."""
-    found, counts = set(), Counter[str]()
+    found = set()
+    counts = Counter[str]()
     for each in sorted(volumes, key=lambda each: -each.uptime_s):
         counts[each.namespace] += 1
         if counts[each.namespace] <= MAX_FRESH:

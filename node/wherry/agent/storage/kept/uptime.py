@@ -21,7 +21,8 @@ class Uptime:
     """Seconds that only grow, and only while an agent runs. `resume` and `save` block."""
 
     def __init__(self, file: Path, clock: Clock) -> None:
-        self._file, self._clock = file, clock
+        self._file = file
+        self._clock = clock
         self._began = clock.monotonic()
         self._saved_s = 0.0
 

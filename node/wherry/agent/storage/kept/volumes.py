@@ -66,8 +66,13 @@ class KeptVolumes:
         rng: Random,
         threads: VolumeThreads,
     ) -> None:
-        self.node, self.root, self.threads = node, root, threads
-        self._keep_s, self._event, self._clock, self._rng = keep_s, event, clock, rng
+        self.node = node
+        self.root = root
+        self.threads = threads
+        self._keep_s = keep_s
+        self._event = event
+        self._clock = clock
+        self._rng = rng
         self._directory = KeptDirectory(root)
         self._changed = asyncio.Event()
         self._trouble = FailureLogger(log, "kept volumes can be erased again")
