@@ -61,7 +61,9 @@ def scheduled(port: int) -> int:
 
 
 def place(nodes: int, pods: int) -> tuple[float, float, float]:
-    """Return how many pods a second are created, how many are bound, and the scheduler's memory in MB."""
+    """Return how many pods a second are created, how many are bound, and the scheduler's memory in
+    MB.
+    """
     servers = Servers(set(sorted(os.sched_getaffinity(0))[:2]))
     try:
         servers.start()

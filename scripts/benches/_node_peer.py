@@ -228,8 +228,8 @@ def pss_mb(pids: list[int]) -> float:
 def alone_mb(pids: list[int]) -> float:
     """Return the memory that the processes would take on a machine of their own.
 
-    PSS divides the pages of Python and its libraries among all Python processes of the lab. Here each
-    mapping of a file counts as much as the process has that uses most of it.
+    PSS divides the pages of Python and its libraries among all Python processes of the lab. Here
+    each mapping of a file counts as much as the process has that uses most of it.
     """
     own_kb = 0
     files_kb = defaultdict[tuple[str, str], int](int)

@@ -1,8 +1,8 @@
 """What 10,000 rules of NetworkPolicies cost a connection; a part of `scripts/bench proxy`.
 
-Two equal hosts have a client and a server pod each. On one, all rules select the server, each with a
-peer and a port of its own, and the last allows the client. The other has no policy, and so no table.
-Connections alternate between the hosts, so that the machine's noise hits both alike.
+Two equal hosts have a client and a server pod each. On one, all rules select the server, each with
+a peer and a port of its own, and the last allows the client. The other has no policy, and so no
+table. Connections alternate between the hosts, so that the machine's noise hits both alike.
 """
 
 import socket

@@ -1,4 +1,5 @@
-"""With 10,000 running pods: what alerts add to an idle master, and Home beside `kubectl get pods -A`.
+"""With 10,000 running pods: what alerts add to an idle master, and Home beside
+`kubectl get pods -A`.
 
 The master is measured with the add-on's process running and with it suspended. A quiet cluster of
 this size is explained only every 15 minutes, so one explanation is measured apart and added.

@@ -1,4 +1,6 @@
-"""Backup and restore of a claim against bare restic, and the memory of Wherry meanwhile. Needs root.
+"""Backup and restore of a claim against bare restic, and the memory of Wherry meanwhile.
+
+Needs root.
 
 One installed system saves to an S3 server on the same machine. Bare restic is the program of the
 pods' image, on the same directory, with an empty repository on that server. A claim of a fiftieth

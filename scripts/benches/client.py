@@ -1,4 +1,5 @@
-"""The CPU that `Client` takes in the user's process, beside kr8s, lightkube and the official client.
+"""The CPU that `Client` takes in the user's process, beside kr8s, lightkube and the official
+client.
 
 All use their blocking calls against one hollow cluster. The import counts until the first answer,
 since libraries load parts of themselves late. The watches run side by side, and get the same

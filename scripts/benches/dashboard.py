@@ -59,7 +59,9 @@ async def fill(cluster: Cluster, pods: int) -> None:
 
 @contextmanager
 def rollouts(cluster: Cluster, kubectl: list[str], replicas: int) -> Iterator[list[int]]:
-    """Roll a Deployment out again as soon as it is done; yield a list with an item for each time."""
+    """Roll a Deployment out again as soon as it is done; yield a list with an item for each
+    time.
+    """
     labels = {"app": "rolling"}
     template = {"metadata": {"labels": labels}, "spec": {"containers": CONTAINERS}}
     spec: dict[str, Any] = {"replicas": replicas, "selector": {"matchLabels": labels}}
@@ -99,7 +101,10 @@ def timed(action: Callable[[], object]) -> float:
 def open_table(page: Page, pods: int) -> None:
     page.evaluate("wherry.go('/pods?ns=*')")
     page.wait_for_function(
-        "least => document.querySelector('[data-complete=true] [role=table]')?.ariaRowCount > least",
+        (
+            "least => document.querySelector('[data-complete=true] [role=table]')?.ariaRowCount > "
+            "least"
+        ),
         arg=pods,
     )
 

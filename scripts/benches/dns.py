@@ -156,7 +156,10 @@ def measure_large_service(report: Report, *, cached: bool) -> None:
                 times = 10 if cached else 1
                 rounds.append([lookup_ms(e, query, times) for e in (servers.ours, servers.theirs)])
             ours, theirs = map(median, zip(*rounds, strict=True))
-            line = f"{wanted} of {PODS:,} pods, {'later lookups' if cached else 'first after a change'}"
+            line = (
+                f"{wanted} of {PODS:,} pods, "
+                f"{'later lookups' if cached else 'first after a change'}"
+            )
             report.add(line, ours, "ms of CPU")
             report.add(f"{line}, CoreDNS", theirs, "ms of CPU")
             report.add(f"{line}, to CoreDNS", ours / theirs, "x", "<= 1" if cached else "<= 3")

@@ -1,8 +1,10 @@
-"""A pod's start beside the most NetworkPolicies that a fence allows, to its start without. Needs root.
+"""A pod's start beside the most NetworkPolicies that a fence allows, to its start without.
 
-The fenced namespace has all its 30 pods on the lab's one node. It creates policies of one costly shape
-until the fence refuses. Each selects other pods, and nearly all name every namespace, so that the
-start of another namespace's pod changes their rules.
+Needs root.
+
+The fenced namespace has all its 30 pods on the lab's one node. It creates policies of one costly
+shape until the fence refuses. Each selects other pods, and nearly all name every namespace, so that
+the start of another namespace's pod changes their rules.
 """
 
 import argparse

@@ -1,10 +1,11 @@
 """What the history adds to the CPU of a write, on one master and on three.
 
 Two clusters run side by side, one with history and one without, and get the same writes at
-the same time, so that whatever else the machine does hits both. The CPU time is that of all stores and API servers, with their threads, until
-every master has recorded the round. Scheduler and controllers do nothing for the history; they are
-left out, since their share of a write would only make the ratio smaller. The history is small, so
-that it is full after the first rounds and dropping old changes is counted too.
+the same time, so that whatever else the machine does hits both. The CPU time is that of all stores
+and API servers, with their threads, until every master has recorded the round. Scheduler and
+controllers do nothing for the history; they are left out, since their share of a write would only
+make the ratio smaller. The history is small, so that it is full after the first rounds and dropping
+old changes is counted too.
 """
 
 import argparse
@@ -55,7 +56,9 @@ WRITES: dict[str, tuple[Write, int]] = {
 
 
 def cpu_s(cluster: Masters) -> float:
-    """Return the CPU seconds of all processes, finer than /proc has them (clock_getcpuclockid(3))."""
+    """Return the CPU seconds of all processes, finer than /proc has them
+    (clock_getcpuclockid(3)).
+    """
     processes = [*cluster.servers.values(), *cluster.stores.processes.values()]
     return sum(time.clock_gettime(~each.pid << 3 | 2) for each in processes)
 

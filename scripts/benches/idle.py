@@ -1,8 +1,9 @@
 """What an idle machine writes to its disk, against an earlier revision. Needs root.
 
 Each revision is installed on a system of its own, as master and node with ten pods, nine of them
-with probes. A system's files are on an ext4 of their own, on a loop device, so the kernel's counters
-include the file system's journal, containerd and systemd's logs. They do not depend on other load.
+with probes. A system's files are on an ext4 of their own, on a loop device, so the kernel's
+counters include the file system's journal, containerd and systemd's logs. They do not depend on
+other load.
 """
 
 import argparse

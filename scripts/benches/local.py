@@ -1,4 +1,5 @@
-"""`wherry local create` with Podman, until its node is Ready, beside `wherry up` outside a container.
+"""`wherry local create` with Podman, until its node is Ready, beside `wherry up` outside a
+container.
 
 Both start from nothing but the built image, or the running containerd. Needs root.
 """

@@ -1,8 +1,9 @@
 """What the mesh costs: a request through two sidecars, and one change in Pilot. Needs root.
 
-Requests: the CPU time of both Envoys, with Pilot's configuration and with the least that one would write
-by hand for the same job (redirect, mutual TLS with names checked, HTTP on both sides), in alternating
-rounds. Changes: the CPU time from an object's bytes to the response for each of ten nodes.
+Requests: the CPU time of both Envoys, with Pilot's configuration and with the least that one would
+write by hand for the same job (redirect, mutual TLS with names checked, HTTP on both sides), in
+alternating rounds. Changes: the CPU time from an object's bytes to the response for each of ten
+nodes.
 """
 
 import argparse

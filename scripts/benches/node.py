@@ -1,7 +1,7 @@
 """A node with real containers, beside Kubernetes' kubelet and kube-proxy in one lab. Needs root.
 
-With --bare, the second node has no agent, and its containerd is called directly. Then CPU and memory
-are ratios to those of the first node's containerd, without shims and containers.
+With --bare, the second node has no agent, and its containerd is called directly. Then CPU and
+memory are ratios to those of the first node's containerd, without shims and containers.
 """
 
 import argparse

@@ -1,7 +1,8 @@
 """The overlay's throughput beside a VXLAN made by hand, and many leases beside `ip -batch`.
 
 Needs root: hosts and pods are network namespaces. One thread sends and receives, and the kernel
-carries each packet inside its system calls, so that thread's CPU time is the cost of the whole path.
+carries each packet inside its system calls, so that thread's CPU time is the cost of the whole
+path.
 """
 
 import argparse
@@ -92,7 +93,9 @@ def cpu_s() -> float:
 
 
 def batches_s(host: Place, count: int) -> float:
-    """Return the CPU seconds of `ip` and `bridge` for a route, a neighbour and an FDB entry a peer."""
+    """Return the CPU seconds of `ip` and `bridge` for a route, a neighbour and an FDB entry a
+    peer.
+    """
     routes = []
     fdb = []
     for n in range(1, count + 1):

@@ -1,7 +1,7 @@
 """The proxy with 5,000 Services of 4 endpoints, in both modes, in network namespaces. Needs root.
 
-A sync is everything from decoded objects to the checkpoint and the kernel. CPU times include `nft` and
-`iptables-restore`, whose own CPU time for the same input is the floor of a sync.
+A sync is everything from decoded objects to the checkpoint and the kernel. CPU times include `nft`
+and `iptables-restore`, whose own CPU time for the same input is the floor of a sync.
 """
 
 import argparse
@@ -36,7 +36,9 @@ from wherry.proxy.service_port import build_service_ports
 
 FACTS = RuleSettings("10.244.0.0/16")
 BOUNDS = {"nftables": (1.8, 7.3, 5.9), "iptables": (1.6, 1.8, 1.8)}
-"""Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for noise."""
+"""Of a full sync, a replaced endpoint and a new Service: the measured ratios, and a fifth for
+noise.
+"""
 CHANGES = 15
 Objects = tuple[Service, EndpointSlice]
 

@@ -83,7 +83,9 @@ def described(count: int) -> dict[str, Any]:
 
 
 def floor_s() -> float:
-    """Return the CPU seconds in which the standard library decodes and encodes a definition of 1 MB."""
+    """Return the CPU seconds in which the standard library decodes and encodes a definition of 1
+    MB.
+    """
     text = json.dumps(definition("large", described(10_000)))
     took = []
     for _ in range(5):

@@ -1,8 +1,8 @@
 """`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes.
 
 The bounds for a master's start, memory and idle CPU are in `scripts/bench versus`. Those for many
-nodes are ratios to a cluster of a tenth the size: a cost that grows with the size gives 10. The large
-cluster also runs on one etcd member with TLS, whose costs are counted too.
+nodes are ratios to a cluster of a tenth the size: a cost that grows with the size gives 10. The
+large cluster also runs on one etcd member with TLS, whose costs are counted too.
 """
 
 import argparse
@@ -154,7 +154,9 @@ def idle_percent(pids: dict[str, int]) -> dict[str, float]:
 
 
 def many(report: Report, nodes: int, etcd: Etcd | None = None) -> dict[str, float]:
-    """Register nodes, run ten pods on each, rest, and delete the pods; return the costs of `BOUNDS`."""
+    """Register nodes, run ten pods on each, rest, and delete the pods; return the costs of
+    `BOUNDS`.
+    """
     cluster = Cluster(nodes, *(etcd.flags if etcd else ()))
     replicas = nodes * PODS_A_NODE
     label = f"{nodes:,} nodes on etcd" if etcd else f"{nodes:,} nodes"

@@ -48,7 +48,9 @@ def run(volume: Volumes, *arguments: str | Path) -> tuple[float, float]:
 
 
 def tar_over_tls(volume: Volumes, source: Path, work: Path) -> float:
-    """Return the seconds of `tar -c` on node-1, piped over TLS into `tar -x` and `sync` on node-2."""
+    """Return the seconds of `tar -c` on node-1, piped over TLS into `tar -x` and `sync` on
+    node-2.
+    """
     layout = state.running(volume.lab.name)
     one, two = (["ip", "netns", "exec", layout.netns(layout.host(n))] for n in ("node-1", "node-2"))
     pem = str(work / "tls.pem")

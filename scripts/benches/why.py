@@ -1,8 +1,8 @@
 """`kubectl why` on kube-apiserver with 5,000 pods, 1,000 Deployments and 200 definitions.
 
-The commands reach the API server through a relay that counts their requests, delays each by 50 ms as
-a cloud's distance does, and answers for the kubelets' logs. `-A` is compared with `kubectl get pods
--A`, and the CPU for one Deployment with that of release 0.3.0.
+The commands reach the API server through a relay that counts their requests, delays each by 50 ms
+as a cloud's distance does, and answers for the kubelets' logs. `-A` is compared with
+`kubectl get pods -A`, and the CPU for one Deployment with that of release 0.3.0.
 """
 
 import argparse
@@ -64,7 +64,9 @@ def owned_by(owner: Json) -> Json:
 
 
 async def create_model(api: RestApi) -> list[Json]:
-    """Create a healthy Deployment with its Secret, pods and endpoints, and return them as stored."""
+    """Create a healthy Deployment with its Secret, pods and endpoints, and return them as
+    stored.
+    """
     name = namespace = MODEL
     await create(api, made("Namespace", namespace))
     await create(api, made("ServiceAccount", "default"), namespace)
@@ -110,7 +112,10 @@ def copies(model: Sequence[Json], number: int) -> Iterator[tuple[str, str]]:
         text = re.sub(
             r"node-(\d)", lambda m: f"node-{(number * REPLICAS + int(m[1])) % NODES}", text
         )
-        key = f"/registry/{_KINDS[obj['kind']].plural}/{namespace}/{meta['name'].replace(MODEL, name)}"
+        key = (
+            f"/registry/{_KINDS[obj['kind']].plural}/{namespace}/"
+            f"{meta['name'].replace(MODEL, name)}"
+        )
         yield key, text
 
 

@@ -12,9 +12,10 @@
     ConfigMap list: final newline: yes <> no
     Pod create: type in "cannot unmarshal": v1.Protocol <> string     all else in the two messages is the same
 
-What two runs of one server would not have in common is masked first: uids, resourceVersions, the present
-time, allocated addresses, generated names, and the order of causes and of managers. Of a message, the
-first line is compared, without the structs that it quotes: Kubernetes prints its internal Go types there.
+What two runs of one server would not have in common is masked first: uids, resourceVersions, the
+present time, allocated addresses, generated names, and the order of causes and of managers. Of a
+message, the first line is compared, without the structs that it quotes: Kubernetes prints its
+internal Go types there.
 """
 
 import re
@@ -36,7 +37,8 @@ _CHOSEN = re.compile(
     r"|(?P<token>kube-api-access-\w{5})"
     r"|(?P<pointer>0xc[0-9a-f]{8,})"
     r'|(?P<port>(?<=odePort":)3[0-2]\d{3}\b)'
-    r'|(?P<version>(?<="resourceVersion":")\d+|(?<="continue":")[^"]+|(?<=in object meta \()\d+|(?<=in record \()\d+'
+    r'|(?P<version>(?<="resourceVersion":")\d+|(?<="continue":")[^"]+|(?<=in object meta '
+    r"\()\d+|(?<=in record \()\d+"
     r"|(?<=ResourceVersion in object meta: )\d+)"
     r"|(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)"
 )
@@ -67,7 +69,10 @@ class Difference(NamedTuple):
     """The servers may now have different objects."""
 
     def ends(self, request: Request) -> bool:
-        """Tell whether the rest of the case would only repeat it. A write-back is worth trying anyway."""
+        """Tell whether the rest of the case would only repeat it.
+
+        A write-back is worth trying anyway.
+        """
         return self.place.startswith("status") or (
             self.lasts and request.method not in ("POST", "GET") and not request.probe
         )
@@ -114,7 +119,9 @@ def _keeps_owned_fields(found: list[Difference], obj: Any) -> bool:
 
 
 def _with_origin_of_null(request: Request, found: Difference) -> Difference:
-    """Mark a null that Kubernetes' apply has made itself, so that no pattern takes a client's for it."""
+    """Mark a null that Kubernetes' apply has made itself, so that no pattern takes a client's for
+    it.
+    """
     if request.media != APPLY or not found.values.startswith(('Invalid value: "null"', "null <> ")):
         return found
     field = re.sub(r"\[\d+]", "", found.place.rpartition(" ")[2]).removeprefix(".")

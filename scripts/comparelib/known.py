@@ -55,7 +55,9 @@ class Known:
         return lines
 
     def patterns_without_example(self) -> list[str]:
-        """Return the patterns whose example is missing, does not match, or matches an earlier one."""
+        """Return the patterns whose example is missing, does not match, or matches an earlier
+        one.
+        """
         return [
             pattern
             for _, pattern in self._compiled

@@ -13,7 +13,9 @@ _TRIES = 400
 
 
 def shrink(case: Case, shows: Callable[[Case], bool]) -> Case:
-    """Leave out requests, then parts of bodies, until nothing more can go or the tries are used up."""
+    """Leave out requests, then parts of bodies, until nothing more can go or the tries are used
+    up.
+    """
     failed = 0  # candidates before this one have failed; they get another turn in the next round
     before = case
     for _ in range(_TRIES):

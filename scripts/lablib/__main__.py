@@ -2,7 +2,8 @@
 
 import gc
 
-gc.disable()  # imports make no garbage, and searching for it takes a fifth of a short command's time
+# Imports make no garbage, and searching for it takes a fifth of a short command's time.
+gc.disable()
 
 from lablib.cli import main  # noqa: E402
 

@@ -217,7 +217,10 @@ def launch(
 def _addon_path() -> str:
     """Where an add-on finds its program: as the lab's user would, or from `scripts/programs`."""
     cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-    return f"{os.environ.get('PATH', os.defpath)}:{cache}/wherry/conda-forge/bin:{cache}/wherry/restic/bin"
+    return (
+        f"{os.environ.get('PATH', os.defpath)}:{cache}/wherry/conda-forge/bin:{cache}/wherry/"
+        "restic/bin"
+    )
 
 
 def check_ports(layout: Layout, host: Host, process: str) -> None:

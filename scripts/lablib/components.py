@@ -1,7 +1,8 @@
 """The command line of every process of a lab. Pure, but for a few files of the lab.
 
-The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.machine.process_plan`, so
-a lab runs what a user runs. Only what several hosts on one machine would share is set here.
+The flags of Wherry's own processes are those of `wherry up`: both ask
+`wherry.machine.process_plan`, so a lab runs what a user runs. Only what several hosts on one
+machine would share is set here.
 """
 
 import os
@@ -100,7 +101,9 @@ def proxy_config(layout: Layout) -> Path:
 
 
 def resolv_conf(layout: Layout) -> Path:
-    """The name servers for names outside the cluster; in a lab of an older version, no file: none."""
+    """The name servers for names outside the cluster; in a lab of an older version, no file:
+    none.
+    """
     return layout.data / "resolv.conf"
 
 

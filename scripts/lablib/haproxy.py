@@ -1,4 +1,7 @@
-"""HAProxy from any release of Debian, for tests and benchmarks on this machine. Nothing is installed."""
+"""HAProxy from any release of Debian, for tests and benchmarks on this machine.
+
+Nothing is installed.
+"""
 
 import fcntl
 import shlex

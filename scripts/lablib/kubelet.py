@@ -1,9 +1,9 @@
 """Kubernetes' own kubelet and kube-proxy on a node of the lab, in place of agent and proxy.
 
-Both expect a machine of their own. The kubelet sets six kernel settings that no namespace separates,
-and looks for D-Bus, CRI-O and containerd at their usual sockets. So both start in a mount namespace
-in which /proc/sys is read-only, plain files show the six values that the kubelet wants, and /run
-holds only the node's own sockets.
+Both expect a machine of their own. The kubelet sets six kernel settings that no namespace
+separates, and looks for D-Bus, CRI-O and containerd at their usual sockets. So both start in a
+mount namespace in which /proc/sys is read-only, plain files show the six values that the kubelet
+wants, and /run holds only the node's own sockets.
 """
 
 import json

@@ -92,7 +92,9 @@ class Layout:
         return ranges.address(self.network, first + host.index - 1)
 
     def ipv6_address(self, host: Host) -> str:
-        """The host's second address in a dual-stack lab, else ""; the machine has no route to it."""
+        """The host's second address in a dual-stack lab, else ""; the machine has no route to
+        it.
+        """
         return f"fd00:172:30::{self.address(host).packed[-1]}" if self.cidrs.dual_stack else ""
 
     @property

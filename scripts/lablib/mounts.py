@@ -1,11 +1,12 @@
 """A node's own files: /var/log, /var/lib/kubelet and, on request, a small disk.
 
-Log collectors, device plugins and CSI drivers name these directories in hostPath volumes. containerd
-and the agent therefore start in mount namespaces in which both lead into the node's directory.
+Log collectors, device plugins and CSI drivers name these directories in hostPath volumes.
+containerd and the agent therefore start in mount namespaces in which both lead into the node's
+directory.
 
-Each start gets a new namespace. The node's directories are shared mounts, so whatever is mounted below
-them (volumes, root file systems of containers) appears in all these namespaces and on the machine: a
-restarted containerd finds its containers, and `down` finds every mount.
+Each start gets a new namespace. The node's directories are shared mounts, so whatever is mounted
+below them (volumes, root file systems of containers) appears in all these namespaces and on the
+machine: a restarted containerd finds its containers, and `down` finds every mount.
 """
 
 import contextlib

@@ -93,8 +93,8 @@ def connect(inside: Layout, outside: Layout, mtu: int) -> None:
 
         LAB-node-1 --- [172.30.X.3  LAB-router  172.30.Y.3] --- OTHER-node-1
 
-    Nothing leads the other way. The router drops fragments and sends no ICMP, so packets larger than
-    `mtu` vanish. It is a part of `inside`.
+    Nothing leads the other way. The router drops fragments and sends no ICMP, so packets larger
+    than `mtu` vanish. It is a part of `inside`.
 
     Raises:
         LabError: a step failed, as it does if one of the labs is connected already.
@@ -141,7 +141,9 @@ def namespaces(lab: str) -> list[str]:
 
 
 def remove_wireguard_sockets(lab: str) -> None:
-    """Remove the sockets of the lab's tunnels to linked clusters; a killed wireguard-go leaves them."""
+    """Remove the sockets of the lab's tunnels to linked clusters; a killed wireguard-go leaves
+    them.
+    """
     for socket in Path("/var/run/wireguard").glob("wherry-*.sock"):
         for netns in namespaces(lab):
             if attempt(["ip", "-n", netns, "link", "show", socket.stem]).returncode == 0:

@@ -52,7 +52,9 @@ class State(StrEnum):
 
 
 def _search_path() -> str:
-    """The system's PATH; before it the folder of the caller's containerd, with its shim and runc."""
+    """The system's PATH; before it the folder of the caller's containerd, with its shim and
+    runc.
+    """
     folder = str(Path(shutil.which("containerd") or "/usr/bin/containerd").parent)
     return _SYSTEM_PATH if folder in _SYSTEM_PATH.split(":") else f"{folder}:{_SYSTEM_PATH}"
 
@@ -155,7 +157,8 @@ class Processes:
                 env={"PATH": _search_path(), **_ENVIRONMENT, **(env or {})},
                 cwd="/",
                 start_new_session=True,
-                # As under systemd: runc makes the mount points in containers with containerd's umask.
+                # As under systemd: runc makes the mount points in containers with containerd's
+                # umask.
                 umask=0o022 if process == "containerd" else -1,
             )
         identity = identify(child.pid)

@@ -94,7 +94,9 @@ def write(layout: Layout, phase: Phase) -> None:
 
 
 def read(lab: str) -> Record | None:
-    """The record of that lab, None if there is none (or it cannot be read: treated as leftovers)."""
+    """The record of that lab, None if there is none (or it cannot be read: treated as
+    leftovers).
+    """
     try:
         return msgspec.json.decode(path(lab).read_bytes(), type=Record)
     except FileNotFoundError:

@@ -1,4 +1,6 @@
-"""The folder that a lab's user puts on the PATH: a kubectl that fits the server, and `kubectl why`."""
+"""The folder that a lab's user puts on the PATH: a kubectl that fits the server, and
+`kubectl why`.
+"""
 
 import sys
 from collections.abc import Callable
@@ -24,8 +26,9 @@ def provide(layout: Layout, warn: Callable[[str], None]) -> Path:
         except LabError as failed:
             program = kubectl.debian_build()
             warn(
-                "the lab's kubectl is 1.20, which is too old for commands such as 'create cronjob'; "
-                f"the next 'scripts/lab up' tries again to fetch Debian 13's: {failed.what}"
+                "the lab's kubectl is 1.20, which is too old for commands such as 'create "
+                "cronjob'; the next 'scripts/lab up' tries again to fetch Debian 13's: "
+                f"{failed.what}"
             )
         _link(folder / "kubectl", program)
     return folder

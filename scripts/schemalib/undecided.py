@@ -32,7 +32,8 @@ def find_undecided(
 ) -> list[str]:
     """Return the names that need a decision.
 
-    The fields of a new type need theirs once its kind is served, or a field that holds it is acted on.
+    The fields of a new type need theirs once its kind is served, or a field that holds it is acted
+    on.
     """
     baseline = {name: fields for name, *fields in read_names(BASELINE)}
     found = [kind for kind in kinds if kind not in baseline]

@@ -47,7 +47,9 @@ def touched(changed: Sequence[str], files: Sequence[str], texts: Mapping[str, st
 
 
 def _naming_commands(modules: Iterable[str], texts: Mapping[str, str]) -> set[str]:
-    """Return the files that say `wherry COMMAND`: a command is tested with the package behind it."""
+    """Return the files that say `wherry COMMAND`: a command is tested with the package behind
+    it.
+    """
     commands = {
         "wherry " + found[1].removesuffix("_command").removesuffix("_settings").replace("_", "-")
         for module in modules

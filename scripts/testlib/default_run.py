@@ -1,4 +1,6 @@
-"""Which tests plain `scripts/test` runs: the rows of `tests/default-run.txt`. The rest is `--all`'s.
+"""Which tests plain `scripts/test` runs: the rows of `tests/default-run.txt`.
+
+The rest is `--all`'s.
 
 A row names a folder, a file, a test or one of its parameter sets, and `*` stands for any text.
 A row that begins with `!` leaves its tests out. Of the rows that name a test, the last decides.

@@ -28,7 +28,9 @@ class Run:
 
 
 def revision_of(root: Path) -> str:
-    """Return the commit's name, followed by a digest of the uncommitted changes if there are any."""
+    """Return the commit's name, followed by a digest of the uncommitted changes if there are
+    any.
+    """
     commit = changes.git(root, "rev-parse", "--short=8", "HEAD")
     changed = changes.since(root, "HEAD")
     if not changed:

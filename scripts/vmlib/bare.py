@@ -1,8 +1,9 @@
 """A machine with nothing of Wherry on it, to try `wherry install` as a new user does.
 
 The machine reaches no internet. This machine serves it Debian packages, wheels and images instead.
-An emulated processor is slow, so what an owner does before `wherry install` (install Docker, put the
-wheel into a virtual environment) is a script that runs here, in a chroot of the machine's files.
+An emulated processor is slow, so what an owner does before `wherry install` (install Docker, put
+the wheel into a virtual environment) is a script that runs here, in a chroot of the machine's
+files.
 """
 
 import re
@@ -138,7 +139,8 @@ def start(
     """Boot a machine with one processor, whose owner has run `script` and unpacked the wheel.
 
     The script finds the files `given` in `WORK`. The wheel comes with `extras`; `wherry install`
-    fetches the others, which takes an emulated machine minutes. `teardown.destroy` removes everything.
+    fetches the others, which takes an emulated machine minutes. `teardown.destroy` removes
+    everything.
 
     Raises:
         LabError: a step failed.

@@ -27,7 +27,10 @@ def accelerator() -> qemu.Accelerator:
 
 
 def machine(layout: Layout, guest: Guest) -> Machine:
-    """One machine of the set. Two processors as in the Vagrantfile, if this process may use as many."""
+    """One machine of the set.
+
+    Two processors as in the Vagrantfile, if this process may use as many.
+    """
     return Machine(layout, guest, accelerator(), min(2, len(os.sched_getaffinity(0))))
 
 

@@ -283,7 +283,10 @@ def _stopped_in_order(machine: Machine, service: str) -> None:
 
 def _wait_for_processes(machine: Machine) -> None:
     """Wait until each of the node's processes says that it is ready."""
-    ready = "for port in 10248 10254 10256 10258; do curl -sf http://127.0.0.1:$port/readyz || exit; done"
+    ready = (
+        "for port in 10248 10254 10256 10258; do curl -sf http://127.0.0.1:$port/readyz || exit; "
+        "done"
+    )
     until(
         lambda: machine.attempt("sh", "-c", ready).returncode == 0,
         f"the processes of {machine.guest.name} being ready",

@@ -31,7 +31,9 @@ SLOW_MASTER: Final = (
     "--kube-controller-manager-arg=no-leader-elect",
     "--kube-controller-manager-arg=node-monitor-grace-period=5m",
 )
-"""On an emulated processor a leader that fills its caches misses its Lease, and starts over for ever."""
+"""On an emulated processor a leader that fills its caches misses its Lease, and starts over for
+ever.
+"""
 _REGISTRY_S: Final = 60
 _TOKEN: Final = "/tmp/join.token"  # noqa: S105, S108  # a file on the virtual machine
 

@@ -1,9 +1,9 @@
 """The machines' disk, made from Debian packages and kept in a cache.
 
 It is made in two steps (image.sh). The tree is Debian with what every node needs, named by the list
-of packages; it takes minutes. The disk adds the Python environment, named by the lock files; it takes
-one minute. The project's own source is in neither: each `up` copies it, so that a changed line
-does not cost an image.
+of packages; it takes minutes. The disk adds the Python environment, named by the lock files; it
+takes one minute. The project's own source is in neither: each `up` copies it, so that a changed
+line does not cost an image.
 """
 
 import hashlib

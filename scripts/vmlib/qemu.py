@@ -1,9 +1,9 @@
 """QEMU's command line, and whether the processor can help. Pure.
 
 Without hardware virtualisation QEMU translates every instruction (TCG): ten to fifteen times
-slower, and still a real kernel. What is set here for that case was measured: a clock that the kernel
-trusts (it would take one that traps on every read), no work against side channels that an emulated
-processor does not have, and page tables of four levels instead of five.
+slower, and still a real kernel. What is set here for that case was measured: a clock that the
+kernel trusts (it would take one that traps on every read), no work against side channels that an
+emulated processor does not have, and page tables of four levels instead of five.
 """
 
 import re
@@ -87,14 +87,17 @@ def command(
         *("-netdev", nat, "-device", "virtio-net-pci,netdev=nat,mac=52:54:00:12:34:56"),
         *("-netdev", f"tap,id=lan,ifname={tap(guest)},script=no,downscript=no"),
         *("-device", f"virtio-net-pci,netdev=lan,mac={mac(guest)}"),
-        # A machine that goes on from the same memory as another one is told to draw new random numbers.
+        # A machine that goes on from the same memory as another one is told to draw new random
+        # numbers.
         *("-device", "vmgenid,guid=auto"),
         *(("-incoming", f"exec:cat {layout.image / MEMORY}") if resume else ()),
     ]
 
 
 def can_resume(image: Path, cpus: int) -> bool:
-    """Whether the image has the memory of a machine with as many processors; QEMU loads no other."""
+    """Whether the image has the memory of a machine with as many processors; QEMU loads no
+    other.
+    """
     counted = image / MEMORY_CPUS
     saved_cpus = int(counted.read_text()) if counted.exists() else 2
     return (image / MEMORY).exists() and saved_cpus == cpus

@@ -19,19 +19,25 @@ _TOPICS: Final = {
         "systemctl list-units --plain --no-legend --type=service,scope,slice"
         " --state=running,failed | cut -d' ' -f1 | grep -v '^session-\\|^user@'"
     ),
-    "mounts": "cut -d' ' -f2,3 /proc/mounts | grep -v '^/run/\\(user\\|credentials\\)/\\|binfmt_misc'",
+    "mounts": (
+        "cut -d' ' -f2,3 /proc/mounts | grep -v '^/run/\\(user\\|credentials\\)/\\|binfmt_misc'"
+    ),
     "devices": "ls /sys/class/net; ip netns; ip -4 -oneline address | awk '{print $2, $4}'",
     "routes": "ip -4 route show table all; ip -4 rule",
     "rules": "nft --stateless list ruleset",
     "cgroups": "find /sys/fs/cgroup -maxdepth 2 -name '*kube*' -o -maxdepth 2 -name '*wherry*'",
-    "processes": "ps -eo comm= | grep -i 'wherry\\|python\\|shim\\|pause\\|nginx\\|haproxy' || true",
+    "processes": (
+        "ps -eo comm= | grep -i 'wherry\\|python\\|shim\\|pause\\|nginx\\|haproxy' || true"
+    ),
 }
 _BOOKKEEPING: Final = re.compile(
     r"/var/lib/(apt|dpkg|systemd)/|/(var/)?tmp/systemd-private-|.*/etc/alternatives/"
     r"|/etc/ld\.so\.cache\t|/root/\.cache[/\t]|/usr/lib/python3[^\t]*/__pycache__"
     r"|/var/lib/docker/containers/[^\t]*\.log\t"
 )
-"""What apt, dpkg and systemd keep for themselves, the links of update-alternatives, caches, logs."""
+"""What apt, dpkg and systemd keep for themselves, the links of update-alternatives, caches,
+logs.
+"""
 
 
 def snapshot(machine: Machine) -> Snapshot:

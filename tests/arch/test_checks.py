@@ -1,4 +1,6 @@
-"""Every file of code is seen by a check of `scripts/check`, or loaded by its real program in a test."""
+"""Every file of code is seen by a check of `scripts/check`, or loaded by its real program in a
+test.
+"""
 
 import subprocess
 import sys
@@ -11,8 +13,12 @@ from support import ROOT
 LOADED_BY = {
     "Vagrantfile": "netns/lab/test_vagrantfile.py",
     "tests/support/vagrant/providers.rb": "netns/lab/test_vagrantfile.py",
-    "master/wherry/addons/ingress/haproxy/actions.lua": "integration/addons/ingress/test_ingress_table.py",
-    "master/wherry/addons/ingress/haproxy/servers.lua": "integration/addons/ingress/test_ingress_endpoints.py",
+    "master/wherry/addons/ingress/haproxy/actions.lua": (
+        "integration/addons/ingress/test_ingress_table.py"
+    ),
+    "master/wherry/addons/ingress/haproxy/servers.lua": (
+        "integration/addons/ingress/test_ingress_endpoints.py"
+    ),
     "master/wherry/local/node_image/Dockerfile": "netns/local/test_local_podman.py",
     "scripts/benches/counts/count_instructions.c": "integration/scripts/test_bench_counts.py",
     "scripts/provision/firewall.nft": "vm/agent/test_vm_node.py",

@@ -1,4 +1,6 @@
-"""A section of the manual with a command that destroys has a bold warning before its first block."""
+"""A section of the manual with a command that destroys has a bold warning before its first
+block.
+"""
 
 import re
 
@@ -7,7 +9,8 @@ import pytest
 from support import ROOT
 
 DESTROYS = re.compile(
-    r"(?m)^(?!end it:|keep |.*(--dry-run|--etcd-objects keep)).*(wherry (restore|uninstall|local delete"
+    r"(?m)^(?!end it:|keep |.*(--dry-run|--etcd-objects keep)).*(wherry (restore|uninstall|local "
+    r"delete"
     r"|store (recover|snapshot restore)|install --(restore|rollback))|wherry\.cli restore"
     r"|(mv|rm -rf?) /var/lib/wherry|etcdctl .*\bdel |kubectl (drain .*--delete|delete (node|pvc)))"
 )

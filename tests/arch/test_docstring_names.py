@@ -1,4 +1,6 @@
-"""The modules that docstrings and ARCHITECTURE.md name exist; test_structure.py checks file names."""
+"""The modules that docstrings and ARCHITECTURE.md name exist; test_structure.py checks file
+names.
+"""
 
 import ast
 import re

@@ -1,4 +1,6 @@
-"""A test that makes or removes a lab under a fixed name would destroy another run's, or a user's."""
+"""A test that makes or removes a lab under a fixed name would destroy another run's, or a
+user's.
+"""
 
 import re
 

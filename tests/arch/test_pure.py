@@ -1,4 +1,6 @@
-"""The contract `pure` of import-linter (`scripts/pure.py`) finds modules, and what they may not import."""
+"""The contract `pure` of import-linter (`scripts/pure.py`) finds modules, and what they may not
+import.
+"""
 
 import grimp
 import pytest

@@ -19,10 +19,18 @@ TASKS_WITHOUT_GROUP = {
     "process._supervise": "the root task of a process, which a signal cancels; awaited at once",
     "testing.main": "the root task of a cluster, which is forked between two runs of its loop",
     "process._supervise_child": "waits for an Event and cannot fail; cancelled in `finally`",
-    "process._wait_for_exit": "the child's exit is awaited after a cancellation too, which a group forbids",
-    "process._wait_first_completed": "a wait that cannot fail, raced with a task; cancelled in `finally`",
-    "store.next_response": "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it",
-    "agent.around_sandbox_creation": "a group would wrap the errors of the caller's block; awaited in `finally`",
+    "process._wait_for_exit": (
+        "the child's exit is awaited after a cancellation too, which a group forbids"
+    ),
+    "process._wait_first_completed": (
+        "a wait that cannot fail, raced with a task; cancelled in `finally`"
+    ),
+    "store.next_response": (
+        "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it"
+    ),
+    "agent.around_sandbox_creation": (
+        "a group would wrap the errors of the caller's block; awaited in `finally`"
+    ),
     "agent.run": "gRPC cannot stop a server whose start was cancelled; awaited in `finally`",
 }
 """PACKAGE.FUNCTION that may start a task outside a `TaskGroup`, with the reason."""
@@ -144,7 +152,9 @@ def test_pysyncobj_is_imported_in_one_place() -> None:
 OWN_TLS_CONTEXTS = {
     "pki/server_trust.py": "decides whom clients trust",
     "pki/tls.py": "between Wherry's own processes, with the cluster's CA",
-    "machine/recovery/volume_restore.py": "asks whether a node of this cluster is up, and sends nothing",
+    "machine/recovery/volume_restore.py": (
+        "asks whether a node of this cluster is up, and sends nothing"
+    ),
     "machine/certificates/validity_watch.py": "reads the certificates that this machine serves",
     "alerts/destinations.py": "calls a public service, for which no bundle can be given",
 }

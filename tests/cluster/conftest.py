@@ -20,7 +20,9 @@ class Cluster:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the files with labs of their own first, so that the shared lab does not idle beside them."""
+    """Run the files with labs of their own first, so that the shared lab does not idle beside
+    them.
+    """
     ours = [item for item in items if item.get_closest_marker("cluster")]
     sharing = {item.path for item in ours if "cluster" in item.fixturenames}
     items.sort(key=lambda item: item.path in sharing)

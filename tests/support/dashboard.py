@@ -128,7 +128,10 @@ def tab(
 def go(page: Page, url: str) -> None:
     """Follow a link to `url`, and return when the view before it is gone."""
     page.evaluate(
-        "url => { document.querySelectorAll('.w-view').forEach(v => v.left = true); wherry.go(url) }",
+        (
+            "url => { document.querySelectorAll('.w-view').forEach(v => v.left = true); "
+            "wherry.go(url) }"
+        ),
         url,
     )
     page.wait_for_function("() => [...document.querySelectorAll('.w-view')].every(v => !v.left)")

@@ -29,7 +29,9 @@ def listens(port: int) -> bool:
 
 
 class Suite:
-    """What envtest prepares: the programs' paths, an authority for each side, the admin's client."""
+    """What envtest prepares: the programs' paths, an authority for each side, the admin's
+    client.
+    """
 
     def __init__(
         self, directory: Path, *flags: str, token_key: bytes = b"", programs: Sequence[str] = ()

@@ -1,4 +1,6 @@
-"""Directory trees for the tests of `wherry volume`, and a description of one that uses none of its code."""
+"""Directory trees for the tests of `wherry volume`, and a description of one that uses none of its
+code.
+"""
 
 import contextlib
 import hashlib

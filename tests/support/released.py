@@ -46,7 +46,9 @@ def archive(revision: str, file: Path) -> Path:
 
 
 def checkout(revision: str, directory: Path) -> Path:
-    """Unpack a revision into `directory`, install what its lock file names, and return its Python."""
+    """Unpack a revision into `directory`, install what its lock file names, and return its
+    Python.
+    """
     directory.mkdir(exist_ok=True)
     packed = archive(revision, directory / "old.tar")
     subprocess.run(["tar", "-xf", packed, "-C", directory], check=True)

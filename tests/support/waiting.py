@@ -46,7 +46,9 @@ async def eventually(
     within_s: float | None = None,
     step_s: float | None = None,
 ) -> Any:
-    """Wait for a condition, which may be a coroutine function, in the loop's real or virtual time."""
+    """Wait for a condition, which may be a coroutine function, in the loop's real or virtual
+    time.
+    """
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     if getattr(loop, "is_virtual", False):

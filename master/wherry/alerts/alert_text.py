@@ -98,7 +98,8 @@ def format_alert_text(
             return ""
         values = (msgspec.json.decode(raw, type=_SecretValues).data.values() for raw in secrets)
         for found in strings_to_redact(value for each in values for value in each):
-            # The user name `postgres` would hide which Deployment is meant, and a name is no secret.
+            # The user name `postgres` would hide which Deployment is meant, and a name is no
+            # secret.
             if found not in names:
                 printed = printed.replace(found, HIDDEN)
                 text = text if found.lower() in _OWN_WORDS else text.replace(found, HIDDEN)
@@ -143,7 +144,9 @@ def strings_to_redact(values: Iterable[bytes]) -> list[str]:
 
 
 def _url_passwords(line: str) -> Iterator[str]:
-    """Yield what stands between `://USER:` and each `@`; one pattern for both would be quadratic."""
+    """Yield what stands between `://USER:` and each `@`; one pattern for both would be
+    quadratic.
+    """
     for before in line.split("@")[:-1]:
         if user := re.search(r"://[^:/]*:", before):
             yield before[user.end() :]

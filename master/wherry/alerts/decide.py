@@ -135,8 +135,8 @@ def advance_alerts(
 def _limit_alerts(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
     """Return the alerts that get one of the `MAX_ALERTS` places, and the problems that get none.
 
-    Masters and nodes come first. Then each namespace gets a first place before any gets a second, and
-    gives it to an alert that is announced and still needs its all-clear.
+    Masters and nodes come first. Then each namespace gets a first place before any gets a second,
+    and gives it to an alert that is announced and still needs its all-clear.
     """
     taken: Counter[tuple[str, str]] = Counter()
     order = {}

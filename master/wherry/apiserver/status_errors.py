@@ -104,7 +104,10 @@ def internal_error(why: str) -> InternalError:
 def unknown_outcome(resource: Resource, name: str, cause: UnavailableError) -> TimeoutStatusError:
     """Return the 504 for a write that the store did not confirm, and that may have happened."""
     kind = resource.kind
-    message = f'the store did not confirm the write of {kind.qualified} "{name}" in time; it may have happened'
+    message = (
+        f'the store did not confirm the write of {kind.qualified} "{name}" in time; '
+        "it may have happened"
+    )
     if isinstance(cause, StoreDiskError):
         message += f": {cause}"
     return TimeoutStatusError(message, name=name, kind=kind.plural, group=kind.group)

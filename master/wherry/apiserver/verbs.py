@@ -77,9 +77,10 @@ class RequestAttributes(msgspec.Struct, frozen=True):
 class ApiRequest(msgspec.Struct):
     """One request on a resource, from the listener to the store.
 
-    A listener parses the address, `RequestFilters.begin_request` sets the user, and the listener adds the options
-    of a write. The registry and admission add warnings and annotations for the answer; copies made
-    by `msgspec.structs.replace` share them. A struct costs a tenth of a dataclass to make.
+    A listener parses the address, `RequestFilters.begin_request` sets the user, and the listener
+    adds the options of a write. The registry and admission add warnings and annotations for the
+    answer; copies made by `msgspec.structs.replace` share them. A struct costs a tenth of a
+    dataclass to make.
 
     Attributes:
         verb: As RBAC names it: get, list, watch, create, update, patch, delete, deletecollection.

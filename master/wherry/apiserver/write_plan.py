@@ -1,4 +1,5 @@
-r"""`WritePlan`: a write as a value, computed from the current object and performed as one transaction.
+r"""`WritePlan`: a write as a value, computed from the current object and performed as one
+transaction.
 
 Pure.
 

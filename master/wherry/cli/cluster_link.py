@@ -188,7 +188,8 @@ async def _create_invitation(
     spec = {"id": id_, "listenPort": port, "gateways": gateways, "invitation": invitation}
     own = await _create_link(api, name, spec, {})
     click.echo(
-        f"{name} must reach {', '.join(reached)} by UDP. There, until {format_time(expires)}, run:\n"
+        f"{name} must reach {', '.join(reached)} by UDP. "
+        f"There, until {format_time(expires)}, run:\n"
         "  wherry cluster link NAME-FOR-THIS-CLUSTER --token TOKEN",
         err=True,
     )

@@ -16,7 +16,10 @@ T = TypeVar("T")
 NOTHING_CHANGED: Final = "--dry-run: nothing was changed"
 EtcdObjectsFlag = Annotated[
     Literal["keep", "replace"] | None,
-    "If etcd holds this cluster: keep its objects and restore only keys and settings, or replace them.",
+    (
+        "If etcd holds this cluster: keep its objects and restore only keys and settings, or "
+        "replace them."
+    ),
 ]
 
 

@@ -60,7 +60,8 @@ def command(
 
     flags = ["--kubeconfig", str(access.kubeconfig)] if access.kubeconfig else []
     flags += ["--context", access.context] if access.context else []
-    # uvicorn shuts down at a signal, and then raises it again. A script's `&` leaves SIGINT ignored.
+    # uvicorn shuts down at a signal, and then raises it again. A script's `&` leaves SIGINT
+    # ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     with _listen(port) as listener, suppress(KeyboardInterrupt):

@@ -50,7 +50,10 @@ class HistoryCommandFlags:
     ] = False
     since: Annotated[
         str,
-        "Only changes from then on: 10m, 3d, 03:00 or 2026-11-20T03:00:00Z.  [default without an object: 1h]",
+        (
+            "Only changes from then on: 10m, 3d, 03:00 or 2026-11-20T03:00:00Z.  [default without "
+            "an object: 1h]"
+        ),
         Flag(metavar="TIME"),
     ] = ""
     until: Annotated[str, "Only changes up to then.", Flag(metavar="TIME")] = ""

@@ -42,7 +42,10 @@ def command(
     ] = None,
     keep_credentials: Annotated[
         bool,
-        "Keep this master's keys, certificates, tokens and encryption keys, as after a 'wherry rotate'.",
+        (
+            "Keep this master's keys, certificates, tokens and encryption keys, as after a 'wherry "
+            "rotate'."
+        ),
     ] = False,
     force: Annotated[
         bool,

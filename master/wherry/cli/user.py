@@ -1,8 +1,9 @@
 """`wherry user`: gives a person a namespace and a kubeconfig, and takes the access away again.
 
-A user is a ServiceAccount in the namespace `wherry-users`, a Secret with its token, and a RoleBinding
-in each of the user's namespaces. The account lies outside those, because whoever may edit a namespace
-can act as all of its accounts. Each step can be repeated, so an interrupted command is run again.
+A user is a ServiceAccount in the namespace `wherry-users`, a Secret with its token, and a
+RoleBinding in each of the user's namespaces. The account lies outside those, because whoever may
+edit a namespace can act as all of its accounts. Each step can be repeated, so an interrupted
+command is run again.
 """
 
 import asyncio

@@ -171,8 +171,8 @@ def command(
     """Explain the state of an object, what would help, and which component acts next.
 
     Such as `pod/web`, `deployment/web`, `service/web` or `job/backup`. With only a type, `-l` or
-    no argument, list what is wrong. With `--from pod/A --to svc/B:80`, follow a connection. It works on
-    Wherry and on Kubernetes, also as `kubectl why`, and changes nothing.
+    no argument, list what is wrong. With `--from pod/A --to svc/B:80`, follow a connection. It
+    works on Wherry and on Kubernetes, also as `kubectl why`, and changes nothing.
     """
     _validate_arguments(flags, words)
     config = flags.load_config(as_plugin=click.get_current_context().info_name == _PLUGIN)

@@ -6,7 +6,8 @@ that a new leader knows everything that the former one wrote:
     former leader      creates web-1 and web-2, releases the Lease
     new leader         gets the Lease, lists pods (web-1, web-2), starts its controllers
 
-A standby whose caches follow by watch may not have seen web-2 yet, and would create one pod too many.
+A standby whose caches follow by watch may not have seen web-2 yet, and would create one pod too
+many.
 """
 
 import asyncio

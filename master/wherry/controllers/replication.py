@@ -1,8 +1,9 @@
 """ReplicaSet and ReplicationController: create and delete pods until the number is right. Pure.
 
 The two kinds differ in how a selector is written and in nothing else, so both are read
-into a `ReplicaOwner` and decided on here. `workload/scale_down_order.py` says which pods are deleted first.
-Source of the rules and the events: kubernetes `pkg/controller/replicaset/replica_set.go`.
+into a `ReplicaOwner` and decided on here. `workload/scale_down_order.py` says which pods are
+deleted first. Source of the rules and the events: kubernetes
+`pkg/controller/replicaset/replica_set.go`.
 """
 
 from collections import Counter

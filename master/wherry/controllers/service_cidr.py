@@ -1,7 +1,8 @@
 """Marks ServiceCIDRs as Ready, and holds back the deletion of one that Services need. Pure.
 
-The API server gives out an address of a ServiceCIDR only in a transaction that finds the ServiceCIDR
-unchanged. Once it is being deleted, a list of the Services therefore shows all that will ever need it.
+The API server gives out an address of a ServiceCIDR only in a transaction that finds the
+ServiceCIDR unchanged. Once it is being deleted, a list of the Services therefore shows all that
+will ever need it.
 
 The ServiceCIDR `kubernetes` is left to the API server, whose flag keeps those ranges in use.
 Source: kubernetes `pkg/controller/servicecidrs`.

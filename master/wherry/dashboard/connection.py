@@ -30,7 +30,10 @@ from wherry.dashboard.observe.sampler import UsageSampler
 
 PULSE_S: Final = 2.0
 _NO_NAMESPACE: Final = "no.namespace"
-"""A review of rules needs a namespace. None can have this name, so only ClusterRoleBindings count."""
+"""A review of rules needs a namespace.
+
+None can have this name, so only ClusterRoleBindings count.
+"""
 _ANSWER_S: Final = 10.0
 _DISCOVERY_PULSES: Final = 5
 

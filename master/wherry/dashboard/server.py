@@ -102,7 +102,9 @@ def _build_application(cluster: ClusterConnection) -> FastAPI:
 
 
 async def _run_frame(frame: BrowserTabLayout, client: Client, urls: Visits) -> None:
-    """Run a browser tab's `BrowserTabLayout`, and pass it each URL from the queue `urls` until a None."""
+    """Run a browser tab's `BrowserTabLayout`, and pass it each URL from the queue `urls` until a
+    None.
+    """
 
     async def run() -> None:
         with client:

@@ -246,7 +246,10 @@ def _explain_provisioning(
             about,
             BROKEN,
             "ProvisionerNotFound",
-            f"is Pending: {ref} names the provisioner {provisioner}, which does not answer in this cluster",
+            (
+                f"is Pending: {ref} names the provisioner {provisioner}, which does not answer in "
+                "this cluster"
+            ),
             "install that provisioner, or create the PVC again with another class",
             culprit=ref,
         )

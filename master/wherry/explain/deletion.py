@@ -81,7 +81,8 @@ def _terminating_since_text(meta: ObjectMeta) -> str:
 def _explain_held_by_pvc(meta: ObjectMeta, reader: CachedReader) -> Answer | None:
     """Name the PVC of a Bound volume, for which its provisioner's finalizer waits too.
 
-    There is no command: the PVC is not what the question is about, and its data may still be needed.
+    There is no command: the PVC is not what the question is about, and its data may still be
+    needed.
     """
     volume = reader.get_object(PERSISTENT_VOLUME, PersistentVolume, meta.name)
     if volume is None or volume.status.phase != "Bound" or not (ref := volume.spec.claim_ref):
@@ -101,7 +102,10 @@ def _explain_held_by_pvc(meta: ObjectMeta, reader: CachedReader) -> Answer | Non
         Ref.of(PERSISTENT_VOLUME, meta),
         WAITING,
         "Terminating",
-        f"{_terminating_since_text(meta)} {claim} in namespace {ref.namespace}, which is bound to it",
+        (
+            f"{_terminating_since_text(meta)} {claim} in namespace {ref.namespace}, which is bound "
+            "to it"
+        ),
         helps,
         "the volume stays Bound until the PVC is gone",
         culprit=claim,

@@ -1,4 +1,7 @@
-"""From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
+"""From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer.
+
+Pure.
+"""
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -256,7 +259,8 @@ def _explain_object(
     obj: Any = reader.get_object(kind, view, name, namespace)
     if obj is None:
         raise NotFoundError(
-            f'{kind.qualified} "{name}" not found{_other_namespace_hint(kind, name, namespace, reader)}'
+            f'{kind.qualified} "{name}" not '
+            f"found{_other_namespace_hint(kind, name, namespace, reader)}"
         )
     chain = (*above, Ref(kind, name, obj.metadata.namespace))
     if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
@@ -377,7 +381,9 @@ def _webhook_problems(kind: Kind, reader: CachedReader, chain: Chain) -> list[An
 def _with_dependency_problems(
     answer: Answer, whole: Json, reader: CachedReader, chain: Chain
 ) -> Answer:
-    """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics API."""
+    """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics
+    API.
+    """
     kind = answer.about.kind
     refs = list[Ref]()
     if answer.state != FINE or kind in (HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE):
@@ -431,7 +437,10 @@ def _with_secret_producer(answer: Answer, reader: CachedReader, chain: Chain) ->
         if kind is None:
             return _with_possible_writer(answer, reader, chain)
         down = _operator_problems(kind, reader, chain) or _webhook_problems(kind, reader, chain)
-        helps = f"an annotation asks {kind.group} for it, but no {kind.kind} is found: check that operator"
+        helps = (
+            f"an annotation asks {kind.group} for it, but no {kind.kind} is found: "
+            "check that operator"
+        )
         return replace(answer, helps=helps, fix=None, because=tuple(down))
     answer = replace(answer, helps=f"{maker} manages it, so check there", fix=None)
     if found := _worst_failing_answers([maker], reader, chain):
@@ -445,7 +454,10 @@ def _with_possible_writer(answer: Answer, reader: CachedReader, chain: Chain) ->
         return answer
     alike = dependencies.possible_secret_writers(answer.about, reader)
     if writer := next((each for each in alike if replace(each, uid="") not in chain), None):
-        helps = f"by its name, {writer} may be meant to write it: ask about that first. If not, {answer.helps}"
+        helps = (
+            f"by its name, {writer} may be meant to write it: ask about that first. "
+            f"If not, {answer.helps}"
+        )
         return replace(answer, helps=helps, fix=None)
     return answer
 

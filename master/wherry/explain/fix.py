@@ -1,7 +1,7 @@
 """Builds the kubectl commands that carry out a remedy, and formats them. Pure.
 
-A rule offers a `Fix` only where it knows the value, and it addresses the object that owns the field:
-for a pod, its workload. The builders return None for the past, which cannot be changed.
+A rule offers a `Fix` only where it knows the value, and it addresses the object that owns the
+field: for a pod, its workload. The builders return None for the past, which cannot be changed.
 
 Names and values come from users. They reach a command as JSON or as one quoted word, and a name
 always follows `KIND/`, so that neither the shell nor kubectl reads them as anything else.
@@ -30,14 +30,23 @@ _GENERATED: Final = re.compile(
 _MAX_DELETED: Final = 5
 _MAX_JSON: Final = 160
 _MANAGERS: Final = (
-    ("meta.helm.sh/release-name", "the Helm release {} manages {ref}: also change the chart's values"),
+    (
+        "meta.helm.sh/release-name",
+        "the Helm release {} manages {ref}: also change the chart's values",
+    ),
     ("wherry.io/stack", "the stack {} manages {ref}: also change its Compose file"),
     ("argocd.argoproj.io/tracking-id", "Argo CD manages {ref}: also change its source"),
     ("kustomize.toolkit.fluxcd.io/name", "Flux manages {ref}: also change its source"),
-    ("applied by deploy", "a file in the masters' manifests directory defines {ref}: also change it"),
+    (
+        "applied by deploy",
+        "a file in the masters' manifests directory defines {ref}: also change it",
+    ),
     ("applied by kubectl", "{ref} was created by kubectl apply: also change its manifest file"),
-    ("kubectl.kubernetes.io/last-applied-configuration", "{ref} was created by kubectl apply: also change its manifest file"),
-)  # fmt: skip
+    (
+        "kubectl.kubernetes.io/last-applied-configuration",
+        "{ref} was created by kubectl apply: also change its manifest file",
+    ),
+)
 """Labels, annotations and field managers that show what would undo a change."""
 
 
@@ -214,8 +223,8 @@ def kubectl_target(ref: Ref) -> str:
 def format_fix_command(fix: Fix, flags: Sequence[str] = (), *, wrap: bool = False) -> str:
     """Return a fix as one line for a POSIX shell; `flags`, such as `--context`, go to each kubectl.
 
-    With `wrap`, a long manifest or patch is YAML on lines of its own. It stands in quotes, because a
-    here-document would not end where all lines are indented.
+    With `wrap`, a long manifest or patch is YAML on lines of its own. It stands in quotes, because
+    a here-document would not end where all lines are indented.
     """
     return " && ".join(_format_write_command(each, flags, wrap=wrap) for each in fix.writes)
 
@@ -238,7 +247,10 @@ def _format_write_command(write: Write, flags: Sequence[str], *, wrap: bool) -> 
         case "patch":
             return patching
         case "replace":
-            return f"{patching} --dry-run=client -o json | {kubectl(('replace', '--force', '-f', '-'))}"
+            return (
+                f"{patching} --dry-run=client -o json | "
+                f"{kubectl(('replace', '--force', '-f', '-'))}"
+            )
         case "create":
             return f"printf %s {shlex.quote(body)} | {kubectl(('create', '-f', '-'))}"
         case "delete":

@@ -30,8 +30,8 @@ def missing_leader_message(name: str, reader: CachedReader) -> str:
     if lease.spec.holder_identity and parse_time(renewed) + 2 * lasts_s > reader.now:
         return ""
     return (
-        f"nothing, because no {'controller manager' if name == CONTROLLERS else 'scheduler'} runs: the Lease kube-system/{name} was last renewed "
-        f"at {renewed}. Check its log"
+        f"nothing, because no {'controller manager' if name == CONTROLLERS else 'scheduler'} runs: "
+        f"the Lease kube-system/{name} was last renewed at {renewed}. Check its log"
     )
 
 

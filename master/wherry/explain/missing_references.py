@@ -93,7 +93,9 @@ def _is_controller_account(subject: FieldReference) -> bool:
 def _is_spare_subject(
     subject: FieldReference, named: Sequence[FieldReference], reader: CachedReader
 ) -> bool:
-    """Tell whether a binding that works for other accounts names this one for an optional component."""
+    """Tell whether a binding that works for other accounts names this one for an optional
+    component.
+    """
     if not subject.field.startswith("subjects["):
         return False
     bound = {e.name for e in named if (e.kind, e.namespace) == (subject.kind, subject.namespace)}
@@ -253,7 +255,9 @@ def _closest_spelling(word: str, others: Sequence[str]) -> str:
 def _fix_reference(
     holder: Ref, wrong: FieldReference, reason: str, value: object, reader: CachedReader
 ) -> Fix | None:
-    """Return the fix that sets `value` wherever `holder`, or its workload, has the `wrong` reference."""
+    """Return the fix that sets `value` wherever `holder`, or its workload, has the `wrong`
+    reference.
+    """
     if (found := fix.workload_of(holder, reader)) is None or wrong.field.startswith(_IMMUTABLE):
         return None
     owner, whole = found
@@ -323,7 +327,8 @@ def _other_namespace_remedy(
 ) -> Remedy:
     if not reference.field.startswith("subjects["):
         return Remedy(
-            f"create it here: there is one in namespace {namespace}, which cannot be used from another"
+            f"create it here: there is one in namespace {namespace}, which cannot be used from "
+            "another"
         )
     field = f"{reference.field.removesuffix('name')}namespace"
     if holder.namespace and reader.get_if_permitted(

@@ -152,8 +152,8 @@ def run_survey(
     """Find all problems in `namespace` and on the nodes, or with "" in the whole cluster.
 
     Without `evidence`, states and keys are the same, and `with_evidence` can add it to an answer.
-    With `custom`, each kind of custom resource is listed too, and Helm's pending releases. With `only`, the problems are those
-    of some objects, wherever their causes lie.
+    With `custom`, each kind of custom resource is listed too, and Helm's pending releases. With
+    `only`, the problems are those of some objects, wherever their causes lie.
 
     Raises:
         ForbiddenError: the user may list none of the kinds there.

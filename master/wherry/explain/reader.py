@@ -188,7 +188,9 @@ class CachedReader:
         return self._requester is not None
 
     def may_request_evidence(self, source: Source) -> bool:
-        """Tell whether a source of evidence is available, enabled, and below its limit of requests."""
+        """Tell whether a source of evidence is available, enabled, and below its limit of
+        requests.
+        """
         return (
             self.can_fetch_evidence
             and source not in self._without
@@ -478,7 +480,9 @@ class CachedReader:
             return None
 
     def get_json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
-        """Get the named object as a dict with all fields that are not null; None if it is missing."""
+        """Get the named object as a dict with all fields that are not null; None if it is
+        missing.
+        """
         if (raw := self._get_raw(kind, name, namespace)) is None:
             return None
         whole = msgspec.json.decode(raw, type=dict[str, Any])

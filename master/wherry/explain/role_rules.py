@@ -41,7 +41,10 @@ def check_role_rules(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterator[
             meant = [each for each in k.KINDS if name.lower() in (each.plural, each.kind.lower())]
             right = [(each.group, f"{each.plural}{slash}{rest}") for each in meant]
             if right and granted.isdisjoint(right):
-                cause = f"grants nothing on {word}: rules[{index}] has the wrong resource name or API group"
+                cause = (
+                    f"grants nothing on {word}: rules[{index}] has the wrong resource name or API "
+                    "group"
+                )
                 helps = (
                     f'add a rule with apiGroups: ["{right[0][0]}"] and resources: [{right[0][1]}]'
                 )

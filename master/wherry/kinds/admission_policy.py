@@ -284,7 +284,10 @@ def _check_validation_actions(path: str, actions: list[str]) -> list[Cause]:
         return [fields.required(path, "at least one validation action is required")]
     if not {"Deny", "Warn"} <= set(actions):
         return []
-    detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API response and headers serves no purpose)"
+    detail = (
+        "must not contain both Deny and Warn (repeating the same validation failure information in "
+        "the API response and headers serves no purpose)"
+    )
     return [fields.invalid(path, actions, detail)]
 
 

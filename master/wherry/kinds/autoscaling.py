@@ -75,7 +75,10 @@ def _check_replica_range(path: str, spec: Object) -> list[Cause]:
         wrong.append(fields.invalid(f"{path}.maxReplicas", most, detail))
     types = {metric.get("type") for metric in spec["metrics"]}
     if least == 0 and types.isdisjoint(("Object", "External")):
-        detail = "must specify at least one Object or External metric to support scaling to zero replicas"
+        detail = (
+            "must specify at least one Object or External metric to support scaling to zero "
+            "replicas"
+        )
         wrong.append(fields.forbidden(f"{path}.metrics", detail))
     return wrong
 

@@ -111,7 +111,8 @@ def schedule_error(text: str) -> str:
 
 
 def parse_schedule(text: str) -> CronSchedule:
-    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`schedule_time_zone` reads that).
+    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`schedule_time_zone` reads
+    that).
 
     Raises:
         ScheduleError: `text` is not a valid schedule.

@@ -143,7 +143,10 @@ def _check_preserve_unknown_fields(path: str, spec: Object) -> list[Cause]:
     at = f"{path}.preserveUnknownFields"
     if not (preserves := spec.get("preserveUnknownFields")):
         return []
-    detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
+    detail = (
+        "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in "
+        "spec.versions[*].schema instead"
+    )
     wrong = [fields.invalid(at, preserves, detail)]
     schemas = map(_schema_of, spec.get("versions", ()))
     if any("default" in each for schema in schemas for _, each in walk_all_nodes("", schema)):
@@ -171,8 +174,8 @@ def _check_stored_versions(_: str, obj: Object) -> list[Cause]:
             f"{path}[{index}]",
             name,
             f"missing from spec.versions; {name} was previously a storage version, and must remain "
-            f"in spec.versions until a storage migration ensures no data remains persisted in {name} "
-            f"and removes {name} from status.storedVersions",
+            "in spec.versions until a storage migration ensures no data remains persisted in "
+            f"{name} and removes {name} from status.storedVersions",
         )
         for name, index in left.items()
     ]
@@ -297,7 +300,10 @@ def _check_selectable_fields(path: str, version: Object) -> Iterator[Cause]:
         if text.split(".")[1] == "metadata":
             yield fields.invalid(at, text, "must not point to fields in metadata")
         if schema.get("type") not in ("string", "boolean", "integer"):
-            detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."
+            detail = (
+                "must point to a field of type string, boolean or integer. "
+                "Enum string fields and strings with formats are allowed."
+            )
             yield fields.invalid(at, text, detail)
         if text in seen:
             yield fields.duplicate(at, text)
@@ -398,7 +404,9 @@ class CustomResourceDefinitionStrategy(Strategy):
         return _check_crd_name(obj) + _check_version_details(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check the schemas that changed; `scope` and `names.kind` are immutable once established."""
+        """Check the schemas that changed; `scope` and `names.kind` are immutable once
+        established.
+        """
         wrong = super().validate_update(new, old)
         if status.is_established(old):
             wrong += [

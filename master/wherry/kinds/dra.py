@@ -146,7 +146,9 @@ ROWS = (
             "Age",
         ),
         field_selectors=("spec.nodeName", "spec.driver"),
-        unknown_field_words="field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {path}",
+        unknown_field_words=(
+            "field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {path}"
+        ),
         returns_deleted=True,
         effect="the devices that the scheduler allocates",
     ),

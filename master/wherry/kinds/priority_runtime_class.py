@@ -120,6 +120,9 @@ ROWS = (
         kinds.RUNTIME_CLASS,
         RuntimeClassStrategy(),
         build_columns("Name", ("Handler", "handler", ""), "Age"),
-        effect="adds overhead, node selector and tolerations to new pods; their sandboxes run with its handler",
+        effect=(
+            "adds overhead, node selector and tolerations to new pods; "
+            "their sandboxes run with its handler"
+        ),
     ),
 )

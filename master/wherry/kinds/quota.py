@@ -183,7 +183,9 @@ class LimitRangeStrategy(Strategy):
     create_on_update = True
 
     def default(self, obj: Object) -> None:
-        """Fill in containers' `default` from `max`, and `defaultRequest` from `default` or `min`."""
+        """Fill in containers' `default` from `max`, and `defaultRequest` from `default` or
+        `min`.
+        """
         spec = obj.setdefault("spec", {})
         for item in spec.get("limits", ()):
             if item.get("type") != "Container":

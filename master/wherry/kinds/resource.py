@@ -107,7 +107,9 @@ class Resource:
     categories: tuple[str, ...] = ()
     subresources: tuple[Subresource, ...] = ()
     field_selectors: tuple[str, ...] = ()
-    """The fields that a field selector may name, besides those of the metadata; see `supports_field_selector`."""
+    """The fields that a field selector may name, besides those of the metadata; see
+    `supports_field_selector`.
+    """
     unknown_field_words: str = "field label not supported: {path}"
     """The message for an unsupported field selector, if the kind has selectors of its own."""
     verbs: tuple[str, ...] = ALL_VERBS
@@ -126,7 +128,9 @@ class Resource:
     custom: CustomVersion | None = None
     """The version of a CustomResourceDefinition that this row serves."""
     schema: Mapping[str, Object] = field(default_factory=dict)
-    """The types of a kind that Kubernetes does not have, by name; see `schema.own.kind_definitions`."""
+    """The types of a kind that Kubernetes does not have, by name; see
+    `schema.own.kind_definitions`.
+    """
     effect: str = ""
     """The components that act on the objects, for docs/kinds.md; "" if they are only stored."""
 
@@ -176,7 +180,10 @@ class Resource:
         Built-in kinds that can be selected only by name and namespace share one wording.
         """
         if not self.field_selectors and self.custom is None:
-            return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'
+            return (
+                f'"{path}" is not a known field selector: '
+                'only "metadata.name", "metadata.namespace"'
+            )
         return self.unknown_field_words.format(path=path)
 
     def owns_key(self, key: bytes) -> bool:

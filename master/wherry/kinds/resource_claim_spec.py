@@ -228,7 +228,10 @@ def _check_constraint(path: str, each: Object) -> list[Cause]:
     for field in ("matchAttribute", "distinctAttribute"):
         if field in each:
             return _check_attribute_name(f"{path}.{field}", each[field])
-    detail = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
+    detail = (
+        'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields '
+        "are set"
+    )
     return [fields.required(path, detail)]
 
 

@@ -40,8 +40,8 @@ _UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _UID_LENGTHS: Final = (32, 36, 38, 45)
 """The lengths of a UUID without dashes, with dashes, in braces, and as a URN."""
 _UID_TEXT: Final = (
-    "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase "
-    "hexadecimal characters"
+    "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with "
+    "lowercase hexadecimal characters"
 )
 _IDENTITY: Final = ("driver", "pool", "device", "shareID")
 
@@ -153,7 +153,10 @@ def validate_claim_status(new: Object, old: Object) -> list[Cause]:
         wrong.append(fields.forbidden("status.reservedFor", detail))
     added = any(each not in was.get("reservedFor", ()) for each in consumers)
     if added and "deletionTimestamp" in new["metadata"]:
-        detail = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set"
+        detail = (
+            "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are "
+            "set"
+        )
         wrong.append(fields.forbidden("status.reservedFor", detail))
     allocation = status.get("allocation")
     at = "status.allocation"

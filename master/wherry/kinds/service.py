@@ -99,7 +99,9 @@ class ServiceStrategy(Strategy):
         obj["status"] = {"loadBalancer": {}}
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep cluster IPs and node ports that an update omits; drop those the new `type` forbids."""
+        """Keep cluster IPs and node ports that an update omits; drop those the new `type`
+        forbids.
+        """
         super().prepare_update(new, old)
         spec = new.setdefault("spec", {})
         was = old["spec"]

@@ -1,7 +1,8 @@
 """Cluster IPs and IP families of a Service: core `ValidateServiceClusterIPsRelatedFields`.
 
 IPv4 is the primary family of every cluster. What depends on whether the cluster also has IPv6 is in
-`fit_ip_families`, which the allocator calls. Source of that: service REST storage, `initIPFamilyFields`.
+`fit_ip_families`, which the allocator calls. Source of that: service REST storage,
+`initIPFamilyFields`.
 """
 
 from collections.abc import Collection

@@ -31,7 +31,10 @@ def _check_cidrs(path: str, spec: Object) -> list[Cause]:
         return [fields.invalid(at, spec, "may only hold up to 2 values")]
     families = {network.version for network in map(parse_cidr, cidrs) if network is not None}
     if len(families) != len(cidrs) > 1:
-        detail = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64"
+        detail = (
+            "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and "
+            "2001:db8::/64"
+        )
         return [fields.invalid(at, spec, detail)]
     return [
         cause

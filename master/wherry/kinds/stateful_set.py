@@ -168,7 +168,9 @@ class StatefulSetStrategy(WorkloadStrategy):
     _once = RuleTable(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
 
     def bumps_generation(self, new: Object, old: Object) -> bool:
-        """Count spec changes as a generation, except adding or removing a default `rollingUpdate`."""
+        """Count spec changes as a generation, except adding or removing a default
+        `rollingUpdate`.
+        """
         return _effective_spec(new["spec"]) != _effective_spec(old.get("spec", {}))
 
     def validate_create(self, obj: Object) -> list[Cause]:

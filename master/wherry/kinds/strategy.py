@@ -117,7 +117,9 @@ class Strategy:
         return [text for text in found if text not in had]
 
     def sent_warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002
-        """Return warnings about fields, as the client sent them, that the server drops or rewrites."""
+        """Return warnings about fields, as the client sent them, that the server drops or
+        rewrites.
+        """
         return ()
 
 

@@ -475,7 +475,9 @@ class StorageClassStrategy(Strategy):
     fixed = ("volumeBindingMode",)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Refuse changes of `parameters`, `provisioner`, `reclaimPolicy` and `volumeBindingMode`."""
+        """Refuse changes of `parameters`, `provisioner`, `reclaimPolicy` and
+        `volumeBindingMode`.
+        """
         wrong: list[Cause] = []
         for name in ("parameters", "provisioner", "reclaimPolicy"):
             if (new.get(name) or None) != (old.get(name) or None):

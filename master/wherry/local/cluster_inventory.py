@@ -1,4 +1,7 @@
-"""What an engine has of local clusters. A cluster exists as long as a container or a volume does."""
+"""What an engine has of local clusters.
+
+A cluster exists as long as a container or a volume does.
+"""
 
 import secrets
 from collections.abc import Callable, Iterable, Sequence

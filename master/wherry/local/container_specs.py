@@ -306,7 +306,8 @@ def create_arguments(
         *(f"--name={name}", f"--hostname={part}", f"--network={full_name(spec.name)}"),
         *(f"--ip={at[part]}", "--tmpfs=/run:exec"),
         *(f"--label={key}={value}" for key, value in labels.items()),
-        # overlayfs cannot stand on overlayfs. Podman would keep setuid programs in pods from working.
+        # overlayfs cannot stand on overlayfs. Podman would keep setuid programs in pods from
+        # working.
         f"--volume={name}:/var{':suid,exec,dev' if podman else ''}",
         *(f"--publish={ip}:{port.host}:{port.inside}" for ip, port in spec.ports_of(part)),
         *(f"--volume={format_mount(m._replace(machines=''))}" for m in spec.mounts_of(part)),

@@ -51,7 +51,9 @@ def outdated_containers(cluster: LocalCluster, record: SettingsRecord) -> list[s
 
 
 def files_outside_volume(cluster: LocalCluster, part: str) -> list[str]:
-    """Return what pods or the user have added to a machine's container, and a new one would lack."""
+    """Return what pods or the user have added to a machine's container, and a new one would
+    lack.
+    """
     if not is_machine(part):
         return []
     lines = cluster.engine.run("diff", full_name(cluster.name, part)).splitlines()

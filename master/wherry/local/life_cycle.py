@@ -79,8 +79,8 @@ def settings_of(cluster: LocalCluster) -> SettingsRecord:
     containers.require_first_master_volume(cluster)
     if cluster.record is None:
         raise ConfigError(
-            f"the containers of {cluster.name} were removed, and the Wherry that created it kept no "
-            f"settings. Its data is there: 'wherry local upgrade {cluster.name}' starts it with "
+            f"the containers of {cluster.name} were removed, and the Wherry that created it kept "
+            f"no settings. Its data is there: 'wherry local upgrade {cluster.name}' starts it with "
             "this Wherry"
         )
     if cluster.record.settings_volume not in cluster.volumes:
@@ -124,8 +124,9 @@ def change_settings(
             more = ", ..." if files[_FILES_SHOWN:] else ""
             raise ConfigError(
                 f"{part} needs a new container, which would lack its files outside /var: "
-                f"{', '.join(files[:_FILES_SHOWN])}{more}. Save them with '{cluster.engine.program} "
-                f"cp {full_name(cluster.name, part)}:PATH .', and then give --force"
+                f"{', '.join(files[:_FILES_SHOWN])}{more}. Save them with "
+                f"'{cluster.engine.program} cp {full_name(cluster.name, part)}:PATH .', and then "
+                "give --force"
             )
     if new != old:
         cluster.save_settings(new)

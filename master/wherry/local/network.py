@@ -22,10 +22,12 @@ def find_subnet(engine: ContainerEngine, cluster: str) -> IPv4Network | None:
 def find_free_subnet(
     engine: ContainerEngine, cluster: str, reserved: Collection[IPv4Network]
 ) -> IPv4Network:
-    """Return a range for a new cluster: that of a network which `delete` had to leave, or a free one.
+    """Return a range for a new cluster: that of a network which `delete` had to leave, or a free
+    one.
 
     Only the engine knows which range is free, but Docker fixes addresses only in a range that was
-    given. So a probe network asks for one, and another program may take it before `create_network` does.
+    given. So a probe network asks for one, and another program may take it before `create_network`
+    does.
     """
     if found := find_subnet(engine, cluster):
         return found
@@ -60,8 +62,8 @@ def restore_network(engine: ContainerEngine, cluster: str, subnet: IPv4Network) 
             if any(map(subnet.overlaps, _subnets(each))):
                 raise ConfigError(
                     f"the cluster {cluster} needs its addresses {subnet}, which the network "
-                    f"{_network_name(each)} has taken: run '{engine.program} network rm {_network_name(each)}', "
-                    "start the cluster, and create that network again"
+                    f"{_network_name(each)} has taken: run '{engine.program} network rm "
+                    f"{_network_name(each)}', start the cluster, and create that network again"
                 ) from error
         raise
 

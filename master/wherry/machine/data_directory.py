@@ -58,8 +58,8 @@ ENTRIES: Final = (
     ),
     DataDirectoryEntry(
         "machine.yaml",
-        "on a machine that joined or was restored: [flags](configuration.md#which-file-wins) of its "
-        "`wherry up`",
+        "on a machine that joined or was restored: [flags](configuration.md#which-file-wins) of "
+        "its `wherry up`",
         saved=True,
     ),
     DataDirectoryEntry(

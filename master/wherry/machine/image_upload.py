@@ -50,7 +50,9 @@ def uncompressed_archive(file: Path) -> Iterator[Path]:
 
 @contextmanager
 def importable_archive(archive: Path, shown: Path) -> Iterator[Path]:
-    """Yield an uncompressed archive, or a copy whose indexes list only the platforms that it has."""
+    """Yield an uncompressed archive, or a copy whose indexes list only the platforms that it
+    has.
+    """
     if not (entries := reduced_indexes(archive, shown)):
         yield archive
         return

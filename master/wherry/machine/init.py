@@ -222,8 +222,8 @@ def _ensure_bootstrap_token(writer: _InitFileWriter, ca: KeyPair) -> None:
 def _sans_to_keep(cluster: ClusterInitOptions) -> list[str]:
     """Return the hosts of the API server's present certificate, less a lone master's own.
 
-    Those are in its store's certificate too; `certificate_subjects` adds them as they are now. Of several
-    masters the former addresses stay, because nodes keep them in their lists.
+    Those are in its store's certificate too; `certificate_subjects` adds them as they are now. Of
+    several masters the former addresses stay, because nodes keep them in their lists.
     """
     pki = cluster.directory / "pki"
     masters = cluster.masters

@@ -6,7 +6,8 @@
     current-context: NAME
 
 The file is kept as a tree of YAML nodes, not as values: an entry that is not touched keeps its
-order, its quotes and its text (`0012` stays `0012`). Only comments are lost, as with `kubectl config`.
+order, its quotes and its text (`0012` stays `0012`). Only comments are lost, as with
+`kubectl config`.
 """
 
 import base64

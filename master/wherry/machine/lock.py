@@ -124,8 +124,8 @@ def lock_data_directory(
             raise ConfigError(in_use_message(directory, LockHolder()))
         own, last = LockHolder(command, os.getpid()), last_holder(directory)
         if (last.command, last.ended) == (command, "refused"):
-            # systemd repeats a refused start every few seconds. The reason holds for `wherry status`
-            # until an attempt has passed its checks.
+            # systemd repeats a refused start every few seconds. The reason holds for
+            # `wherry status` until an attempt has passed its checks.
             own = replace(last, pid=own.pid)
         lock.write_holder(own)
         yield lock

@@ -94,7 +94,9 @@ def grpc_endpoints(addresses: Sequence[str], port: int, *, first: str) -> tuple[
 
 
 def endpoint_addresses(endpoints: Mapping[str, Any]) -> list[str]:
-    """Return the addresses of an Endpoints object: for that of Service `kubernetes`, the masters."""
+    """Return the addresses of an Endpoints object: for that of Service `kubernetes`, the
+    masters.
+    """
     return [
         entry["ip"]
         for subset in endpoints.get("subsets") or ()

@@ -35,8 +35,8 @@ def run_preflight(machine: MachineConfig) -> None:
     """
     if "master" not in machine.roles and not (machine.pki_directory / "ca.crt").exists():
         raise ConfigError(
-            f"{machine.pki_directory / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
-            "run 'wherry join TOKEN --server https://MASTER:6443' first"
+            f"{machine.pki_directory / 'ca.crt'} is missing: this machine is no node of a cluster "
+            "yet; run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
     if "master" in machine.roles and not machine.ephemeral:
         check_master_files(machine)
@@ -57,7 +57,8 @@ def run_preflight(machine: MachineConfig) -> None:
 
 
 def check_master_files(machine: MachineConfig) -> None:
-    """Refuse to start a master that has lost `ca.crt`, `sa.key`, its list of masters or the only store.
+    """Refuse to start a master that has lost `ca.crt`, `sa.key`, its list of masters or the only
+    store.
 
     Creating these anew would begin another cluster.
 
@@ -205,8 +206,9 @@ def why_no_runtime(endpoint: str) -> str:
             attempt.connect(endpoint.removeprefix("unix://"))
         except OSError as error:
             return (
-                f"no container runtime answers at {endpoint} ({error.strerror or error}): pods wait "
-                "until one does; is containerd installed and running? or give its --runtime-endpoint"
+                f"no container runtime answers at {endpoint} ({error.strerror or error}): pods "
+                "wait until one does; is containerd installed and running? or give its "
+                "--runtime-endpoint"
             )
     return ""
 

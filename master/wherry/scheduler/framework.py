@@ -30,7 +30,9 @@ MAX_NODE_SCORE: Final = 100
 
 
 class ClusterEvent(Flag):
-    """Changes of the cluster that may make a pending pod schedulable (`wherry.scheduler.queueing_hints`)."""
+    """Changes of the cluster that may make a pending pod schedulable
+    (`wherry.scheduler.queueing_hints`).
+    """
 
     NODE_ADDED = auto()
     NODE_GONE = auto()
@@ -225,7 +227,9 @@ class ScorePlugin(Protocol):
 
     @property
     def local(self) -> bool:
-        """Whether a node's score does not depend on other nodes (`wherry.scheduler.equivalence`)."""
+        """Whether a node's score does not depend on other nodes
+        (`wherry.scheduler.equivalence`).
+        """
         ...
 
     def score(

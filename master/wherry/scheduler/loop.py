@@ -371,7 +371,9 @@ class SchedulingLoop:
             )
 
     def _try_preemption(self, info: PodInfo, unschedulable: Unschedulable) -> Preemption | str:
-        """Choose victims and nominate the pod to their node; or return why preemption cannot help."""
+        """Choose victims and nominate the pod to their node; or return why preemption cannot
+        help.
+        """
         profile = self._profile_for(info)
         if profile.preemption is None:
             return ""

@@ -84,7 +84,9 @@ def pods_helped_by_claim_change(
 
 
 def are_pods_related(pod: PodInfo, other: PodInfo, cluster: ClusterView, profile: Profile) -> bool:
-    """Tell whether a claim or a scheduling rule ties two pods, so that `other`'s change may help."""
+    """Tell whether a claim or a scheduling rule ties two pods, so that `other`'s change may
+    help.
+    """
     if not set(pod.claims).isdisjoint(other.claims):
         return True
     mine = (*pod.terms.near, *pod.terms.apart)

@@ -114,7 +114,10 @@ def load_project(
     if used := _variables_used(model, [*own, *read], environment):
         notes.append(f"uses variables of your shell: {', '.join(used)}")
     notes += [
-        f"{project.format_path(str(path))} is left out; `docker compose up` reads it, and so does -c {path}"
+        (
+            f"{project.format_path(str(path))} is left out; "
+            f"`docker compose up` reads it, and so does -c {path}"
+        )
         for path in _missing_override_files(files)
     ]
     return project, notes + warnings

@@ -28,7 +28,9 @@ _REFUSED: Final = {
     "provider": "providers are plugins of Docker's command line",
     "models": "nodes have no Docker Model Runner",
     "gpus": "a GPU needs a device plugin; add its resource to the output of `wherry stack convert`",
-    "volumes_from": "pods cannot share another container's mounts; list the volumes in this service too",
+    "volumes_from": (
+        "pods cannot share another container's mounts; list the volumes in this service too"
+    ),
 }
 
 
@@ -84,7 +86,8 @@ def pod_settings(service: ComposeMapping, guests: Sequence[ComposeMapping] = ())
     if any(inits) and "hostPID" not in shared:
         shared["shareProcessNamespace"] = True  # the sandbox's process then reaps orphans
     return non_empty_fields(
-        # A container of Docker has no token, and variables such as REDIS_PORT=tcp://... break images.
+        # A container of Docker has no token, and variables such as REDIS_PORT=tcp://... break
+        # images.
         automountServiceAccountToken=False,
         enableServiceLinks=False,
         **_hostname_fields(service),

@@ -137,7 +137,8 @@ def _check_mounts(project: ComposeProject, mounts: Sequence[MountTranslator], st
     volumes = set(volume_claims(project).values())
     if shared := sorted(it for it in volumes if sum(it in each.claims for each in mounts) > 1):
         stack.notes.append(
-            f"volumes: {', '.join(shared)} will start empty, where Docker copies an image's files in;"
+            f"volumes: {', '.join(shared)} will start empty, where Docker copies an image's files "
+            "in;"
             " if a service needs them there, copy them in with a one-time service"
         )
     paths = [

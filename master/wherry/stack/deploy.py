@@ -3,7 +3,8 @@
 A deploy keeps no state of its own, so one that was interrupted is completed by the next:
 
 1. It refuses to touch objects without the stack's label, and has the API server check the others.
-   It also refuses storage changes (`storage_changes.py`), and pods that no node can run (`node_checks.py`).
+   It also refuses storage changes (`storage_changes.py`), and pods that no node can run
+   (`node_checks.py`).
 2. It prunes, and waits until those pods are gone: a renamed service may use the same claim or port.
 3. It applies each workload when those that it depends on are ready (`deploy_wait.py`).
 """
@@ -58,7 +59,8 @@ _MANAGER: Final = "wherry-stack"
 _DNS: Final = (kinds.CONFIG_MAP, "coredns-custom")
 _FENCED_PORTS: Final = (
     "a fenced namespace has no LoadBalancer: in `ports:`, name only the container's port to get a "
-    "node port, or have an administrator raise the quota (see 'wherry docs users#fence-a-namespace')"
+    "node port, or have an administrator raise the quota (see 'wherry docs "
+    "users#fence-a-namespace')"
 )
 _POLL_S: Final = 1.0
 _NODE_STATUS_S: Final = 15.0
@@ -325,7 +327,8 @@ class Deployer:
             )  # it runs again, as with `docker compose up`
             old = None
         elif old and kind in WORKLOADS and not permanent_failure_reason(obj, old | {"status": {}}):
-            # Its template stays. A new pod tries at once, and shows no failure of an earlier deploy.
+            # Its template stays. A new pod tries at once, and shows no failure of an earlier
+            # deploy.
             for pod in failing_pods(old, pods):
                 with suppress(NotFoundError, ConflictError):
                     uid = pod["metadata"]["uid"]
@@ -481,5 +484,6 @@ class Deployer:
 
     def _stuck_error(self, obj: Object, why: str) -> ConfigError:
         return ConfigError(
-            f"{format_kind_name(obj)}: {escape_unprintable(why)}\nSee: wherry why -n {self._name} {format_kind_name(obj)}"
+            f"{format_kind_name(obj)}: {escape_unprintable(why)}\n"
+            f"See: wherry why -n {self._name} {format_kind_name(obj)}"
         )

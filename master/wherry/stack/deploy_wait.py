@@ -5,8 +5,8 @@ ports have addresses. A container without a health check is ready as soon as it 
 would not notice that it crashes three seconds later.
 
 Some troubles never pass, such as an image that the registry does not have. Others usually pass at
-once, such as a pod that no node takes while its predecessor ends. Each `_ReadinessProblem` says how long it
-is tolerated. Crashes are counted instead: many programs exit until their database answers.
+once, such as a pod that no node takes while its predecessor ends. Each `_ReadinessProblem` says how
+long it is tolerated. Crashes are counted instead: many programs exit until their database answers.
 """
 
 import math
@@ -229,7 +229,9 @@ def _progress_lines(workload: StackWorkload, conditions: set[str]) -> list[str]:
 def _permanent_failure(
     workload: StackWorkload, actual: Object | None, seen: StackSnapshot
 ) -> DeployFailure:
-    """Return the `DeployFailure` of a workload that can no longer become ready, with a pod's cause."""
+    """Return the `DeployFailure` of a workload that can no longer become ready, with a pod's
+    cause.
+    """
     why = permanent_failure_reason(workload.object, actual)
     pods = current_pods(workload.object, seen.pods)
     causes = [it.text for it in _workload_problems(workload.object, pods, seen.events)]

@@ -173,8 +173,8 @@ class Stack:
 class ComposeMapping:
     """A mapping in the Compose model that records which of its keys the translation has read.
 
-    A key that is never read has no effect, and `unread_keys` reports it. That includes keys that a later
-    version of Compose adds.
+    A key that is never read has no effect, and `unread_keys` reports it. That includes keys that a
+    later version of Compose adds.
     """
 
     def __init__(self, values: Mapping[str, Any] | None, path: str, stack: Stack) -> None:
@@ -191,7 +191,9 @@ class ComposeMapping:
         return default if value is None else value
 
     def child(self, key: str) -> "ComposeMapping":
-        """Return the nested mapping at `key` as `ComposeMapping`; it is empty if the key is absent."""
+        """Return the nested mapping at `key` as `ComposeMapping`; it is empty if the key is
+        absent.
+        """
         return self._child(key, self.consume(key))
 
     def child_list(self, key: str) -> list["ComposeMapping"]:

@@ -336,14 +336,17 @@ class MountTranslator:
         name = self._folder_claim_name(root)
         remedy = (
             f"remove the mount, or {self._node_path_advice(path)}. Or copy the folder with "
-            f"`{self._import_command('CLAIM', shown)} --create`, and mount that PVC as a volume with "
-            "`external: true`"
+            f"`{self._import_command('CLAIM', shown)} --create`, and mount that PVC as a volume "
+            "with `external: true`"
         )
         claim = self._claim_source(entry, name, remedy)
         around = [path, *map(str, PurePosixPath(path).parents)]
         self._stack.earlier.setdefault(name, set()).update(map(self._folder_claim_name, around))
         inner = "" if path == root else str(PurePosixPath(path).relative_to(root))
-        text = f"{self._project.format_path(path)} is {(f'{inner} in ' if inner else '')}the PVC {name}"
+        text = (
+            f"{self._project.format_path(path)} is {(f'{inner} in ' if inner else '')}the PVC "
+            f"{name}"
+        )
         if files := _folder_files(local):
             source = self._add_files_object("ConfigMap", PurePosixPath(root).name, files)
             self.filled.add(name)

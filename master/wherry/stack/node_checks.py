@@ -103,8 +103,10 @@ def refused_sysctl_errors(
         ]
         if refusing:
             yield (
-                f"{format_kind_name(workload.object)}: its sysctls are not allowed on {', '.join(refusing)}."
-                f" Start these nodes with `--kubelet-arg allowed-unsafe-sysctls={','.join(needed)}`,"
+                f"{format_kind_name(workload.object)}: its sysctls are not allowed on "
+                f"{', '.join(refusing)}."
+                " Start these nodes with `--kubelet-arg "
+                f"allowed-unsafe-sysctls={','.join(needed)}`,"
                 " or choose others with deploy.placement.constraints"
             )
 
@@ -115,7 +117,10 @@ def unknown_node_errors(stack: Stack, nodes: Sequence[Object]) -> Iterator[str]:
     known = {*names, *(_node_metadata(node).labels.get("kubernetes.io/hostname") for node in nodes)}
     for workload in stack.workloads:
         if (name := pinned_node(workload.pod_spec)) and name not in known:
-            yield f"{format_kind_name(workload.object)}: there is no node {name}, only {', '.join(names)}"
+            yield (
+                f"{format_kind_name(workload.object)}: there is no node {name}, only "
+                f"{', '.join(names)}"
+            )
 
 
 def missing_image_errors(stack: Stack, nodes: Sequence[Object]) -> list[str]:

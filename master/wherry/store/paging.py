@@ -2,8 +2,9 @@
 
 A range is limited by keys, but a message by bytes, and a value may have 1.5 MiB. Wherry's store
 therefore ends an answer at `PAGE_BYTES` and sets `more`, and its client asks for the rest
-(`read_all_pages`). etcd has no such budget, so a caller that walks a whole kind chooses the number of
-keys from the sizes that it has seen (`iter_pages`). That also bounds what the caller holds at once.
+(`read_all_pages`). etcd has no such budget, so a caller that walks a whole kind chooses the number
+of keys from the sizes that it has seen (`iter_pages`). That also bounds what the caller holds at
+once.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable

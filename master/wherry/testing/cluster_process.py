@@ -1,4 +1,6 @@
-"""The calls that a test can make into its cluster's process: the `ClusterProcess` methods in `CALLS`."""
+"""The calls that a test can make into its cluster's process: the `ClusterProcess` methods in
+`CALLS`.
+"""
 
 import asyncio
 import socket

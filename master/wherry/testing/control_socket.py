@@ -5,8 +5,8 @@
     a call    test -> cluster   {"call": "advance", "arguments": {"seconds": 60}}, a line
               cluster -> test   {"result": ...}, {"status": STATUS} or {"error": TEXT}, a line
 
-Each call has a socket of its own, so threads need no lock and an interrupted call confuses no other.
-The socket of the call `fork` becomes the control socket of the copy. When the control socket
+Each call has a socket of its own, so threads need no lock and an interrupted call confuses no
+other. The socket of the call `fork` becomes the control socket of the copy. When the control socket
 closes, the test's process has ended, in whichever way, and the cluster cleans up.
 """
 
@@ -33,7 +33,9 @@ def encode_line(message: dict[str, Any]) -> bytes:
 
 
 def error_reply(error: WherryError) -> dict[str, Any]:
-    """Return the reply to a failed call, which makes the caller's `receive_result` raise `error`."""
+    """Return the reply to a failed call, which makes the caller's `receive_result` raise
+    `error`.
+    """
     return (
         {"status": error.to_status()} if isinstance(error, StatusError) else {"error": str(error)}
     )

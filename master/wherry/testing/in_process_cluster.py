@@ -1,9 +1,9 @@
 """API server, scheduler, controllers and hollow nodes in one event loop.
 
-They are wired as `wherry up` wires its processes (`machine/process_plan.py`), with the same users and
-certificates. What differs: the store is in memory, there is no leader election, components call the
-API server in-process, and the two listeners (REST, and the agents' for logs and usage) are run by
-the caller, who closes them before a fork. There is no ConfigMap `kube-public/cluster-info`.
+They are wired as `wherry up` wires its processes (`machine/process_plan.py`), with the same users
+and certificates. What differs: the store is in memory, there is no leader election, components call
+the API server in-process, and the two listeners (REST, and the agents' for logs and usage) are run
+by the caller, who closes them before a fork. There is no ConfigMap `kube-public/cluster-info`.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,8 @@
 """The layer between the cluster's virtual time and its REST clients, which run in real time.
 
-While a request is under way no time is skipped, and a watch lasts as many real seconds as its client
-asked for. The requests of all users but the test's own are kept for the report of a failed test.
+While a request is under way no time is skipped, and a watch lasts as many real seconds as its
+client asked for. The requests of all users but the test's own are kept for the report of a failed
+test.
 """
 
 import re

@@ -96,7 +96,8 @@ class ClusterLoop(asyncio.SelectorEventLoop):
     async def advance(self, seconds: float, settle_s: float = 0.0) -> None:
         """Move the clock forward by `seconds`, firing each timer on the way in order.
 
-        After each operator activity (`record_activity`), skipping pauses for `settle_s` real seconds.
+        After each operator activity (`record_activity`), skipping pauses for `settle_s` real
+        seconds.
         """
         self._owed_s += seconds
         self._settle_s = settle_s
@@ -193,7 +194,9 @@ class ClusterLoop(asyncio.SelectorEventLoop):
 
 
 class ListenerClock:
-    """The `Clock` of an HTTP server: the cluster's date, and real time for its clients' deadlines."""
+    """The `Clock` of an HTTP server: the cluster's date, and real time for its clients'
+    deadlines.
+    """
 
     def __init__(self, loop: ClusterLoop) -> None:
         self.now = loop.now

@@ -42,7 +42,9 @@ def carries_name(ref: Ref, obj: Json, name: str) -> bool:
 
 
 def likeliest_parent(ref: Ref, obj: Json, parents: Sequence[Ref]) -> Ref | None:
-    """Return whose name an object carries: `data-pg-2-0` is of `pg` if a label says so, or of `pg-2`."""
+    """Return whose name an object carries: `data-pg-2-0` is of `pg` if a label says so, or of
+    `pg-2`.
+    """
     labels = obj["metadata"].get("labels", {}).values()
     named = [each for each in parents if carries_name(ref, obj, each.name)]
     return max(named, key=lambda each: (each.name in labels, len(each.name)), default=None)

@@ -62,7 +62,9 @@ def helm_release(ref: Ref, obj: Json) -> tuple[str, str] | None:
 
 
 def is_deployed_by(ref: Ref, obj: Json, parent_ref: Ref, parent: Json) -> bool:
-    """Tell whether a HelmChart, HelmRelease, Kustomization or Application has deployed an object."""
+    """Tell whether a HelmChart, HelmRelease, Kustomization or Application has deployed an
+    object.
+    """
     deployer = deployer_of(obj)
     if deployer and (deployer.kind, deployer.name) == (parent_ref.kind.kind, parent_ref.name):
         return deployer.namespace in ("", parent_ref.namespace)
@@ -98,4 +100,7 @@ def describe_prune(deployer: Deployer) -> str:
             f"Argo CD prunes the objects again at the next sync of {deployer}, and so takes this "
             "undo back. Revert the commit first."
         )
-    return f"Flux has pruned the objects for {deployer}. Revert the commit, so that it manages them again."
+    return (
+        f"Flux has pruned the objects for {deployer}. "
+        "Revert the commit, so that it manages them again."
+    )

@@ -201,7 +201,9 @@ class IndirectDeletionReader:
         return found
 
     async def is_deleted(self, ref: Ref, then: Json) -> bool:
-        """Tell whether a dependent is gone or going; wait while the garbage collector is at work."""
+        """Tell whether a dependent is gone or going; wait while the garbage collector is at
+        work.
+        """
 
         async def is_settled() -> bool:
             actual = await self._reader.get(ref)

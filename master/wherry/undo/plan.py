@@ -133,8 +133,9 @@ def make_plan(situation: UndoState) -> UndoPlan:
     if situation.successor and plan.steps:
         plan.risk = Risk(
             Consent.ACCESS,
-            f"namespace/{situation.successor.name} was recreated by {change_author(situation.successor)}: whoever has "
-            "rights in it now gets the former objects, Secrets and data",
+            f"namespace/{situation.successor.name} was recreated by "
+            f"{change_author(situation.successor)}: whoever has rights in it now gets the former "
+            "objects, Secrets and data",
         )
     return plan
 
@@ -307,7 +308,9 @@ def _removed_subjects(situation: UndoState, desired: Json, actual: Json | None) 
 
 
 def _with_secret_values(situation: UndoState, ref: Ref, obj: Json) -> Json | None:
-    """Return `obj` without anything that the history has emptied; None if its values are unknown."""
+    """Return `obj` without anything that the history has emptied; None if its values are
+    unknown.
+    """
     if ref.kind != k.SECRET:
         return obj
     if (actual := situation.actual.get(ref)) and version_key(actual) == version_key(obj):

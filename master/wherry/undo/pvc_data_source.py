@@ -94,7 +94,9 @@ def had_volume(claim: Json) -> bool:
 
 
 def last_files(found: DeletedClaim, listed: Sequence[KeptVolume]) -> KeptVolume | None:
-    """Return the entry with the files that a deleted claim had last; `listed` is the oldest first."""
+    """Return the entry with the files that a deleted claim had last; `listed` is the oldest
+    first.
+    """
     uid = uid_of(found.claim)
     volume = found.deleted_volume
     path = volume["spec"].get("local", {}).get("path") if volume else None
@@ -129,7 +131,8 @@ def data_source(ref: Ref, found: DeletedClaim, *, has_backups: bool) -> DataCopy
     besides = f"{unusable}; " if unusable else ""
     if not has_backups:
         return LostData(
-            f"{besides}it has a backup, but the add-on is off: start the masters with --enable backup"
+            f"{besides}it has a backup, but the add-on is off: "
+            "start the masters with --enable backup"
         )
     if saved.uid == uid_of(claim) and annotations_of(claim).get(backup.COPY) == "dump":
         fetch = f"wherry volume dump {ref.name} -n {ref.namespace} FOLDER"

@@ -161,7 +161,9 @@ def is_restored(state: UndoState, ref: Ref) -> bool:
 
 
 def claims_described_by(state: UndoState, ref: Ref) -> tuple[Ref, ...]:
-    """Return the PVCs that get or have got their former files, and whose pods have made `ref` anew."""
+    """Return the PVCs that get or have got their former files, and whose pods have made `ref`
+    anew.
+    """
 
     def returns(claim: Ref) -> bool:
         actual = state.actual.get(claim)

@@ -1,7 +1,7 @@
 """Fills a deleted claim from its newest backup, by BackupTasks of the add-on `backup`.
 
-The add-on creates a missing claim, and keeps pods off it until the files are there. The task has a fixed
-name, so a second run waits for the first run's task.
+The add-on creates a missing claim, and keeps pods off it until the files are there. The task has a
+fixed name, so a second run waits for the first run's task.
 """
 
 import asyncio
@@ -79,7 +79,8 @@ class ClaimRestore:
         own = [s for s in task.status.snapshots if s.uid == uid and s.complete and not s.dump]
         if not own:
             raise ConfigError(
-                f"its backup is not in the repository: see 'wherry volume backups -n {ref.namespace}'"
+                "its backup is not in the repository: see 'wherry volume backups -n "
+                f"{ref.namespace}'"
             )
         return own[-1].id
 

@@ -79,8 +79,8 @@ class ClaimWriter:
     ) -> None:
         """Restore PVCs of one namespace, and enter each in `done` or `failed`.
 
-        Existing PVCs with retained volumes change together, and so do those with kept files, so that
-        an empty primary does not meet a restored replica. Each backup is restored on its own.
+        Existing PVCs with retained volumes change together, and so do those with kept files, so
+        that an empty primary does not meet a restored replica. Each backup is restored on its own.
         `while_stopped` gets the PVCs that have their kept files, before their pods start.
         """
 
@@ -168,7 +168,10 @@ class ClaimWriter:
                 self._displacer.set_aside.append(f"the files of {step.ref}, on their node")
 
     async def _bind_retained(self, steps: Sequence[UndoStep]) -> None:
-        """Bind PVCs to their volumes. A volume binds the next PVC of its name, also one from git."""
+        """Bind PVCs to their volumes.
+
+        A volume binds the next PVC of its name, also one from git.
+        """
         sources = [(step, step.data) for step in steps if isinstance(step.data, RetainedVolume)]
         present = {step.ref: step.actual for step in steps if step.actual and step.risk}
         await self._displacer.delete_claims(present)

@@ -61,7 +61,10 @@ def headline(situation: UndoState) -> str:
         return f"{target} goes back to {format_micro_time(situation.time)}, {age} ago."
     verb = "deleted" if is_deletion(cause) else "changed"
     age = format_duration(max(situation.now - cause.time, 0))
-    return f"{target} was {verb} {age} ago ({format_moment(cause.time, None)}) by {change_author(cause)}."
+    return (
+        f"{target} was {verb} {age} ago ({format_moment(cause.time, None)}) by "
+        f"{change_author(cause)}."
+    )
 
 
 def headline_notes(situation: UndoState) -> Iterator[str]:
@@ -114,8 +117,9 @@ def deletion_burst_hint(target: Ref, burst: Sequence[Change]) -> str:
     count = len({(each.kind, each.name) for each in burst if begins_deletion(each)})
     others = " and an operator" if any(each.user != first.user for each in burst) else ""
     return (
-        f"{change_author(first)}{others} deleted {count} object(s) in it from {format_moment(first.time, None)} on. "
-        f"To bring back those: {undo_command_line(target, time_just_before(first))}"
+        f"{change_author(first)}{others} deleted {count} object(s) in it from "
+        f"{format_moment(first.time, None)} on. To bring back those: "
+        f"{undo_command_line(target, time_just_before(first))}"
     )
 
 
@@ -201,7 +205,10 @@ def step_notes(step: UndoStep, now: float) -> Iterator[str]:
     if step.finalizers:
         yield f"it gets back the finalizers {', '.join(step.finalizers)}"
     if step.describes:
-        yield f"it describes the files of {', '.join(map(str, step.describes))}, and returns with them"
+        yield (
+            f"it describes the files of {', '.join(map(str, step.describes))}, and returns with "
+            "them"
+        )
     if step.needs:
         yield f"only after {', '.join(map(str, step.needs))}"
     if step.verb == "replace":
@@ -241,7 +248,9 @@ def _mask_secret(secret: Json, present: Json | None) -> Json:
 
 
 def format_yaml(steps: Sequence[UndoStep], target: Ref) -> tuple[str, dict[Ref, str]]:
-    """Return the objects of `steps` for `kubectl apply`, and those that only the command can write."""
+    """Return the objects of `steps` for `kubectl apply`, and those that only the command can
+    write.
+    """
     objects = list[Json]()
     left = dict[Ref, str]()
     for step in steps:

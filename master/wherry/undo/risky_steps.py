@@ -29,7 +29,10 @@ _USER_PREFIX: Final = f"system:serviceaccount:{fence.USERS}:"
 
 
 class Consent(StrEnum):
-    """A value of `wherry undo --allow`. `REPLACE_DATA` stands for `OLD_SECRETS` and `REPLACE_VOLUMES`."""
+    """A value of `wherry undo --allow`.
+
+    `REPLACE_DATA` stands for `OLD_SECRETS` and `REPLACE_VOLUMES`.
+    """
 
     ACCESS = "access"
     OLD_SECRETS = "old-secrets"

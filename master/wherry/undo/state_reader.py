@@ -190,7 +190,9 @@ class _UndoStateReader:
                 situation.were_ready[ref] = obj
 
     async def _read_workloads(self) -> Objects:
-        """Return the past workloads that the target has made, or that still use a desired object."""
+        """Return the past workloads that the target has made, or that still use a desired
+        object.
+        """
         situation = self._situation
         namespace = self._target.namespace
         found = Objects()
@@ -393,8 +395,9 @@ class _UndoStateReader:
         for namespace, begins in span.trimmed.items():
             if kind.namespaced and begins > situation.time:
                 raise ConfigError(
-                    f"the history of namespace {namespace} begins at {format_moment(begins, None)}, "
-                    "so its objects of that time are unknown. Another master may have them"
+                    f"the history of namespace {namespace} begins at "
+                    f"{format_moment(begins, None)}, so its objects of that time are unknown. "
+                    "Another master may have them"
                 )
         found = await self._reader.objects(kind, "", situation.time)
         if target.name in self._reader.kinds:

@@ -263,8 +263,8 @@ def check_history_current(span: Span) -> None:
     """Refuse a history that lags: the change to undo may be missing from it."""
     if span.problem:
         raise ConfigError(
-            f"the history ends at {format_moment(span.until, None)}: {span.problem}. Try again when "
-            "it is recorded, or name another master as the kubeconfig's server"
+            f"the history ends at {format_moment(span.until, None)}: {span.problem}. Try again "
+            "when it is recorded, or name another master as the kubeconfig's server"
         )
 
 
@@ -274,7 +274,7 @@ def check_not_in_gap(ref: Ref, change: Change, span: Span) -> None:
         if gap.since < change.time <= gap.until:
             verb = "deleted" if is_deletion(change) else "changed"
             raise ConfigError(
-                f"{ref} was {verb} in a gap of the history, from {format_moment(gap.since, None)} to "
-                f"{format_moment(gap.until, None)}: {gap.reason}. Another master may have recorded "
-                f"it; --to {format_micro_time(gap.since)} gives the state before the gap"
+                f"{ref} was {verb} in a gap of the history, from {format_moment(gap.since, None)} "
+                f"to {format_moment(gap.until, None)}: {gap.reason}. Another master may have "
+                f"recorded it; --to {format_micro_time(gap.since)} gives the state before the gap"
             )

@@ -263,7 +263,9 @@ class PlanWriter:
     async def _write_descriptions(
         self, steps: Sequence[UndoStep], restored: Collection[Ref]
     ) -> None:
-        """Write the objects whose PVCs are back, over whatever the pods have written since the plan."""
+        """Write the objects whose PVCs are back, over whatever the pods have written since the
+        plan.
+        """
         wanted = {*self._plan.missing, *(step.ref for step in self._plan.steps if step.data)}
         waiting = wanted - set(restored)
         for step in steps:
@@ -368,7 +370,9 @@ class PlanWriter:
         await self._sender.send("DELETE", rest_path(ref), options)
 
     async def _restore_pool_address(self, step: UndoStep) -> None:
-        """Give a LoadBalancer Service its former address; the controller keeps what a status has."""
+        """Give a LoadBalancer Service its former address; the controller keeps what a status
+        has.
+        """
         status = step.desired.get("status", {})
         own = [c for c in status.get("conditions", ()) if c["type"] == load_balancer.CONDITION]
         if not own or own[0].get("reason") != load_balancer.POOL_ADDRESS:

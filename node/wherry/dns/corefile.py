@@ -178,7 +178,8 @@ class _CorefileParser:
                     add_hosts(block.hosts, entry.words)
             except ValueError as error:
                 self._add_warning(entry, f"the entry has no effect: {error}")
-        # In an override this would end all other names; k3s' CoreDNS refuses a second `hosts` there.
+        # In an override this would end all other names; k3s' CoreDNS refuses a second `hosts`
+        # there.
         if domain and not line.options("fallthrough"):
             block.closed += [_parse_domain(each) for each in arguments[1:]] or [domain]
 

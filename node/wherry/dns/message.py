@@ -1,7 +1,8 @@
 """DNS messages on the wire; the only module that uses dnslib.
 
-Over UDP a reply has at most 512 bytes, or what the query's EDNS record offers: it does not leave the
-node, so its fragments are not lost. Upstream servers are offered 1232, which no usual path fragments.
+Over UDP a reply has at most 512 bytes, or what the query's EDNS record offers: it does not leave
+the node, so its fragments are not lost. Upstream servers are offered 1232, which no usual path
+fragments.
 """
 
 import struct
@@ -126,7 +127,9 @@ class RejectedQuery:
 
 
 def parse_query(message: bytes, *, tcp: bool) -> DnsQuery | RejectedQuery:
-    """Parse a DNS query from wire format; return a `RejectedQuery` if it is invalid or unsupported."""
+    """Parse a DNS query from wire format; return a `RejectedQuery` if it is invalid or
+    unsupported.
+    """
     if refusal := _check_header(message):
         return refusal
     identifier, flags = struct.unpack_from("!HH", message)

@@ -84,7 +84,8 @@ class ProxyFlags:
     cluster_dns: Annotated[
         tuple[str, ...],
         (
-            "Address that `wherry dns` answers on this node itself: no rules are made for it. Empty: none."
+            "Address that `wherry dns` answers on this node itself: no rules are made for it. "
+            "Empty: none."
         ),
     ] = ("10.96.0.10",)
     iface: Annotated[str, "Interface to the other hosts; default: the first."] = ""

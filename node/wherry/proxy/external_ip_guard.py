@@ -1,8 +1,8 @@
 """Keeps external IPs off the ports of masters, nodes and the cluster's DNS. Pure.
 
-A rule for a master's port 6444 would cut this proxy off from the API servers, so that it would never
-learn of the Service's deletion. Admission refuses such a Service, but one may be older than that
-check, or than the node whose address it names.
+A rule for a master's port 6444 would cut this proxy off from the API servers, so that it would
+never learn of the Service's deletion. Admission refuses such a Service, but one may be older than
+that check, or than the node whose address it names.
 
 Few Services have an external IP at one of these ports. Only while there is one does the proxy need
 the addresses of all nodes, and until it has them, no rule is made for such a port.

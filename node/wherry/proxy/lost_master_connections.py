@@ -1,9 +1,9 @@
 """Ends the connections that the Service `kubernetes` has led to an API server which is lost.
 
 A watch is silent most of the time, so over HTTP/1.1 its client cannot tell a hung server from a
-quiet one (ADR 20). The proxy ends the connections to an API server that is overdue (`apiserver_absence.py`)
-and fails `/readyz`, while an endpoint of the Service answers. The connections are read from
-conntrack each time, so a restarted proxy finds them too.
+quiet one (ADR 20). The proxy ends the connections to an API server that is overdue
+(`apiserver_absence.py`) and fails `/readyz`, while an endpoint of the Service answers. The
+connections are read from conntrack each time, so a restarted proxy finds them too.
 """
 
 import asyncio
@@ -77,7 +77,9 @@ class LostMasterDisconnector:
                 log.warning("connections to lost API servers not closed: %s", error)
 
     async def _reset_lost_connections(self) -> bool:
-        """End the connections to lost API servers; return whether none to an overdue one is left."""
+        """End the connections to lost API servers; return whether none to an overdue one is
+        left.
+        """
         flows: dict[ServiceBackend, list[Flow]] = {}
         for portal in self._portals:
             family = family_of(portal.cluster_ip)

@@ -109,8 +109,8 @@ def allocate(
     """Choose this node's subnet.
 
     In order of preference: the node's own lease; its `pod_cidrs`; a subnet that the node had before
-    (`preferred`); a subnet leased to the same `public_ip` under a node name that is gone; the lowest
-    free subnet.
+    (`preferred`); a subnet leased to the same `public_ip` under a node name that is gone; the
+    lowest free subnet.
     Only when none is free, the longest expired lease of a deleted node is taken, so that a node
     that is merely away finds its subnet again.
 

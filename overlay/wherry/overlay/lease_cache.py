@@ -168,7 +168,9 @@ def network_from_config(config: NetworkConfig | None, backend: str) -> PodNetwor
 async def find_underlays(
     network: PodNetwork, config: OverlayConfig, kernel: Kernel
 ) -> list[Underlay]:
-    """Return the underlay of each family; IPv6 uses IPv4's interface unless its address is given."""
+    """Return the underlay of each family; IPv6 uses IPv4's interface unless its address is
+    given.
+    """
     found = [await kernel.find_underlay(config.interface, config.public_ip)]
     if len(network.ranges) > 1:
         interface = config.interface if config.public_ipv6 else found[0].interface

@@ -1,7 +1,7 @@
 """Takes this node's subnet lease, renews it each hour, and writes it to the Node.
 
-When an operator has deleted the Node object, the holder does not take a lease again before the Node is
-back.
+When an operator has deleted the Node object, the holder does not take a lease again before the Node
+is back.
 """
 
 import asyncio

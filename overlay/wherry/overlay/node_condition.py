@@ -1,8 +1,8 @@
 """The Node's condition NetworkUnavailable, which a network plug-in keeps. Pure.
 
-While it is True, the node has a taint and gets no new pods. Calico sets it whenever its pod ends, so
-the plug-in that follows has to clear it, as flanneld does. Its reason also tells `wherry why` which
-plug-in has last set up the node.
+While it is True, the node has a taint and gets no new pods. Calico sets it whenever its pod ends,
+so the plug-in that follows has to clear it, as flanneld does. Its reason also tells `wherry why`
+which plug-in has last set up the node.
 """
 
 from typing import Any, Final

@@ -3,10 +3,10 @@ r"""The overlay component: holds this node's lease, and keeps the host as the le
     leases, config, node --informers--> what is wanted --plan--> kernel, iptables, CNI file
                         \--allocate--> own lease, renewed each hour
 
-Two loops share one view of the world (`lease_cache.py`). `LeaseHolder` makes sure that the API server
-has our lease; `_program_loop` makes sure that the host has what the leases say: after every change,
-when the kernel reports one, and every `resync_s`, reading the actual tables back each time. What
-was known last is kept in a file: a host that boots while every master is dead programs itself
+Two loops share one view of the world (`lease_cache.py`). `LeaseHolder` makes sure that the API
+server has our lease; `_program_loop` makes sure that the host has what the leases say: after every
+change, when the kernel reports one, and every `resync_s`, reading the actual tables back each time.
+What was known last is kept in a file: a host that boots while every master is dead programs itself
 from it, and nothing is taken away until an API server has answered. `Prober` then tries whether
 packets really arrive. Problems go to the log, and to Events about the Node.
 """
@@ -265,7 +265,9 @@ class Overlay:
         self._cni_used = used
 
     def _report_other_pod_cidr(self, leased: str) -> None:
-        """Report once that the Node's podCIDR is not the subnet from which its pods get addresses."""
+        """Report once that the Node's podCIDR is not the subnet from which its pods get
+        addresses.
+        """
         node = self._views.nodes.get(self._config.node)
         other = node.spec.pod_cidr if node and node.spec.pod_cidr != leased else ""
         if other not in ("", self._other_pod_cidr):

@@ -1,7 +1,8 @@
 """Turns other nodes' SubnetLeases into overlay peers, and refuses invalid leases. Pure.
 
 Every node writes its own lease, so one wrong lease must not harm the others. A lease is refused if
-it claims addresses outside of the pod network, or a subnet, hardware address or key of an older one.
+it claims addresses outside of the pod network, or a subnet, hardware address or key of an older
+one.
 """
 
 import re

@@ -1,4 +1,6 @@
-"""Plans the host's network: tunnel, bridge, routes, and the CNI file that gives pods addresses. Pure.
+"""Plans the host's network: tunnel, bridge, routes, and the CNI file that gives pods addresses.
+
+Pure.
 
     underlay eth0 192.168.77.1/24 mtu 1500, own lease 10.244.1.0/24
       -> flannel.1  10.244.1.0/32 mtu 1450     the tunnel (vxlan backend)
@@ -341,7 +343,8 @@ def with_chained_plugins(ours: bytes, found: bytes | None) -> bytes:
     """Return the CNI conflist `ours`, plus the plugins that add-ons chained into `found`.
 
     Istio and Linkerd append an entry to the list and watch the file. Such entries keep their
-    places, and a file that says the right thing keeps its bytes, so that nobody rewrites it in turn.
+    places, and a file that says the right thing keeps its bytes, so that nobody rewrites it in
+    turn.
 
         found   bridge (mtu 1450), portmap, istio-cni
         result  bridge (mtu 1420), portmap, istio-cni

@@ -40,7 +40,9 @@ class PacketSender(Protocol):
         ...
 
     async def probe_udp(self, address: IpAddress, *, offload: bool) -> bool:
-        """Tell whether a UDP datagram arrives intact; `offload` leaves its checksum to the device."""
+        """Tell whether a UDP datagram arrives intact; `offload` leaves its checksum to the
+        device.
+        """
         ...
 
     async def set_offload(self, device: str, *, on: bool) -> None:

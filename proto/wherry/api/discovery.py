@@ -46,7 +46,8 @@ def _parse_discovery_entry(group: str, version: str, entry: Mapping[str, Any]) -
 
 
 def find_kind(word: str, served: Iterable[Served]) -> Kind:
-    """Return the kind that a user means by `pod`, `po`, `deployments.apps` or `deployments.v1.apps`.
+    """Return the kind that a user means by `pod`, `po`, `deployments.apps` or
+    `deployments.v1.apps`.
 
     Raises:
         ConfigError: the cluster has none.

@@ -62,7 +62,10 @@ class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     owner: str = ""
     """The uid of the object's controller."""
     user: str = ""
-    """The authenticated user. Empty for an expired Event, `etcdctl`, or a master without history."""
+    """The authenticated user.
+
+    Empty for an expired Event, `etcdctl`, or a master without history.
+    """
     impersonated: str = ""
     """The user that `user` acted as; a controller acts as its ServiceAccount."""
     manager: str = ""
@@ -73,7 +76,9 @@ class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     fields: tuple[str, ...] = ()
     """Of a modification: the first paths that changed, such as `spec.replicas`."""
     object: msgspec.Raw = msgspec.Raw(b"null")
-    """The object after the change, or the last version of a deleted one; in one object's changes."""
+    """The object after the change, or the last version of a deleted one; in one object's
+    changes.
+    """
 
 
 class Changes(msgspec.Struct, frozen=True):
@@ -112,7 +117,8 @@ class Raft(msgspec.Struct, frozen=True):
 
 
 def parse_moment(text: str, now: float, zone: tzinfo | None = None) -> float:
-    """Parse `10m` or `3d` (ago), `03:00` (the last such time) or a date with a time, into epoch seconds.
+    """Parse `10m` or `3d` (ago), `03:00` (the last such time) or a date with a time, into epoch
+    seconds.
 
     A time without an offset is in `zone`, by default the machine's.
 

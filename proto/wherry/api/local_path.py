@@ -1,7 +1,8 @@
 """Annotations and helpers shared by the local-path provisioner and the node agents. Pure.
 
 The provisioner runs in the controller manager and writes the PersistentVolumes. An agent makes a
-volume's directory at the first mount. It is asked to remove it through its Node, which it watches anyway:
+volume's directory at the first mount. It is asked to remove it through its Node, which it watches
+anyway:
 
     provisioner: annotation `reclaim.local-path.wherry.io/VOLUME: requested` on the Node
     agent:       reads the volume, moves its directory aside (`volumes.kept`) or removes it, and

@@ -4,8 +4,8 @@
     GET /api/v1/namespaces/NS/pods/-/log?node=NAME&...    one `Batch` of JSON on each line
 
 No pod can have the name `-`, so the path takes nothing from Kubernetes' API, and it is authorized
-and audited as `get pods/log`. The namespace `-` stands for all. That, and the parameter `deleted`, also
-need `get pods/log` for the whole cluster. All times are nanoseconds since 1970.
+and audited as `get pods/log`. The namespace `-` stands for all. That, and the parameter `deleted`,
+also need `get pods/log` for the whole cluster. All times are nanoseconds since 1970.
 """
 
 from collections.abc import Callable

@@ -1,8 +1,8 @@
 """Detects installed third-party products, such as MetalLB, that built-in parts replace. Pure.
 
 A built-in part answers to a product's names only while no workload runs the product's image. Its
-CustomResourceDefinitions alone are no sign, because they outlive `helm uninstall`; nor are its pods, because
-they are gone for a moment in each upgrade.
+CustomResourceDefinitions alone are no sign, because they outlive `helm uninstall`; nor are its
+pods, because they are gone for a moment in each upgrade.
 """
 
 from collections.abc import Iterator, Mapping

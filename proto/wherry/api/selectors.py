@@ -1,4 +1,5 @@
-"""Label and field selectors, in the grammar of apimachinery `labels.Parse` and `fields.ParseSelector`.
+"""Label and field selectors, in the grammar of apimachinery `labels.Parse` and
+`fields.ParseSelector`.
 
 Both are parsed once and matched many times. An empty selector matches everything.
 """

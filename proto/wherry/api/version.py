@@ -1,4 +1,6 @@
-"""The version of Kubernetes whose API is served: `/version`, nodes and `scripts/schema` follow it."""
+"""The version of Kubernetes whose API is served: `/version`, nodes and `scripts/schema` follow
+it.
+"""
 
 from typing import Final
 

@@ -12,7 +12,9 @@ from wherry.api.objects.storage import BOUND_BY_CONTROLLER, PersistentVolume, Pe
 
 
 def mismatch(volume: PersistentVolume, claim: PersistentVolumeClaim) -> str:
-    """Return why a volume cannot serve a claim, "" if it can; a reserved one may be of any class."""
+    """Return why a volume cannot serve a claim, "" if it can; a reserved one may be of any
+    class.
+    """
     has = volume.spec
     wants = claim.spec
     other_class = volume.class_name != claim.class_name and not volume.names(claim.metadata)

@@ -1,7 +1,7 @@
 """The client of the API server: requests, informers, work queues, leader election.
 
-Programs begin with `Client` or `AsyncClient` (docs/client.md). Every process imports this package, so
-these names are loaded at their first use.
+Programs begin with `Client` or `AsyncClient` (docs/client.md). Every process imports this package,
+so these names are loaded at their first use.
 """
 
 from importlib import import_module

@@ -21,7 +21,10 @@ __all__ = ["Api", "EventType", "ObjectList", "PatchType", "WatchEvent"]
 
 
 class Api(Protocol):
-    """Verbs of the API server. `namespace` is "" for cluster-scoped kinds and for all namespaces."""
+    """Verbs of the API server.
+
+    `namespace` is "" for cluster-scoped kinds and for all namespaces.
+    """
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
@@ -75,7 +78,9 @@ class Api(Protocol):
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """Replace the object; a resourceVersion in `body` must be the stored one (`ConflictError`)."""
+        """Replace the object; a resourceVersion in `body` must be the stored one
+        (`ConflictError`).
+        """
         ...
 
     async def patch(
@@ -133,5 +138,7 @@ class Api(Protocol):
         continue_token: str = "",
         propagation: str = "",
     ) -> str:
-        """Delete a page of a namespace's objects; return the token of the next page, "" at the end."""
+        """Delete a page of a namespace's objects; return the token of the next page, "" at the
+        end.
+        """
         ...

@@ -13,8 +13,8 @@ because renew_s < lease_s, and every pause and attempt is cut at that moment. A 
 write, which may take half of `renew_s`: a server that is merely slow must not cost the Lease.
 Source: client-go `tools/leaderelection`.
 
-Each renewal is a flush of the store's disk. On a lone master nobody waits to take over, so the holder
-adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
+Each renewal is a flush of the store's disk. On a lone master nobody waits to take over, so the
+holder adds `REST_S` to all three times. That is safe also beside an unexpected candidate, because
 candidates go by the duration in the Lease.
 
 A candidate does not wait for a holder that it knows to be dead. It may have a `lock_id`, which
@@ -48,7 +48,10 @@ JITTER: Final = 1.2
 """The pause between two attempts is at most this many retry periods, as in client-go."""
 REST_S: Final = 10.0
 HOLDER_LOCK: Final = "wherry.io/holder-lock"
-"""The annotation `LOCK-ID/IDENTITY`. It names its holder, because the next one may leave it there."""
+"""The annotation `LOCK-ID/IDENTITY`.
+
+It names its holder, because the next one may leave it there.
+"""
 _decode = Decoder(Lease)
 
 
@@ -212,7 +215,9 @@ class LeaderElector:
         await asyncio.sleep(max(0.0, due_s - self._clock.monotonic()))
 
     async def _try_once(self) -> bool:
-        """Acquire or renew once; False if another candidate holds the Lease or no server answers."""
+        """Acquire or renew once; False if another candidate holds the Lease or no server
+        answers.
+        """
         try:
             async with asyncio.timeout(max(self._retry_s, self._renew_s / 2)):
                 return await self._try_write()

@@ -13,8 +13,8 @@ caller sees of it:
 
 So a write is sent to a second server only if the first one surely never got it. Between
 rounds over all servers there is a pause with jitter. HTTP/2 pings notice a dead host in
-four seconds by default (`grpc_channel`) while a call is under way (a watch always is); a closed port
-is noticed at once. A call's timeout counts from the last bytes that moved on its connection.
+four seconds by default (`grpc_channel`) while a call is under way (a watch always is); a closed
+port is noticed at once. A call's timeout counts from the last bytes that moved on its connection.
 
 Certificates may be renewed at any time: connections are then made anew (`grpc_channel`). Calls
 under way come to their end, watches end as when their server drains. A server that answers 401
@@ -192,7 +192,9 @@ class GrpcApi:
         fields: str = "",
         revision: int,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """Yield changes after `revision`; ends when the server drains or certificates are renewed."""
+        """Yield changes after `revision`; ends when the server drains or certificates are
+        renewed.
+        """
         request = pb.WatchRequest(
             resource=_resource_message(kind),
             namespace=namespace,

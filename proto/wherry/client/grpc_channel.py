@@ -44,7 +44,10 @@ several times, which is most of an idle client's CPU time."""
 PONG_S: Final = 2.0
 SLOW_PONG_S: Final = 20.0
 _GRPC_PONG_S: Final = 120.0 if tcp_info.IS_AVAILABLE else SLOW_PONG_S
-"""grpcio's own limit for a ping's answer, which may wait behind data. `SocketMonitor` needs Linux."""
+"""grpcio's own limit for a ping's answer, which may wait behind data.
+
+`SocketMonitor` needs Linux.
+"""
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
 MAX_CONNECT_S: Final = 16.0

@@ -22,7 +22,8 @@ LARGE_ERRORS: Final = ("wherry-large-errors", "1")
 """The metadata of a client that accepts 64 KiB of trailers, so that a Status is not shortened."""
 NO_RETRIES: Final = ("grpc.enable_retries", 0)
 """The option of every channel. With gRPC's transparent retries, a call that begins while its server
-stops can spin inside grpcio (seen in 1.85), and take 200 MB a second until the process is killed."""
+stops can spin inside grpcio (seen in 1.85), and take 200 MB a second until the process is killed.
+"""
 _NEVER_SENT = "failed to connect to all addresses"
 """How gRPC begins the details of an UNAVAILABLE that never left this process."""
 _UNFINISHED = "Handshake read failed"

@@ -4,8 +4,9 @@
     await search(api, "shop", LogQuery(owner="Deployment/web", pattern="ERROR"), show, print)
 
 Each node has a request of its own, which the API server only passes on. The merge always reads from
-the node that is furthest behind, so memory holds a few batches of each node. New lines of a followed
-search are sorted within a quarter of a second only: one slow node must not hold back the others.
+the node that is furthest behind, so memory holds a few batches of each node. New lines of a
+followed search are sorted within a quarter of a second only: one slow node must not hold back the
+others.
 """
 
 import asyncio
@@ -65,10 +66,10 @@ async def search(
 ) -> None:
     """Pass the matching lines to `show`, oldest first; with `query.follow` until cancelled.
 
-    `report` gets a node's name and the reason when lines of that node are missing. A followed search
-    asks the node again, and continues where it was. `caught_up` is awaited after the lines that
-    existed at the start. Its argument is what the query has selected on the answering nodes, or None
-    if an agent does not report that.
+    `report` gets a node's name and the reason when lines of that node are missing. A followed
+    search asks the node again, and continues where it was. `caught_up` is awaited after the lines
+    that existed at the start. Its argument is what the query has selected on the answering nodes,
+    or None if an agent does not report that.
     `namespace` may be `ALL_NAMESPACES`.
 
     Raises:

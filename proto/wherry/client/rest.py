@@ -342,7 +342,9 @@ def _revision(obj: _ObjectEnvelope) -> int:
 
 
 def _with_kind(kind: Kind, item: msgspec.Raw) -> bytes:
-    """Return an item of a list with `apiVersion` and `kind`, which REST omits for built-in kinds."""
+    """Return an item of a list with `apiVersion` and `kind`, which REST omits for built-in
+    kinds.
+    """
     if msgspec.json.decode(item, type=_ObjectEnvelope).kind:
         return bytes(item)
     head = msgspec.json.encode({"kind": kind.kind, "apiVersion": kind.api_version})

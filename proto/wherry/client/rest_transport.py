@@ -48,7 +48,8 @@ class NoAnswerError(UnavailableError):
 
 
 class Response:
-    """A response whose body is still to be read; reading raises `UnavailableError` if it breaks off.
+    """A response whose body is still to be read; reading raises `UnavailableError` if it breaks
+    off.
 
     After an upgrade (status 101) `connection` is the raw connection.
     """
@@ -253,7 +254,9 @@ class Transport:
 
 
 def _encode_header(name: str, value: str) -> tuple[str, str]:
-    """Return a header as `send_request` takes it: the value in UTF-8, one character for each byte."""
+    """Return a header as `send_request` takes it: the value in UTF-8, one character for each
+    byte.
+    """
     if not _HEADER_NAME.fullmatch(name) or re.search(r"[\r\n\0]", value):
         raise ConfigError(f"cannot send the header {name!r}: it has a forbidden character")
     return name, value.encode().decode("latin-1")

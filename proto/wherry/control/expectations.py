@@ -1,7 +1,8 @@
 """Remembers a controller's writes until its caches show them. Pure.
 
 Between a write and its event the cache is behind: a controller that counts pods in the
-cache would create them twice. So each write is remembered until the cache is at least as new as its answer:
+cache would create them twice. So each write is remembered until the cache is at least as new as its
+answer:
 
     created, patched   the cache has this uid at this revision, or has read beyond it
     deleted            the cache has no object of this uid, or shows it as being deleted

@@ -74,7 +74,9 @@ class Patch:
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Apply `body` server-side, with the controller's name as field manager; conflicts are forced."""
+    """Apply `body` server-side, with the controller's name as field manager; conflicts are
+    forced.
+    """
 
     kind: Kind
     namespace: str

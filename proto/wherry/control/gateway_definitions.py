@@ -1,8 +1,8 @@
 """Installs Wherry's definitions of Gateway API so that upstream's can replace them (ADR 181).
 
-A server-side apply conflicts with whoever owns a field that it changes. So after each write, a second
-one gives up all fields but `spec.group`. One must stay: without any entry in `managedFields`, the API
-server ascribes all fields to `before-first-apply`.
+A server-side apply conflicts with whoever owns a field that it changes. So after each write, a
+second one gives up all fields but `spec.group`. One must stay: without any entry in
+`managedFields`, the API server ascribes all fields to `before-first-apply`.
 """
 
 from collections.abc import Collection

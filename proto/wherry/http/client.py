@@ -56,7 +56,9 @@ class ClientConnection:
             raise UnsolicitedBytesError(message)
 
     def moved_bytes(self) -> int:
-        """Return the bytes that have passed in both directions; 0 where the system does not tell."""
+        """Return the bytes that have passed in both directions; 0 where the system does not
+        tell.
+        """
         return moved_bytes(self.writer)
 
     def is_reusable(self) -> bool:
@@ -109,7 +111,9 @@ async def connect(
     *,
     limit: int = HEAD_BYTES,
 ) -> ClientConnection:
-    """Connect to any address of `host`. With `tls`, the server must be `server_name`, or else `host`.
+    """Connect to any address of `host`.
+
+    With `tls`, the server must be `server_name`, or else `host`.
 
     Raises:
         OSError: the name is unknown, no address accepts, or the handshake fails.
@@ -155,7 +159,8 @@ class ClientResponse:
             self.connection.close()
 
     async def read(self, most_bytes: int | None = None) -> bytes:
-        """Return the whole body; `keep_alive` then says whether the connection takes another request.
+        """Return the whole body; `keep_alive` then says whether the connection takes another
+        request.
 
         Raises:
             BadGatewayError: it broke off, or is longer than `most_bytes`.

@@ -14,9 +14,9 @@ twice the limit.
 
 Large answers do not take the total above its limit: they wait in order until there is room, and a
 client that reads one is never cut off. Example, with 256 MB: of ten lists of 60 MB, three are sent
-at once and the next begins when enough of these is taken. One answer counts for at most a quarter of
-the limit, so that a list of any size can be sent. While answers wait, a client that has taken nothing
-for five seconds loses its place and its connection.
+at once and the next begins when enough of these is taken. One answer counts for at most a quarter
+of the limit, so that a list of any size can be sent. While answers wait, a client that has taken
+nothing for five seconds loses its place and its connection.
 """
 
 import math

@@ -9,8 +9,8 @@ The transport's callbacks only queue; one task (`serve`) answers. When the clien
 request is cancelled, as by kube-apiserver. A client that gave up has asked again, perhaps another
 server, and the attempt that it left must not overwrite what it has written since.
 
-Back-pressure: a client that does not read stops only its own stream (`pause_writing`), and the server
-stops reading from a client that sends faster than it gets answers.
+Back-pressure: a client that does not read stops only its own stream (`pause_writing`), and the
+server stops reading from a client that sends faster than it gets answers.
 """
 
 import asyncio

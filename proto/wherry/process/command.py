@@ -6,8 +6,8 @@ A process package has a `command.py` with
     def command(process: ProcessOptions, flags: Flags) -> None:
         run(main, process)
 
-`--config FILE` reads the same flags from YAML (`log-level: debug`; `wherry.process.flags_from_yaml`); the
-command line wins.
+`--config FILE` reads the same flags from YAML (`log-level: debug`;
+`wherry.process.flags_from_yaml`); the command line wins.
 """
 
 import functools

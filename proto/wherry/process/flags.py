@@ -120,7 +120,9 @@ def parse_minutes_or_off(text: str) -> int:
 
 
 def with_flags(function: Callable[..., None]) -> Callable[..., None]:
-    """Give a command an option for each `Annotated` parameter, and for each field of a dataclass."""
+    """Give a command an option for each `Annotated` parameter, and for each field of a
+    dataclass.
+    """
 
     @functools.wraps(function)
     def command(*args: Any, **values: Any) -> None:

@@ -1,8 +1,9 @@
 """The lock of the data directory as proof that the former leader of an election is dead.
 
 `wherry up` locks its directory, and each of its processes inherits that lock. So the next
-`wherry up` starts only when all of them have ended, and it runs one scheduler at a time. A scheduler
-that has the lock can therefore be sure that every other one which has had the same lock is dead.
+`wherry up` starts only when all of them have ended, and it runs one scheduler at a time. A
+scheduler that has the lock can therefore be sure that every other one which has had the same lock
+is dead.
 
 The same lock means the same inode, in the same boot of one kernel. Paths and host names prove
 nothing: a cloned machine has the same ones, and its original may still be leading.

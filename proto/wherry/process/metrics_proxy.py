@@ -48,7 +48,9 @@ class NeighbourFlags:
 
 
 async def with_neighbour_metrics(own: bytes, ports: Mapping[str, int]) -> bytes:
-    """Return a page of metrics with those of the processes at `ports`, and whether each is ready."""
+    """Return a page of metrics with those of the processes at `ports`, and whether each is
+    ready.
+    """
     if not ports:
         return own
     pages, checks = await asyncio.gather(

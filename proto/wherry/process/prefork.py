@@ -1,9 +1,9 @@
 """Spare processes: forks of a supervisor, each of which waits to become one of its children.
 
 A child that begins as a new interpreter imports again what its supervisor has imported, and keeps
-its own copy. A fork has these modules already, in memory that it shares (ADR 135). Threads, gRPC and
-an event loop do not survive a fork, so a supervisor forks all its spares before it has any of them.
-A child for which no spare is left, such as a restarted one, begins as a new interpreter.
+its own copy. A fork has these modules already, in memory that it shares (ADR 135). Threads, gRPC
+and an event loop do not survive a fork, so a supervisor forks all its spares before it has any of
+them. A child for which no spare is left, such as a restarted one, begins as a new interpreter.
 
 From outside, both look the same: a child of the supervisor, in a session of its own, with its own
 command line in `ps`. Only Linux lets a process replace that line; elsewhere there are no spares.

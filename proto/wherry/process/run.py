@@ -186,7 +186,10 @@ class _TextFormatter(logging.Formatter):
         """Format a log record as a text line, with its `extra` values as key=value pairs."""
         pairs = "".join(f" {k}={v}" for k, v in _extra_fields(record).items())
         where = record.name.removeprefix("wherry.")
-        line = f"{_LETTER.get(record.levelname, '?')} {format_micro_time(record.created)} {where}: {record.getMessage()}{pairs}"
+        line = (
+            f"{_LETTER.get(record.levelname, '?')} {format_micro_time(record.created)} {where}: "
+            f"{record.getMessage()}{pairs}"
+        )
         if record.exc_info:
             line += "\n" + self.formatException(record.exc_info)
         return line

@@ -14,7 +14,8 @@ they have ended: clients, API server, store. Nothing is started from then on, al
 ends by itself (by default systemd sends SIGTERM to all processes of a unit). Whatever children
 do, all of them have ended after `STOP_ALL_S`.
 
-If the supervisor is killed, its children get SIGTERM (`parent_death.py`), so that nothing is left behind.
+If the supervisor is killed, its children get SIGTERM (`parent_death.py`), so that nothing is left
+behind.
 """
 
 import asyncio
@@ -41,7 +42,9 @@ STOP_S: Final = 17.0
 STOP_ALL_S: Final = 45.0
 """How long all may take together: half of what systemd gives a service by default."""
 PATIENCE_S: Final = 15.0
-"""After so long the log says why a child is not ready, and a new reason after three times as long."""
+"""After so long the log says why a child is not ready, and a new reason after three times as
+long.
+"""
 PROBE_FIRST_S: Final = 0.05
 MAX_PROBE_S: Final = 1.0
 CONFIG_CODE: Final = 2
@@ -184,7 +187,8 @@ class Supervisor:
             await (life.tried if name in unless_failing else life.ready_once).wait()
 
     async def restart(self, name: str) -> None:
-        """End a child, start it again at once, and wait until it is ready; that counts as no failure.
+        """End a child, start it again at once, and wait until it is ready; that counts as no
+        failure.
 
         Raises:
             ConfigError: it keeps failing.

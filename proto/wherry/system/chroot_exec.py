@@ -2,9 +2,9 @@
 
     python -I -S chroot_exec.py PARENT-PID ROOT PROGRAM ARGUMENTS...
 
-A script, because nothing of this is safe between fork and exec of a process with threads. It imports
-only the standard library. The program is opened before the root changes, so the new root needs no
-executable file at all if the program is linked statically, as Helm's releases are.
+A script, because nothing of this is safe between fork and exec of a process with threads. It
+imports only the standard library. The program is opened before the root changes, so the new root
+needs no executable file at all if the program is linked statically, as Helm's releases are.
 """
 
 import ctypes
@@ -14,7 +14,10 @@ import signal
 import sys
 
 USER = 65533
-"""User and group when root starts the program. Not `nobody`, whose other processes could read its memory."""
+"""User and group when root starts the program.
+
+Not `nobody`, whose other processes could read its memory.
+"""
 FAILED = 125
 """The exit status if the program was not started."""
 PREFIX = "CONFINED_"

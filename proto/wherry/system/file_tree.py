@@ -203,8 +203,8 @@ def _fingerprint(entry: TreeEntry) -> bytes:
 class TreeWriter:
     """Recreates a tree from a stream of entries in an empty directory, overwriting nothing.
 
-    With `keep_top`, the top directory keeps its owner and mode, and `top_metadata` has the stream's.
-    The methods raise `OSError`.
+    With `keep_top`, the top directory keeps its owner and mode, and `top_metadata` has the
+    stream's. The methods raise `OSError`.
     """
 
     def __init__(self, top: Path, *, keep_top: bool = False) -> None:

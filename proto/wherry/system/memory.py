@@ -1,9 +1,9 @@
 """Tunes how much freed memory a process keeps, and returns the rest to the system.
 
 By default glibc keeps freed memory that lies between live objects. After ten thousand connections
-(each a TLS state of 45 KB) that is hundreds of megabytes. In contrast, it returns memory at the end of
-the heap at once, and the kernel faults it in again, page by page, for the next large answer: half of
-the cost of a list of 5,000 pods.
+(each a TLS state of 45 KB) that is hundreds of megabytes. In contrast, it returns memory at the end
+of the heap at once, and the kernel faults it in again, page by page, for the next large answer:
+half of the cost of a list of 5,000 pods.
 """
 
 import asyncio
@@ -41,7 +41,8 @@ def trim_heap() -> None:
 
 
 def collect_regularly(after_s: float = _COLLECT_S) -> None:
-    """Have the running loop free reference cycles every minute, or as often as takes 0.2 % of the time.
+    """Have the running loop free reference cycles every minute, or as often as takes 0.2 % of the
+    time.
 
     A cancelled watch is such a cycle, and holds buffers of gRPC that Python does not count. In a
     quiet process the collector by itself would come after hours.
@@ -70,7 +71,9 @@ class HeapTrimmer:
         self._rest_in = 0  # sweeps; 0: there is none
 
     def count_freed(self, size: int) -> None:
-        """Count `size` bytes as freed, towards the threshold at which `trim_if_due` trims the heap."""
+        """Count `size` bytes as freed, towards the threshold at which `trim_if_due` trims the
+        heap.
+        """
         self._bytes += size
 
     def trim_if_due(self) -> None:
@@ -80,7 +83,8 @@ class HeapTrimmer:
         self._rest_in = _REST_SWEEPS if much else max(0, self._rest_in - 1)
         if much or rest:
             self._bytes = 0
-            gc.collect()  # what was cancelled is kept by its own traceback, and collections are rare
+            # What was cancelled is kept by its own traceback, and collections are rare.
+            gc.collect()
             trim_heap()
 
 

@@ -8,7 +8,9 @@ _SUFFIX_LENGTH = 5
 _LONGEST_BASE = 63 - _SUFFIX_LENGTH
 _UUID_FIXED = 0xF << 76 | 0x3 << 62
 _UUID_VERSION_4 = 0x4 << 76 | 0x2 << 62
-"""The bits of a UUID that are not random, and what they are (RFC 9562); `uuid.UUID` takes 3 us more."""
+"""The bits of a UUID that are not random, and what they are (RFC 9562); `uuid.UUID` takes 3 us
+more.
+"""
 
 
 def generate_name(base: str, rng: random.Random) -> str:

@@ -85,7 +85,9 @@ def install_command(installation: Installation, extra: str) -> str:
 
 
 def install_advice(installation: Installation, extra: str) -> str:
-    """Return how a child of `wherry up` gets `extra`; a machine's or uvx's copy cannot be changed."""
+    """Return how a child of `wherry up` gets `extra`; a machine's or uvx's copy cannot be
+    changed.
+    """
     if installation.tool in ("other", "uvx"):
         return "install Wherry again with it"
     return f"run {install_command(installation, extra)}"

@@ -1,4 +1,5 @@
-"""Which Wherry this is: its version, its git revision, and the dependencies that it was tested with.
+"""Which Wherry this is: its version, its git revision, and the dependencies that it was tested
+with.
 
 A checkout asks git and reads `requirements/`. For a wheel, a build hook writes the answers to
 `release.json` beside this module, and `wherry install` does the same for its copy. The hook
@@ -43,7 +44,9 @@ def tested_versions() -> dict[str, str]:
 
 
 def manual_pages() -> dict[str, Path]:
-    """Return the pages of `docs/` and the changelog by name; a wheel has them inside the package."""
+    """Return the pages of `docs/` and the changelog by name; a wheel has them inside the
+    package.
+    """
     if MANUAL.exists():
         return {page.stem: page for page in MANUAL.glob("*.md")}
     pages = {page.stem: page for page in (_CHECKOUT / "docs").glob("*.md")}
@@ -64,7 +67,10 @@ def version_string() -> str:
 
 
 def _run_git(*arguments: str) -> str:
-    """Return git's output, "" if it fails. Root may ask in a user's checkout, and writes nothing."""
+    """Return git's output, "" if it fails.
+
+    Root may ask in a user's checkout, and writes nothing.
+    """
     repository = _CHECKOUT / ".git"
     if not repository.exists():
         return ""

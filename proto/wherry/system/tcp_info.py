@@ -9,7 +9,9 @@ from typing import Final, Protocol
 
 IS_AVAILABLE: Final = sys.platform == "linux"
 _LAYOUT: Final = struct.Struct("=B51xI12xII44xQQ8xI")
-"""Of `struct tcp_info`: state, last_data_recv, rtt, rttvar, bytes_acked, bytes_received, notsent_bytes."""
+"""Of `struct tcp_info`: state, last_data_recv, rtt, rttvar, bytes_acked, bytes_received,
+notsent_bytes.
+"""
 _ESTABLISHED: Final = 1
 
 

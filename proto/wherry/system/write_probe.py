@@ -1,8 +1,8 @@
 """Checks repeatedly whether a directory is writable, with few actual writes to its disk.
 
 A temporary file costs ext4 about 40 KB in its journal. So most calls only ask for permissions and
-free space. That misses a quota, and an ext4 that has turned read-only after an error, which the next
-real write finds.
+free space. That misses a quota, and an ext4 that has turned read-only after an error, which the
+next real write finds.
 """
 
 import os

@@ -3,13 +3,14 @@
 Envoy answers 503 for a route whose cluster it lacks, so a change goes out in three steps:
 
     1. secrets, new and changed clusters, endpoints
-    2. listeners and routes, once Envoy has acknowledged the clusters, which it does when they are warm
+    2. listeners and routes, once Envoy has acknowledged the clusters, which it does when they are
+       warm
     3. the removal of clusters, once it has acknowledged listeners and routes
 
 A cluster that changes stays warming until its endpoints come again, so they follow it unchanged.
 
-A pod's own routes hold its policies. If Envoy refuses them, it would go on with older ones that may allow
-more, so it gets routes that match no request.
+A pod's own routes hold its policies. If Envoy refuses them, it would go on with older ones that may
+allow more, so it gets routes that match no request.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

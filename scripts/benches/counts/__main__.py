@@ -2,7 +2,8 @@
 
 A request is counted in the store, the API server, the scheduler and the controller manager. The
 kernel's work is not counted, nor what timers do later, such as the history's rounds. Other load
-on the machine only makes the run longer. Counts depend on the build of Python, so compare only within a run.
+on the machine only makes the run longer. Counts depend on the build of Python, so compare only
+within a run.
 """
 
 import argparse
@@ -98,7 +99,9 @@ def baseline_revision() -> str:
 
 
 def source_tree(name: str, folder: Path) -> Path:
-    """Return the tree that `name` is the path of; if it is a revision, unpack that into `folder`."""
+    """Return the tree that `name` is the path of; if it is a revision, unpack that into
+    `folder`.
+    """
     if all(Path(name, root, "wherry").is_dir() for root in SOURCE_ROOTS):
         return Path(name).resolve()
     git = ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]

@@ -53,7 +53,9 @@ class Client:
     def send_and_count(
         self, request: Request, watches: Sequence["Client"] = ()
     ) -> tuple[Object, dict[str, int]]:
-        """Return the answer, and each process's work until all rest and `watches` have the event."""
+        """Return the answer, and each process's work until all rest and `watches` have the
+        event.
+        """
         time.sleep(_PAUSE_S)
         before = self._master.counts_at_rest()
         answer = self.send(request)

@@ -85,7 +85,9 @@ def _children_by_name(parent: int) -> dict[str, int]:
 
 
 def _is_asleep(pid: int) -> bool:
-    """Tell whether all threads wait for an event; one that waits for a core or the disk does not."""
+    """Tell whether all threads wait for an event; one that waits for a core or the disk does
+    not.
+    """
     for thread in Path(f"/proc/{pid}/task").iterdir():
         try:
             state = (thread / "stat").read_text().rpartition(")")[2].split()[0]

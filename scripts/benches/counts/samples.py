@@ -3,8 +3,8 @@
 Timers, garbage collection and the first use of a cache fall into some requests, and add to their
 counts. So a process's cost is its lowest count, which is steady once three requests have had it.
 
-On a busy machine, a count is also too low now and then, because a process does its part late. Such a
-count would never be confirmed, so one low count is dropped for every fifty requests.
+On a busy machine, a count is also too low now and then, because a process does its part late. Such
+a count would never be confirmed, so one low count is dropped for every fifty requests.
 """
 
 from collections import defaultdict

@@ -1,6 +1,7 @@
 """A node beside one with the kubelet and kube-proxy, under three masters and with 300 Services.
 
-Wherry's bytes are those of agent, proxy, DNS and overlay. On the other node, DNS and overlay are stopped.
+Wherry's bytes are those of agent, proxy, DNS and overlay. On the other node, DNS and overlay are
+stopped.
 """
 
 import json

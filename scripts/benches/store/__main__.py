@@ -8,8 +8,8 @@ client must ask it: gRPC (grpc.aio). So clients differ; only ratios, and CPU per
 the servers, say anything about another machine. Parts: requests, watch, idle, failover, size.
 
 Prints lines for people; --json has a list of {"line", "value", "unit", "goal", "holds"}.
-Exits with 1 when a figure is beyond its bound. --quick shows that everything works: its figures mean
-nothing, and it exits with 0.
+Exits with 1 when a figure is beyond its bound. --quick shows that everything works: its figures
+mean nothing, and it exits with 0.
 """
 
 import argparse

@@ -1,6 +1,7 @@
 """How long nobody can write: after kill -9 of the leader, and when it hands over.
 
-The peer of both is etcd after kill -9 of its leader, with the store's heartbeat and election timeout.
+The peer of both is etcd after kill -9 of its leader, with the store's heartbeat and election
+timeout.
 """
 
 import asyncio
@@ -79,7 +80,8 @@ async def _etcd_gap(etcd: Etcd) -> float:
     leader, follower, _ = await etcd.leader_first()
 
     async def put() -> None:
-        # A follower forwards a write to the dead leader, and etcd would give it up only after seconds.
+        # A follower forwards a write to the dead leader, and etcd would give it up only after
+        # seconds.
         while True:
             try:
                 await stub.Put(PutRequest(key=b"/failover", value=b"1"), timeout=_ATTEMPT_S)

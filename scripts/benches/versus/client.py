@@ -107,7 +107,9 @@ async def send_all(connections: Sequence[Connection], requests: Iterable[Request
 
 
 async def until_seen(watch: client.ClientResponse, mark: bytes, times: int) -> list[float]:
-    """Read a watch of either codec until it ends or `mark` has come so often; return when it came."""
+    """Read a watch of either codec until it ends or `mark` has come so often; return when it
+    came.
+    """
     came: list[float] = []
     rest = b""
     async with aclosing(watch.body()) as pieces:

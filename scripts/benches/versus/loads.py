@@ -109,7 +109,9 @@ class Loads:
         return await self.cost(clients, send, len(requests), writes=verb != "get")
 
     async def watch(self, codec: Codec) -> tuple[list[float], list[float]]:
-        """Return an event's cost for one watcher, with its share of the write, and its p99 delay."""
+        """Return an event's cost for one watcher, with its share of the write, and its p99
+        delay.
+        """
         watchers = self._size.watchers
         count = self._size.watched_writes
         first = 0 if codec is JSON else count

@@ -1,4 +1,5 @@
-"""Evaluate the same generated CEL expressions in Wherry and in Kubernetes, and compare the outcomes.
+"""Evaluate the same generated CEL expressions in Wherry and in Kubernetes, and compare the
+outcomes.
 
 The exit code is 1 if a difference is not in docs/differences.md.
 """

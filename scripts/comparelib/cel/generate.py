@@ -35,7 +35,10 @@ class Expression:
 
     @property
     def condition(self) -> str:
-        """Return CEL of the type bool. Any other value is put into an error, which servers quote."""
+        """Return CEL of the type bool.
+
+        Any other value is put into an error, which servers quote.
+        """
         if self.type == "bool":
             return self.text
         printed = _PRINTED.get(self.type, "{}").format(self.text)

@@ -1,7 +1,7 @@
 """The places where an API server takes CEL. Each stores a batch of conditions, and runs them.
 
-An outcome is `true`, `false`, `value: ...`, `error: ...`, or `refused: ...` for a condition that the
-server does not store.
+An outcome is `true`, `false`, `value: ...`, `error: ...`, or `refused: ...` for a condition that
+the server does not store.
 """
 
 import base64

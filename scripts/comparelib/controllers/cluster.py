@@ -59,7 +59,9 @@ class Stage:
         return [obj for (its_kind, _), obj in self.objects.items() if its_kind == kind]
 
     def is_repetition(self, obj: Json) -> bool:
-        """Tell whether a change is one that never ends: an Event's count, or a scheduler's message."""
+        """Tell whether a change is one that never ends: an Event's count, or a scheduler's
+        message.
+        """
         if obj["kind"] == "Pod" and "nodeName" not in obj["spec"]:
             old = self.objects["Pod", obj["metadata"]["name"]]
             return self.aliases.normalize(old) == self.aliases.normalize(obj)

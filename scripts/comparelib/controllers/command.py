@@ -58,7 +58,9 @@ class Report:
 
 
 async def _judge(player: Player, story: Story, report: Report, *, shrink: bool) -> None:
-    """Play a story, and again more slowly while it differs: both sides choose and race at random."""
+    """Play a story, and again more slowly while it differs: both sides choose and race at
+    random.
+    """
     first = last = await player.play(story)
     for _ in range(_REPEATS):
         if last.unlisted:

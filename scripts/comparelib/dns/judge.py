@@ -1,7 +1,8 @@
 """Two replies -> their differences, one line each; CoreDNS is on the left.
 
 Not compared are the order of records, the case of names, the SOA's serial, the flags AA, RA and AD,
-and TTLs outside of the cluster. Truncated replies hold random records: they only have to be as full.
+and TTLs outside of the cluster. Truncated replies hold random records: they only have to be as
+full.
 """
 
 from collections import Counter

@@ -1,8 +1,8 @@
 """Generates cases from a seed. Each family has a file, and draws from a random source of its own.
 
-Neither server may be made to call anybody but the command's own conversion webhook. So a webhook, APIService
-or definition with a generated address is only ever sent as a dry run, and the stored samples of these
-kinds name nobody to call. ComponentStatuses are never read:
+Neither server may be made to call anybody but the command's own conversion webhook. So a webhook,
+APIService or definition with a generated address is only ever sent as a dry run, and the stored
+samples of these kinds name nobody to call. ComponentStatuses are never read:
 kube-apiserver would probe the ports of a scheduler and a controller manager on this machine.
 """
 

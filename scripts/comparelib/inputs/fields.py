@@ -1,7 +1,7 @@
 """Each field of each kind with zero, wrong and border values: created, updated, and as a status.
 
-A case changes one field of the kind's sample. Structs on the way to the field are made with what they
-require, so that the field itself decides the answer.
+A case changes one field of the kind's sample. Structs on the way to the field are made with what
+they require, so that the field itself decides the answer.
 """
 
 import copy
@@ -110,7 +110,9 @@ def with_field(
 
 
 def _weighted(world: World, samples: list[Sample]) -> tuple[list[tuple[Sample, Path]], list[float]]:
-    """Return all fields, and cumulative weights: the pod in a template counts less, it is in nine kinds."""
+    """Return all fields, and cumulative weights: the pod in a template counts less, it is in nine
+    kinds.
+    """
     fields = []
     weights = []
     total = 0.0

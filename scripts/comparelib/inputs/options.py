@@ -67,12 +67,14 @@ def cases(world: World, rng: Random) -> Iterator[Case]:
             name = rng.choice(list(_UNREADABLE))
             query = {name: rng.choice(_UNREADABLE[name])}
         if way == "list":
-            # Wherry's namespace has the ConfigMap kube-root-ca.crt, which Kubernetes makes by a controller.
+            # Wherry's namespace has the ConfigMap kube-root-ca.crt, which Kubernetes makes by a
+            # controller.
             query["labelSelector"] = ",".join(filter(None, ("ours", query.get("labelSelector"))))
             request = Request("ConfigMap list", "GET", f"{_LISTED}?{urlencode(query)}")
         elif way == "watch":  # of one object, because initial events come in no order
             query |= {"watch": "true", "fieldSelector": "metadata.name=a"}
-            # Without a version, Kubernetes waits for a progress notice that etcd 3.4.16 does not send.
+            # Without a version, Kubernetes waits for a progress notice that etcd 3.4.16 does not
+            # send.
             query["resourceVersion"] = query.get("resourceVersion") or "0"
             due = "labelSelector" not in query and query.get("sendInitialEvents") != "false"
             request = Request(

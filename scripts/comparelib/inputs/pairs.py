@@ -1,4 +1,6 @@
-"""Rules about two fields at once, or about a subresource, which a change of one field never meets."""
+"""Rules about two fields at once, or about a subresource, which a change of one field never
+meets.
+"""
 
 from collections.abc import Iterator
 from random import Random

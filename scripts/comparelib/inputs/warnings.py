@@ -1,4 +1,6 @@
-"""Values that are allowed but deprecated or probably a mistake, in each field that has their name."""
+"""Values that are allowed but deprecated or probably a mistake, in each field that has their
+name.
+"""
 
 from collections.abc import Iterator
 from random import Random

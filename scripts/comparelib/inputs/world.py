@@ -97,7 +97,9 @@ class World:
         self.session.wait(probe, lambda answer: answer.status == 201)
 
     def renew_events(self) -> Iterator[Case]:
-        """Store the samples of Events anew: the servers delete them after about an hour, not at one moment."""
+        """Store the samples of Events anew: the servers delete them after about an hour, not at one
+        moment.
+        """
         for each in self.samples:
             if each.object["kind"] == "Event":
                 yield Case([], leaves=each.path, prepares=True)

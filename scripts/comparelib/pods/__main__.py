@@ -1,8 +1,8 @@
 """Run the same generated pods on Wherry's agent and on a real kubelet, and compare what users see.
 
-Statuses and Events are compared when a pod has come to rest, and again after its deletion. A pod that
-differs runs a second time, because the kubelet races with itself; a difference of both runs counts.
-The exit code is 1 if one is not in docs/differences.md. Needs root.
+Statuses and Events are compared when a pod has come to rest, and again after its deletion. A pod
+that differs runs a second time, because the kubelet races with itself; a difference of both runs
+counts. The exit code is 1 if one is not in docs/differences.md. Needs root.
 """
 
 import argparse

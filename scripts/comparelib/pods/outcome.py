@@ -1,9 +1,9 @@
 """What a user sees of a pod, without what depends on the node or on the moment. Pure.
 
-An outcome maps the path of each field of the status, and each type, reason and container of an Event,
-to its text. Ids, addresses and times become words. A container that crashes again and again alternates
-between three states, so from its second restart on only its last end counts, and nothing once its pod
-is deleted.
+An outcome maps the path of each field of the status, and each type, reason and container of an
+Event, to its text. Ids, addresses and times become words. A container that crashes again and again
+alternates between three states, so from its second restart on only its last end counts, and nothing
+once its pod is deleted.
 """
 
 import json
@@ -31,20 +31,25 @@ _VARYING = [
 _RACE = re.compile(
     # A probe before the server listens, and a probe of a container that is being stopped.
     r"probe failed: .*:808\d.*(connection refused|connection reset|EOF|deadline exceeded)"
-    r"|probe errored.*(CONTAINER_EXITED|stopped|deleted|not found|NotFound|Canceled|setns|paused|namespace path|init process)"
+    r"|probe errored.*(CONTAINER_EXITED|stopped|deleted|not "
+    r"found|NotFound|Canceled|setns|paused|namespace path|init process)"
     r"|probe failed: (.*i/o timeout)?$"
 )
 _PULL_STATES = ("ErrImagePull", "ImagePullBackOff")
 
 
 def is_throttled(events: Iterable[Any]) -> bool:
-    """Tell whether a pod has used up the burst of 25 normal Events, so that further ones are dropped."""
+    """Tell whether a pod has used up the burst of 25 normal Events, so that further ones are
+    dropped.
+    """
     counts: list[int] = [event.get("count", 1) for event in events if event["type"] == "Normal"]
     return sum(counts) >= 25
 
 
 def outcome(pod: Any, events: Iterable[Any], *, throttled: bool = False) -> Outcome:
-    """Return the outcome of a pod with these Events; `throttled`: one of the two nodes drops Events."""
+    """Return the outcome of a pod with these Events; `throttled`: one of the two nodes drops
+    Events.
+    """
     status = dict(pod["status"])
     deleted = "deletionTimestamp" in pod["metadata"]
     containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))

@@ -1,4 +1,5 @@
-"""Send the same packets through kube-proxy and `wherry proxy`, in both modes, and compare their fate.
+"""Send the same packets through kube-proxy and `wherry proxy`, in both modes, and compare their
+fate.
 
 Each round makes Services, opens flows, changes the Services, and then tries the old flows and new
 ones. The exit code is 1 if a difference is not a known one. Needs root.

@@ -1,8 +1,8 @@
 """The node that announces a load balancer's address dies, with masters and without.
 
 Requests come from this machine, which is outside the cluster. The Service has
-`externalTrafficPolicy: Local`: with `Cluster`, the new announcer would send some requests to the dead
-node's pods until masters have noticed, which `cut_node` measures.
+`externalTrafficPolicy: Local`: with `Cluster`, the new announcer would send some requests to the
+dead node's pods until masters have noticed, which `cut_node` measures.
 """
 
 import asyncio

@@ -63,7 +63,9 @@ class Applications:
         self._experiment.verdict.say(f"{title}: Traefik had {count} connections to it")
 
     async def disturb(self, kubectl: Kubectl, lost_at: float, title: str) -> None:
-        """Replace the backend, add an Ingress and delete the primary; wait until all works again."""
+        """Replace the backend, add an Ingress and delete the primary; wait until all works
+        again.
+        """
         wait = partial(self._experiment.wait, timeout_s=RECOVER_S, interval_s=2)
         primary = await aside(self._primary, kubectl)
         self._version += 1

@@ -49,7 +49,9 @@ def chaos() -> None:
 def _experiment(
     name: str, *, masters: int = 1, nodes: int = 1
 ) -> Callable[[Function], click.Command]:
-    """A command that runs the scenario which the function returns, on a lab of at least that size."""
+    """A command that runs the scenario which the function returns, on a lab of at least that
+    size.
+    """
     clauses = PROMISES[name].clauses
 
     def decorate(function: Function) -> click.Command:
@@ -75,7 +77,10 @@ def _experiment(
                 or layout.runtime is not Runtime.CRI
             ):
                 raise LabError(
-                    f"{name} needs real containers, and at least --masters {masters} --nodes {nodes}",
+                    (
+                        f"{name} needs real containers, and at least --masters {masters} --nodes "
+                        f"{nodes}"
+                    ),
                     "start such a lab: scripts/lab up",
                 )
             experiment = Experiment(

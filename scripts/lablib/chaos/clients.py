@@ -57,7 +57,9 @@ class Report:
         return Report(self.node, [s for s in self.seconds if first <= s.second <= last])
 
     def reaches(self, moment: float, probes: Iterable[Probe]) -> bool:
-        """Tell whether each probe has a sample after `moment`, so that no earlier one still hangs."""
+        """Tell whether each probe has a sample after `moment`, so that no earlier one still
+        hangs.
+        """
         later = [each for each in self.seconds if each.second > moment]
         return all(any(sum(each.counts(probe)) for each in later) for probe in probes)
 
@@ -111,7 +113,10 @@ def manifest(namespace: str, node: str, service_ip: str) -> str:
 
 
 def witness(namespace: str, node: str, service_ip: str, peers: Sequence[str]) -> Any:
-    """Return a client pod that also asks `peers`. It never restarts, which would replace its log."""
+    """Return a client pod that also asks `peers`.
+
+    It never restarts, which would replace its log.
+    """
     pod = json.loads(manifest(namespace, node, service_ip))
     pod["spec"]["restartPolicy"] = "Never"
     pod["spec"]["containers"][0]["command"] += peers

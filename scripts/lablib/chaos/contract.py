@@ -133,7 +133,9 @@ CONTRACT: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """What one experiment tests: its clauses, and in `more` whatever the contract does not cover."""
+    """What one experiment tests: its clauses, and in `more` whatever the contract does not
+    cover.
+    """
 
     condition: str
     clauses: tuple[Clause, ...] = ()

@@ -150,7 +150,10 @@ class Experiment:
 
     @contextlib.asynccontextmanager
     async def checking(self, clause: Clause, host: Host) -> AsyncIterator[None]:
-        """Measure a clause, under its sabotage if that was chosen. A `LabError` breaks the clause."""
+        """Measure a clause, under its sabotage if that was chosen.
+
+        A `LabError` breaks the clause.
+        """
         async with contextlib.AsyncExitStack() as stack:
             if (sabotage := self.sabotages.get(clause)) is not None:
                 self.mark(Kind.SABOTAGE, "sabotage: " + sabotage.text.format(host=host.name))
@@ -173,7 +176,9 @@ class Experiment:
         self.sabotages = {c: each for c, each in self.sabotages.items() if c not in chosen}
 
     def namespaced(self, besides: Host | None = None) -> Kubectl:
-        """Return a kubectl for the experiment's namespace that asks a master other than `besides`."""
+        """Return a kubectl for the experiment's namespace that asks a master other than
+        `besides`.
+        """
         master = next(host for host in self.layout.of(Role.MASTER) if host != besides)
         server = f"https://{self.layout.address(master)}:{APISERVER_PORT}"
         return replace(self.kubectl, server=server, namespace=self.namespace)

@@ -37,8 +37,8 @@ class Step:
         if not self.times_s:
             return f"all {self.failed} writes failed"
         return (
-            f"{len(self.times_s)} writes took {statistics.median(self.times_s):.2f} s in the median, "
-            f"and {max(self.times_s):.2f} s at most; {self.failed} failed"
+            f"{len(self.times_s)} writes took {statistics.median(self.times_s):.2f} s in the "
+            f"median, and {max(self.times_s):.2f} s at most; {self.failed} failed"
         )
 
     @property

@@ -1,8 +1,8 @@
 """Pods are deleted by force and replaced at once, while their CSI driver fails.
 
-The containers are the witnesses. They ignore SIGTERM, and five times a second each appends its pod's
-uid to a file in its ReadWriteOncePod claim, and sends it to this process, which its NetworkPolicy
-forbids. One more pod has no policy, and must be heard.
+The containers are the witnesses. They ignore SIGTERM, and five times a second each appends its
+pod's uid to a file in its ReadWriteOncePod claim, and sends it to this process, which its
+NetworkPolicy forbids. One more pod has no policy, and must be heard.
 """
 
 import asyncio
@@ -96,7 +96,9 @@ class ForcedDeletions(asyncio.DatagramProtocol):
             await self._start(name)
 
     async def _start(self, name: str) -> None:
-        """Make the pod, on a node of our choice so that no scheduler holds it back; wait until it runs."""
+        """Make the pod, on a node of our choice so that no scheduler holds it back; wait until it
+        runs.
+        """
         node = self._home if name == "local" else self._rng.choice(self._nodes)
         self._started[name].append(await aside(self._create, _pod(name, node, self._script)))
         runs = partial(self._runs, name)

@@ -49,7 +49,8 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
     median_s = statistics.median(delays_s)
     worst_s = max(delays_s)
     experiment.verdict.say(
-        f"{len(delays_s)} kills; the status was true after {median_s:.1f} s, at worst {worst_s:.1f} s"
+        f"{len(delays_s)} kills; the status was true after {median_s:.1f} s, at worst "
+        f"{worst_s:.1f} s"
     )
     experiment.verdict.demand(worst_s < TRUE_S, f"a status was wrong for {worst_s:.0f} s")
     await _scale(experiment, 0)

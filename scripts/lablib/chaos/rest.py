@@ -27,7 +27,9 @@ class Response:
 
 
 class NoAnswerError(Exception):
-    """The connection failed or ended before a whole answer: what became of the request is unknown."""
+    """The connection failed or ended before a whole answer: what became of the request is
+    unknown.
+    """
 
 
 class Connection:

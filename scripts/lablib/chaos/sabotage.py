@@ -35,7 +35,10 @@ async def _crash(pod: str, experiment: Experiment, host: Host) -> AsyncIterator[
 async def _drop(
     chain: str, protocol: str, port: int, experiment: Experiment, host: Host
 ) -> AsyncIterator[None]:
-    """Drop packets to a port. The table `raw` sees them before a Service's address is translated."""
+    """Drop packets to a port.
+
+    The table `raw` sees them before a Service's address is translated.
+    """
     iptables = in_netns(experiment.layout.netns(host), ["iptables", "-w", "-t", "raw"])
     rule = [chain, "-p", protocol, "--dport", str(port), "-j", "DROP"]
     await aside(run, [*iptables, "-I", *rule])
@@ -47,7 +50,9 @@ async def _drop(
 
 @asynccontextmanager
 async def _drop_pod_traffic(experiment: Experiment, host: Host) -> AsyncIterator[None]:
-    """Drop in the client's own namespace: on the node, requests to the Service have this port too."""
+    """Drop in the client's own namespace: on the node, requests to the Service have this port
+    too.
+    """
     pid = experiment.containers[f"client-{host.name}"].process.pid
     iptables = ["nsenter", f"--target={pid}", "--net", "iptables", "-w"]
     await aside(run, [*iptables, "-I", "OUTPUT", "-p", "tcp", "--dport", str(PORT), "-j", "DROP"])

@@ -31,7 +31,9 @@ def writers_prefix(experiment: Experiment) -> str:
 
 
 async def settled_leader(experiment: Experiment) -> Host:
-    """Return the leader once every store answers and follows one, so that a kill leaves a quorum."""
+    """Return the leader once every store answers and follows one, so that a kill leaves a
+    quorum.
+    """
     layout = experiment.layout
 
     def settled() -> Host | None:
@@ -52,7 +54,9 @@ async def wait_until_ready(experiment: Experiment, host: Host) -> None:
 async def stopped(
     experiment: Experiment, host: Host, *flags: str, wrapper: Sequence[str] = ()
 ) -> AsyncIterator[Path]:
-    """Stop a store and yield its directory; then start it with `flags`, and wait until it is ready."""
+    """Stop a store and yield its directory; then start it with `flags`, and wait until it is
+    ready.
+    """
     layout = experiment.layout
     processes = experiment.processes
     if processes.state(host, "store")[0] is not None:

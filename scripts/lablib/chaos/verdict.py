@@ -123,7 +123,8 @@ def judge_witnesses(
     verdict.demand(free <= set(heard), "the pod without a policy was not heard: nothing was tested")
     deletions = sum(len(uids) - 1 for uids in started.values())
     verdict.say(
-        f"{deletions} forced deletions; pods that shared a claim: {shared}, that ran without their policy: {len(escaped)}"
+        f"{deletions} forced deletions; pods that shared a claim: "
+        f"{shared}, that ran without their policy: {len(escaped)}"
     )
 
 
@@ -215,7 +216,9 @@ def judge_evidence(
 def judge_traffic(
     verdict: Verdict, clause: Clause, reports: Sequence[Report], *, complete: bool = True
 ) -> None:
-    """Check that no attempt of the clause's probe failed; samples that are not `complete` fail it."""
+    """Check that no attempt of the clause's probe failed; samples that are not `complete` fail
+    it.
+    """
     probe = PROBES[clause]
     total = 0
     failures = 0

@@ -1,6 +1,7 @@
 """Images of databases, WordPress and a log collector, for `scripts/lab image`. Pure.
 
-Each but Patroni's takes the ports, folders and chief environment variables of the well-known image of its name.
+Each but Patroni's takes the ports, folders and chief environment variables of the well-known image
+of its name.
 """
 
 from typing import Final

@@ -22,7 +22,9 @@ _UPDATE_S: Final = 600
 
 @dataclass(frozen=True, slots=True)
 class AptIndex:
-    """The `options` with which apt-get and apt-cache use one release; none for the machine's own."""
+    """The `options` with which apt-get and apt-cache use one release; none for the machine's
+    own.
+    """
 
     release: str
     options: tuple[str, ...] = ()

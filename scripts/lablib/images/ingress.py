@@ -1,7 +1,8 @@
 """A stand-in for Docker's official image of HAProxy, from Debian's package.
 
-It has the user, the paths, the entry point and the stop signal of docker-library/haproxy's Dockerfile,
-and bash, GNU tar and gzip, as Debian's base image. Each tag holds the series that it names.
+It has the user, the paths, the entry point and the stop signal of docker-library/haproxy's
+Dockerfile, and bash, GNU tar and gzip, as Debian's base image. Each tag holds the series that it
+names.
 """
 
 from dataclasses import replace

@@ -1,6 +1,7 @@
 """A stand-in for rsyslog's own image `rsyslog-collector`, from Debian's packages.
 
-It has what the add-on `logging` uses of that image: bash, sed, find, and rsyslogd with omelasticsearch.
+It has what the add-on `logging` uses of that image: bash, sed, find, and rsyslogd with
+omelasticsearch.
 """
 
 from typing import Final

@@ -57,7 +57,9 @@ class DiskDelays:
 
 
 def slow_disk_wrapper(file: Path) -> tuple[str, ...]:
-    """Return what stands before a command whose disk is to follow `file`; without it, it is fast."""
+    """Return what stands before a command whose disk is to follow `file`; without it, it is
+    fast.
+    """
     return sys.executable, "-I", __file__, str(file)
 
 

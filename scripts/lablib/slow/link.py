@@ -2,8 +2,9 @@
 
     br0 --- near ==== far --- a bridge of its own --- the host's port
 
-The host itself sees no change, as with a slow hop behind its router. `near` and `far` are a veth pair
-with netem and a token bucket on each end. Without netem they are TAP devices that `delay_line.py` joins.
+The host itself sees no change, as with a slow hop behind its router. `near` and `far` are a veth
+pair with netem and a token bucket on each end. Without netem they are TAP devices that
+`delay_line.py` joins.
 """
 
 import sys

@@ -149,24 +149,65 @@ def test_managed_fields_show_who_set_what(hollow: HollowCluster, namespace: str)
 @pytest.mark.parametrize(
     ("query", "body", "status", "message"),
     [
-        ("", {}, 422, 'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Required value: is required for apply patch'),
-        ("fieldManager=" + "x" * 129, {}, 422,
-         'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Too long: may not be more than 128 bytes'),
-        ("fieldManager=a%00b", {}, 422,
-         'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Invalid value: "a\\u0000b": invalid character U+0000 (at position 1)'),
-        ("fieldManager=m", {"apiVersion": "v2"}, 400,
-         "invalid object type: /v2, Kind=ConfigMap"),
-        ("fieldManager=m", {"metadata": {"name": "x", "managedFields": [{"manager": "m"}]}}, 400,
-         "metadata.managedFields must be nil"),
-        ("fieldManager=m", {"metadata": {"name": "y"}}, 400,
-         "the name of the object (y) does not match the name on the URL (x)"),
-        ("fieldManager=m", {"metadata": {"name": "x", "uid": "1-2"}}, 409,
-         'Operation cannot be fulfilled on configmaps "x": uid mismatch: the provided object specified uid 1-2, '
-         "and no existing object was found"),
-        ("fieldManager=m&fieldValidation=Strict", b"apiVersion: v1\nkind: ConfigMap\ndata: {a: x, a: y}\n", 400,
-         'error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line 3: key "a" already set in map'),
+        (
+            "",
+            {},
+            422,
+            (
+                'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Required value: '
+                "is required for apply patch"
+            ),
+        ),
+        (
+            "fieldManager=" + "x" * 129,
+            {},
+            422,
+            (
+                'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Too long: '
+                "may not be more than 128 bytes"
+            ),
+        ),
+        (
+            "fieldManager=a%00b",
+            {},
+            422,
+            (
+                'PatchOptions.meta.k8s.io "" is invalid: fieldManager: Invalid value: "a\\u0000b": '
+                "invalid character U+0000 (at position 1)"
+            ),
+        ),
+        ("fieldManager=m", {"apiVersion": "v2"}, 400, "invalid object type: /v2, Kind=ConfigMap"),
+        (
+            "fieldManager=m",
+            {"metadata": {"name": "x", "managedFields": [{"manager": "m"}]}},
+            400,
+            "metadata.managedFields must be nil",
+        ),
+        (
+            "fieldManager=m",
+            {"metadata": {"name": "y"}},
+            400,
+            "the name of the object (y) does not match the name on the URL (x)",
+        ),
+        (
+            "fieldManager=m",
+            {"metadata": {"name": "x", "uid": "1-2"}},
+            409,
+            'Operation cannot be fulfilled on configmaps "x": uid mismatch: '
+            "the provided object specified uid 1-2, "
+            "and no existing object was found",
+        ),
+        (
+            "fieldManager=m&fieldValidation=Strict",
+            b"apiVersion: v1\nkind: ConfigMap\ndata: {a: x, a: y}\n",
+            400,
+            (
+                "error strict decoding YAML: error converting YAML to JSON: yaml: "
+                'unmarshal errors:\n  line 3: key "a" already set in map'
+            ),
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_apply_requests_get_expected_status_and_message(
     hollow: HollowCluster, namespace: str, query: str, body: Any, status: int, message: str
 ) -> None:
@@ -183,7 +224,10 @@ def test_only_an_apply_can_be_forced(hollow: HollowCluster, namespace: str) -> N
     code, answer = hollow.ask(path, method="PATCH", body={}, headers=merge)
     assert (code, answer["message"]) == (
         422,
-        'PatchOptions.meta.k8s.io "" is invalid: force: Forbidden: may not be specified for non-apply patch',
+        (
+            'PatchOptions.meta.k8s.io "" is invalid: force: Forbidden: '
+            "may not be specified for non-apply patch"
+        ),
     )
 
 

@@ -1,4 +1,6 @@
-"""The example of the native door, as a user runs it, against a cluster that really makes the pods."""
+"""The example of the native door, as a user runs it, against a cluster that really makes the
+pods.
+"""
 
 import subprocess
 import sys

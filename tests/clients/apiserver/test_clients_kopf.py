@@ -63,7 +63,9 @@ class Greeter(Operator):
 
 
 class Counter(Operator):
-    """Keeps an index of colours, says again and again how many there are, and hears of each event."""
+    """Keeps an index of colours, says again and again how many there are, and hears of each
+    event.
+    """
 
     def __init__(self, hollow: HollowCluster) -> None:
         super().__init__(hollow)
@@ -84,7 +86,9 @@ class Counter(Operator):
 
 
 class Builder(Operator):
-    """Of Widgets: webhooks that it registers itself, a handler that writes the status, a finalizer."""
+    """Of Widgets: webhooks that it registers itself, a handler that writes the status, a
+    finalizer.
+    """
 
     def __init__(self, hollow: HollowCluster, pki: TestPki) -> None:
         super().__init__(hollow)

@@ -1,4 +1,6 @@
-"""Pods, as a first tutorial has them: every kubectl, from run to delete, and all it prints between."""
+"""Pods, as a first tutorial has them: every kubectl, from run to delete, and all it prints
+between.
+"""
 
 import json
 import subprocess

@@ -1,4 +1,5 @@
-"""What is over leaves nothing behind: pods and watches come and go, and processes stay as they were.
+"""What is over leaves nothing behind: pods and watches come and go, and processes stay as they
+were.
 
 Not a benchmark: counts before and after, with room for what is kept on purpose (events for an
 hour, the watch caches' recent history).
@@ -26,7 +27,10 @@ processes would be some 10 kB in each; what is kept on purpose is bounded."""
 
 
 def gauge(hollow: HollowCluster, process: str, name: str) -> float:
-    """Return the sum of a metric's values; 0 of one that was not needed yet. The name is a pattern."""
+    """Return the sum of a metric's values; 0 of one that was not needed yet.
+
+    The name is a pattern.
+    """
     pattern = re.compile(rf"^{name}(?:{{[^}}]*}})? (\S+)$", re.MULTILINE)
     return sum(map(float, pattern.findall(hollow.metrics(process))))
 

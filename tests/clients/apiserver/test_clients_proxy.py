@@ -1,4 +1,5 @@
-"""The API server's proxy as its clients use it: Python's methods, `kubectl proxy`, a browser's page.
+"""The API server's proxy as its clients use it: Python's methods, `kubectl proxy`, a browser's
+page.
 
 Hollow pods have no processes, so what answers is a node's agent, or a server of the test's own at
 a port of a Node made by hand; pods that answer are `tests/integration`'s and `tests/cluster`'s.

@@ -1,4 +1,6 @@
-"""What controllers written in Python need: pages at one revision, a lock, a watch that resumes, exec."""
+"""What controllers written in Python need: pages at one revision, a lock, a watch that resumes,
+exec.
+"""
 
 import importlib
 from typing import Any

@@ -137,7 +137,9 @@ def test_a_port_forward_is_answered(official: Any, namespace: str) -> None:
 def test_server_side_apply_keeps_keys_per_manager_and_conflicts_need_force(
     official: Any, namespace: str
 ) -> None:
-    """Two managers own their own keys; what one no longer applies is gone; a foreign key needs force."""
+    """Two managers own their own keys; what one no longer applies is gone; a foreign key needs
+    force.
+    """
     core = kubernetes.client.CoreV1Api(official)
 
     def apply(manager: str, *, force: bool = False, **data: str) -> Any:

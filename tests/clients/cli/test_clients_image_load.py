@@ -1,4 +1,6 @@
-"""`wherry image load` through a real API server; hollow nodes take the whole archive and refuse it."""
+"""`wherry image load` through a real API server; hollow nodes take the whole archive and refuse
+it.
+"""
 
 import gzip
 from pathlib import Path

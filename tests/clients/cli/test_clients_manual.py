@@ -1,4 +1,6 @@
-"""The README's first screen and the tutorial's first half, and the openings of pages, print what the pages show."""
+"""The README's first screen and the tutorial's first half, and the openings of pages, print what
+the pages show.
+"""
 
 import signal
 import subprocess
@@ -46,7 +48,10 @@ def test_readme_and_tutorial_commands_work_on_a_hollow_cluster(page, end, tmp_pa
 
 
 def test_opening_examples_of_api_pages_print_the_documented_output(tmp_path):
-    pages = "admission apiserver claims controllers dns load-balancer networking resources security storage"
+    pages = (
+        "admission apiserver claims controllers dns load-balancer networking resources security "
+        "storage"
+    )
     _, start, export, *_ = steps((ROOT / "docs/tutorial.md").read_text())
     shell = Shell(tmp_path, debian_build(), {r"^wherry ": ".venv/bin/wherry "})
     with running(shell, start, f"--ports-from {first_port()}"):

@@ -1,4 +1,6 @@
-"""`wherry up --runtime hollow` as nobody: no root, no capabilities, only what an installation gives."""
+"""`wherry up --runtime hollow` as nobody: no root, no capabilities, only what an installation
+gives.
+"""
 
 import os
 import shutil

@@ -1,4 +1,6 @@
-"""Numbered lines of 20 pods on two nodes, each returned once whatever happens to files and agents."""
+"""Numbered lines of 20 pods on two nodes, each returned once whatever happens to files and
+agents.
+"""
 
 import json
 import subprocess

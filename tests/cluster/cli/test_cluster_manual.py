@@ -1,4 +1,6 @@
-"""The tutorial's second half, and the first tasks and lessons of pages, print what the pages show."""
+"""The tutorial's second half, and the first tasks and lessons of pages, print what the pages
+show.
+"""
 
 import re
 import secrets

@@ -1,4 +1,6 @@
-"""Situations with real containers, on Wherry's agent and on a real kubelet; each command ends its own."""
+"""Situations with real containers, on Wherry's agent and on a real kubelet; each command ends its
+own.
+"""
 
 import urllib.error
 import urllib.request

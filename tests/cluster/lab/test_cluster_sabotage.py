@@ -49,8 +49,8 @@ def test_chaos_report_flags_sabotaged_pods_durability_and_evidence(lab: Lab, tmp
         lab, "kill_leader --kills=1", "pods durability evidence", f"--plot={plot}"
     )
     story = (
-        r"The promise: .*Timeline:.* leads in term \d+.* killed store .* wins the election for term "
-        r".* first acknowledged write.*Measured:.*bystander-node-1, client-node-1 died"
+        r"The promise: .*Timeline:.* leads in term \d+.* killed store .* wins the election for "
+        r"term .* first acknowledged write.*Measured:.*bystander-node-1, client-node-1 died"
         r".*✗ services [^\n]*samples are missing.*gone: 1,"
     )
     assert re.match(story, printed, re.DOTALL)

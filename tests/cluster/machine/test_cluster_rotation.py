@@ -156,7 +156,8 @@ def test_rotations_disturb_no_pod_and_end_the_old_credentials(made: Machines) ->
         served = sum(s.http_ok for s in seconds)
         lost = sum(s.http_failed for s in seconds)
         print(
-            f"{node}: Service {served} of {served + lost}, API {answers.count('200')} of {len(answers)}"
+            f"{node}: Service {served} of {served + lost}, API {answers.count('200')} of "
+            f"{len(answers)}"
         )
         assert served
         assert "200" in answers

@@ -52,7 +52,10 @@ def test_rolling_upgrade_replaces_each_process_under_load(old: Path) -> None:
 
 
 def pod_cgroups(lab: Lab, node: str) -> list[Path]:
-    """Relative to the node's cgroup. `Path.rglob` would fail at a cgroup that vanishes meanwhile."""
+    """Relative to the node's cgroup.
+
+    `Path.rglob` would fail at a cgroup that vanishes meanwhile.
+    """
     tops = [top / node for top in cgroups.tops(lab.name)]
     found = [group.relative_to(top) for top in tops for group in cgroups.below(top)]
     return [group for group in found if len(group.parts) > 1 and "pod" in group.name]

@@ -1,4 +1,6 @@
-"""A namespace with Patroni is deleted and applied again, and the manual's first command undoes it."""
+"""A namespace with Patroni is deleted and applied again, and the manual's first command undoes
+it.
+"""
 
 import json
 import shlex

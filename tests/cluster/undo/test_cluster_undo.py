@@ -1,4 +1,6 @@
-"""A namespace with a real database is deleted after the nightly backup, and one command undoes it."""
+"""A namespace with a real database is deleted after the nightly backup, and one command undoes
+it.
+"""
 
 import json
 import os

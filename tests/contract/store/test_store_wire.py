@@ -235,10 +235,18 @@ def test_txn_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
             txn([], [get("/a"), delete("/none"), get("/", "/z", limit=1, sort_order=2)]),
             txn([], [delete("/b", prev_kv=True), get("/b"), get("/b", revision=3)]),
             txn([], [nested, get("/n")]),
-            txn([], [put("/a", "2"), nested, get("/a"), get("/n")]),  # decided before anything is written
+            # Decided before anything is written.
+            txn([], [put("/a", "2"), nested, get("/a"), get("/n")]),
             txn([], [txn([], [nested, get("/n")], [put("/a", "")]), get("/a")]),
             txn([c("/a", "VERSION", "GREATER", 99)], [put("/a", "")], [nested]),
-            txn([], [put("/x", "1"), get("/x", sort_order=2, sort_target=4), get("/", "/z", min_mod_revision=6)]),
+            txn(
+                [],
+                [
+                    put("/x", "1"),
+                    get("/x", sort_order=2, sort_target=4),
+                    get("/", "/z", min_mod_revision=6),
+                ],
+            ),
             # refused
             txn([], [put("/a"), put("/a")]),
             txn([], [put("/a"), delete("/a")]),
@@ -268,7 +276,7 @@ def test_txn_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:
             txn([], [txn([], [get("/a")] * 128)]),
             get("/", "/z"),
         ),
-    )  # fmt: skip
+    )
 
 
 def test_compaction_responses_match_real_etcd(servers: tuple[Server, Server]) -> None:

@@ -1,4 +1,6 @@
-"""The examples of docs/new-controller.md: an add-on in a temporary folder, and a process of one's own."""
+"""The examples of docs/new-controller.md: an add-on in a temporary folder, and a process of one's
+own.
+"""
 
 import os
 import re

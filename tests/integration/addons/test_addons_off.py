@@ -1,4 +1,6 @@
-"""While the add-ons mesh and multicluster are off, no process of a master or a node imports them."""
+"""While the add-ons mesh and multicluster are off, no process of a master or a node imports
+them.
+"""
 
 import os
 import re

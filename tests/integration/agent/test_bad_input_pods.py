@@ -1,4 +1,6 @@
-"""Pods that cannot run: the object, its events and kubectl say why, and it goes when it is deleted."""
+"""Pods that cannot run: the object, its events and kubectl say why, and it goes when it is
+deleted.
+"""
 
 from typing import Any
 
@@ -82,7 +84,9 @@ def test_missing_image_shows_image_pull_errors(kubectl: Session) -> None:
 
 
 def statuses(kubectl: Session, since: str) -> list[str]:
-    """Return what the STATUS column said of all pods since then, as far as a second's watch tells."""
+    """Return what the STATUS column said of all pods since then, as far as a second's watch
+    tells.
+    """
     query = f"watch=1&timeoutSeconds=1&resourceVersion={since}"
     table = {"Accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}
     path = f"/api/v1/namespaces/{kubectl.namespace}/pods?{query}"

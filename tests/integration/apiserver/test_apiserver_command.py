@@ -1,4 +1,6 @@
-"""`wherry apiserver` as a process: what its flags change for clients, and what it says at its start."""
+"""`wherry apiserver` as a process: what its flags change for clients, and what it says at its
+start.
+"""
 
 import json
 import ssl

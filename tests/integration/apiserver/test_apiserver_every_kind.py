@@ -1,4 +1,6 @@
-"""Every kind by stock kubectl, the oldest and the newest: created, shown, described, explained, deleted."""
+"""Every kind by stock kubectl, the oldest and the newest: created, shown, described, explained,
+deleted.
+"""
 
 import asyncio
 import json

@@ -1,4 +1,6 @@
-"""Whom the proxy subresource asks, and for what: a real door and agent's server, a scripted backend."""
+"""Whom the proxy subresource asks, and for what: a real door and agent's server, a scripted
+backend.
+"""
 
 import gzip
 from pathlib import Path
@@ -66,8 +68,16 @@ def test_proxy_without_permission_gets_403_and_dials_nothing(tmp_path: Path) -> 
     in_proxy_world(tmp_path, story)
 
 
-SECRETS = ("Authorization: Bearer secret", "Impersonate-User: eve", "Impersonate-Group: system:masters",
-           "X-Node-Name: n9", "X-Forwarded-Uri: /lie", "Keep-Alive: 5", "X-Hop: 1", "TE: gzip")  # fmt: skip
+SECRETS = (
+    "Authorization: Bearer secret",
+    "Impersonate-User: eve",
+    "Impersonate-Group: system:masters",
+    "X-Node-Name: n9",
+    "X-Forwarded-Uri: /lie",
+    "Keep-Alive: 5",
+    "X-Hop: 1",
+    "TE: gzip",
+)
 
 
 def test_credentials_and_hop_by_hop_headers_are_not_forwarded(tmp_path: Path) -> None:
@@ -255,7 +265,7 @@ def test_node_proxy_forwards_to_the_nodes_agent(tmp_path: Path) -> None:
 REFUSED: list[tuple[str, int, str]] = [
     ("services/none/proxy/", 404, 'services "none" not found'),
     ("services/s:nope/proxy/", 503, 'no service port "nope" found for service "s"'),
-    ("services/s:99/proxy/", 503, "no service port 99 found for service \"s\""),
+    ("services/s:99/proxy/", 503, 'no service port 99 found for service "s"'),
     ("services/s/proxy/", 503, 'no endpoints available for service "s"'),
     ("services/s:web/proxy", 503, 'no endpoints available for service "s"'),
     ("services/a:b:c:d/proxy/", 400, 'invalid service request "a:b:c:d"'),
@@ -266,14 +276,26 @@ REFUSED: list[tuple[str, int, str]] = [
     ("pods/:80/proxy/", 400, 'invalid pod request ":80"'),
     ("pods/pending/proxy/", 400, "address not allowed"),
     ("pods/local/proxy/", 400, "address not allowed"),
-    ("pods/p:nope/proxy/", 503, "error trying to reach service: dial tcp: lookup tcp/nope: unknown port"),
-    ("pods/p:99999/proxy/", 503, "error trying to reach service: dial tcp: address 99999: invalid port"),
+    (
+        "pods/p:nope/proxy/",
+        503,
+        "error trying to reach service: dial tcp: lookup tcp/nope: unknown port",
+    ),
+    (
+        "pods/p:99999/proxy/",
+        503,
+        "error trying to reach service: dial tcp: address 99999: invalid port",
+    ),
     ("pods/lost/proxy/", 503, "error trying to reach service: no such node n9"),
     ("/api/v1/nodes/none/proxy/healthz", 404, 'nodes "none" not found'),
     ("/api/v1/nodes/n1:22/proxy/", 400, "address not allowed"),
     ("configmaps/m/proxy/", 404, "the server could not find the requested resource"),
-    ("/api/v1/watch/namespaces/a/pods/p/proxy/", 404, "the server could not find the requested resource"),
-]  # fmt: skip
+    (
+        "/api/v1/watch/namespaces/a/pods/p/proxy/",
+        404,
+        "the server could not find the requested resource",
+    ),
+]
 
 
 @pytest.mark.parametrize(("target", "code", "message"), REFUSED)

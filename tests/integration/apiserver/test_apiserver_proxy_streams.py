@@ -1,4 +1,6 @@
-"""What passes through the proxy subresource: bodies however they end, TLS, upgrades, and how much."""
+"""What passes through the proxy subresource: bodies however they end, TLS, upgrades, and how
+much.
+"""
 
 import asyncio
 from pathlib import Path
@@ -21,10 +23,21 @@ from wherry.pki.tls import server_context
 
 FRAMINGS = [
     pytest.param(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbody", "4", id="length"),
-    pytest.param(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nbo\r\n2\r\ndy\r\n0\r\n\r\n", None, id="chunked"),
+    pytest.param(
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nbo\r\n2\r\ndy\r\n0\r\n\r\n",
+        None,
+        id="chunked",
+    ),
     pytest.param(b"HTTP/1.0 200 OK\r\n\r\nbody", None, id="until the end"),
-    pytest.param(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbody", "4", id="announced"),
-]  # fmt: skip
+    pytest.param(
+        (
+            b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n"
+            b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbody"
+        ),
+        "4",
+        id="announced",
+    ),
+]
 
 EMPTY = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 

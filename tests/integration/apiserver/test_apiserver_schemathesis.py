@@ -17,7 +17,9 @@ from support.fuzz.schemathesis_run import STREAMS, Schemathesis
 COVERAGE = ("--phases", "coverage")
 WRITES = ("--exclude-method", "GET")
 ACTS = ("--include-path-regex", "/(bindings?|eviction|token|scale|finalize|configmaps/[{]name[}])$")
-"""What is done to core objects, rather than stored; and one that is stored, of the shortest schema."""
+"""What is done to core objects, rather than stored; and one that is stored, of the shortest
+schema.
+"""
 
 
 @pytest.fixture(scope="module")

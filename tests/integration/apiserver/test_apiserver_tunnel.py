@@ -26,7 +26,10 @@ from wherry.http import spdy
 from wherry.pki.tls import server_context
 
 PODS = "/api/v1/namespaces/a/pods"
-SPDY = "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v5.channel.k8s.io\r\nX-Stream-Protocol-Version: v4.channel.k8s.io\r\n"
+SPDY = (
+    "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v5.channel.k8s.io\r\n"
+    "X-Stream-Protocol-Version: v4.channel.k8s.io\r\n"
+)
 EXEC = f"POST {PODS}/p/exec?command=x HTTP/1.1\r\nHost: a\r\n{SPDY}\r\n"
 WEBSOCKET = (
     "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
@@ -99,12 +102,16 @@ def test_truncated_log_stream_stays_truncated_for_the_client(tmp_path: Path) -> 
 
 
 LOG_ERRORS = [
-    pytest.param(pod("c", "d"), "", 400, "must be specified for pod p, choose one of: [c d]", id="two"),
+    pytest.param(
+        pod("c", "d"), "", 400, "must be specified for pod p, choose one of: [c d]", id="two"
+    ),
     pytest.param(pod("c"), "?container=x", 400, "container x is not valid for pod p", id="unknown"),
-    pytest.param(pod("c", node=""), "", 400, "pod p does not have a host assigned", id="unscheduled"),
+    pytest.param(
+        pod("c", node=""), "", 400, "pod p does not have a host assigned", id="unscheduled"
+    ),
     pytest.param(pod("c", node="n9"), "", 502, "no such node n9", id="no node"),
     pytest.param(pod("c"), "?tailLines=-1", 422, "tailLines", id="range"),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("obj", "query", "code", "message"), LOG_ERRORS)

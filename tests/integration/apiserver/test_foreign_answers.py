@@ -1,4 +1,6 @@
-"""Odd answers of webhooks and of an OIDC provider. `--weekly` runs the tables on kube-apiserver too.
+"""Odd answers of webhooks and of an OIDC provider.
+
+`--weekly` runs the tables on kube-apiserver too.
 
 Both stand behind one server. Its certificate has the subject of its CA, which is an intermediate.
 """

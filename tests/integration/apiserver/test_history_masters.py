@@ -1,4 +1,6 @@
-"""The history and `/raft` on API server processes: three masters, workers, etcd, the last release."""
+"""The history and `/raft` on API server processes: three masters, workers, etcd, the last
+release.
+"""
 
 import asyncio
 import signal

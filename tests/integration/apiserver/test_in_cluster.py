@@ -80,7 +80,9 @@ async def no_services() -> list[Service]:
 
 
 async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
-    """Make the pod's volumes as its node does; return the directory that is mounted for the token."""
+    """Make the pod's volumes as its node does; return the directory that is mounted for the
+    token.
+    """
     clock = SystemClock()
     rng = Random(1)
     cert, key = certificate(hollow, root)
@@ -185,6 +187,7 @@ def test_node_cannot_request_a_token_for_a_pod_on_another_node(
     )
     assert (code, status["reason"]) == (403, "Forbidden")
     assert status["message"] == (
-        'serviceaccounts "default" is forbidden: node requested token bound to a pod scheduled on a '
+        'serviceaccounts "default" is forbidden: node requested token bound to a pod scheduled on '
+        "a "
         "different node"
     )

@@ -23,13 +23,22 @@ RBAC = "/apis/rbac.authorization.k8s.io/v1/"
 RBAC_PLURALS = ("roles", "rolebindings", "clusterroles", "clusterrolebindings")
 CONTROLLER = "clusterroles system:controller:"
 ON_PURPOSE = (  # tests/compare.md has the reasons
-    r"adds \w+ (\S+/)?(wherry:\S+|system:(aggregated-metrics-reader|cluster-trust-bundle-discovery))",
+    (
+        r"adds \w+ (\S+/)?(wherry:\S+|system:(aggregated-metrics-reader|"
+        r"cluster-trust-bundle-discovery))"
+    ),
     r"lacks \w+ \S*system:controller:(bootstrap-signer|cloud-provider|(route|ttl)-controller)",
-    r"lacks \w+ system:controller:(legacy-service-account-token-cleaner|selinux-warning-controller)",
+    (
+        r"lacks \w+ system:controller:(legacy-service-account-token-cleaner|"
+        r"selinux-warning-controller)"
+    ),
     r"lacks rolebindings \S+: ServiceAccount kube-system/leader-election-controller",
     rf"lacks {CONTROLLER}endpoint-controller: create endpoints/restricted",
     rf"adds {CONTROLLER}\S+: patch \S+",
-    rf"adds {CONTROLLER}certificate-controller: (get nodes|\w+ podcertificate\S+|.* wherry.io/node)",
+    (
+        rf"adds {CONTROLLER}certificate-controller: (get nodes|\w+ podcertificate\S+|.* "
+        r"wherry.io/node)"
+    ),
     rf"adds {CONTROLLER}node-controller: (get leases|list subnetleases)\S+",
     rf"adds {CONTROLLER}root-ca-cert-publisher: list configmaps",
     rf"adds {CONTROLLER}service-(account|cidrs)-controller: list service(account)?s",

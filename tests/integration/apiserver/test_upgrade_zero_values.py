@@ -1,4 +1,7 @@
-"""Release 8e0634af stored zero values. An upgrade, and Go clients after it, must roll nothing out."""
+"""Release 8e0634af stored zero values.
+
+An upgrade, and Go clients after it, must roll nothing out.
+"""
 
 import copy
 
@@ -45,7 +48,9 @@ def listed(cluster, path):
 
 
 def settled(cluster):
-    """Wait until the controllers have seen the last generations; return what a rollout would change."""
+    """Wait until the controllers have seen the last generations; return what a rollout would
+    change.
+    """
 
     def done():
         owners = [listed(cluster, f"{APPS}/{plural}")[0] for plural in OWNERS]

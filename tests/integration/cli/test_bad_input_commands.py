@@ -1,4 +1,6 @@
-"""Every `wherry SUBCOMMAND` told something that cannot work: exit code 2, one sentence, no traceback."""
+"""Every `wherry SUBCOMMAND` told something that cannot work: exit code 2, one sentence, no
+traceback.
+"""
 
 import socket
 import subprocess

@@ -1,4 +1,6 @@
-"""`wherry volume` lists, restores and erases kept volumes, on hollow nodes with real directories."""
+"""`wherry volume` lists, restores and erases kept volumes, on hollow nodes with real
+directories.
+"""
 
 import itertools
 import json

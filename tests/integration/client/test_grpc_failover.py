@@ -1,4 +1,6 @@
-"""The gRPC client when a server drains, hangs, dies or has lost its store: told in time, and moved on."""
+"""The gRPC client when a server drains, hangs, dies or has lost its store: told in time, and moved
+on.
+"""
 
 import asyncio
 import os
@@ -27,7 +29,9 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.client.grpc_channel import CONNECT_S, PONG_S
 
 PROMPT_S = 30.0
-"""A machine may pause; without a deadline of its own gRPC waits for ever, TCP for a quarter of an hour."""
+"""A machine may pause; without a deadline of its own gRPC waits for ever, TCP for a quarter of an
+hour.
+"""
 
 
 @pytest.fixture

@@ -1,4 +1,6 @@
-"""The gRPC client when its certificate is renewed: connections are made anew, and nothing is lost."""
+"""The gRPC client when its certificate is renewed: connections are made anew, and nothing is
+lost.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence

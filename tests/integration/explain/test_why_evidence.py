@@ -1,4 +1,6 @@
-"""`wherry why` on the test kit: keys, states over time, output, the history, and a viewer's rights."""
+"""`wherry why` on the test kit: keys, states over time, output, the history, and a viewer's
+rights.
+"""
 
 import json
 from collections.abc import Iterator

@@ -28,7 +28,9 @@ WIDGET = {"apiVersion": "a.test/v2", "kind": "Widget", "metadata": {"name": "w"}
 
 
 def response(word):
-    """Return a ConversionReview of v1beta1, which has no uid to check; other clients take any JSON."""
+    """Return a ConversionReview of v1beta1, which has no uid to check; other clients take any
+    JSON.
+    """
     converted = {"result": {"status": "Success"}, "convertedObjects": [WIDGET | {"word": word}]}
     body = orjson.dumps({"response": converted})
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)

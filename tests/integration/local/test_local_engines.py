@@ -1,4 +1,6 @@
-"""What `wherry local` and `wherry image load` say where no engine fits; scripts stand in for them."""
+"""What `wherry local` and `wherry image load` say where no engine fits; scripts stand in for
+them.
+"""
 
 import json
 import shlex

@@ -1,4 +1,6 @@
-"""The install lines of README.md and docs/local.md, typed by an ordinary user, up to the dashboard."""
+"""The install lines of README.md and docs/local.md, typed by an ordinary user, up to the
+dashboard.
+"""
 
 import os
 import re

@@ -40,7 +40,9 @@ def write_wheel(folder: Path, version: str) -> None:
     about = f"kubernetes_validate-{version}.dist-info"
     schemas = "k/kubernetes-json-schema/v1"
     files = {
-        f"{about}/METADATA": f"Metadata-Version: 2.1\nName: kubernetes-validate\nVersion: {version}\n",
+        f"{about}/METADATA": (
+            f"Metadata-Version: 2.1\nName: kubernetes-validate\nVersion: {version}\n"
+        ),
         f"{about}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
         f"{about}/RECORD": "",
         f"{schemas}/_definitions.json": "{}",

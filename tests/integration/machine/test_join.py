@@ -1,4 +1,6 @@
-"""`wherry join` as a user runs it, against a real cluster; and what a node's certificates are for."""
+"""`wherry join` as a user runs it, against a real cluster; and what a node's certificates are
+for.
+"""
 
 import asyncio
 import base64

@@ -200,7 +200,10 @@ def test_status_rotation_history_and_nightly_archive_work_on_etcd(etcd, tmp_path
 
         asyncio.run(send_master_archive(master.directory, SystemClock(), send))
         assert master.kubectl("create", "secret", "generic", "s")
-        rewrite = f"export KUBECONFIG={master.directory}/admin.kubeconfig; kubectl get secrets -A -o json | kubectl replace -f -"
+        rewrite = (
+            f"export KUBECONFIG={master.directory}/admin.kubeconfig; "
+            "kubectl get secrets -A -o json | kubectl replace -f -"
+        )
         assert "replaced" in etcd.shell(rewrite)
 
         etcd.kill("e1")

@@ -1,4 +1,6 @@
-"""What a rollback keeps of a fence; netns/machine/test_step_back_installed.py starts 0.2.0 on it."""
+"""What a rollback keeps of a fence; netns/machine/test_step_back_installed.py starts 0.2.0 on
+it.
+"""
 
 import json
 

@@ -1,4 +1,6 @@
-"""A master does not report the last step of a rotation while its API server accepts the old credential."""
+"""A master does not report the last step of a rotation while its API server accepts the old
+credential.
+"""
 
 import asyncio
 from pathlib import Path

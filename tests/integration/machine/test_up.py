@@ -1,4 +1,6 @@
-"""`wherry up` as a person starts it, with `kubectl` as it is printed; and again on another address."""
+"""`wherry up` as a person starts it, with `kubectl` as it is printed; and again on another
+address.
+"""
 
 import os
 import subprocess

@@ -128,7 +128,10 @@ time.sleep(600)
 
 
 def test_children_ignoring_sigterm_are_killed_within_a_shared_deadline(tmp_path: Path) -> None:
-    deaf = "import signal, time; signal.signal(15, signal.SIG_IGN); print('hello', flush=True); time.sleep(600)"
+    deaf = (
+        "import signal, time; signal.signal(15, signal.SIG_IGN); print('hello', flush=True); "
+        "time.sleep(600)"
+    )
 
     async def main() -> None:
         supervisor = Supervisor(

@@ -24,7 +24,9 @@ testpaths = tests/unit tests/contract
 addopts = --import-mode=importlib -ra -p support.tiers -p no:wherry -p no:hypothesispytest -p no:schemathesis
 pythonpath = scripts tests
 markers =\n integration\n netns\n release\n""",
-    "tests/default-run.txt": "unit/\n!unit/dns/test_answer.py::test_dear\nnetns/proxy/test_hosts.py",
+    "tests/default-run.txt": (
+        "unit/\n!unit/dns/test_answer.py::test_dear\nnetns/proxy/test_hosts.py"
+    ),
     "tests/suites.toml": """
 [release]
 all = { minutes = 1, guards = "" }

@@ -1,4 +1,6 @@
-"""An authority is taken out of the file: connections of its clients end, and new ones are refused."""
+"""An authority is taken out of the file: connections of its clients end, and new ones are
+refused.
+"""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,6 @@
-"""`EtcdStore` on three members that are killed and frozen under load, judged as our own store is."""
+"""`EtcdStore` on three members that are killed and frozen under load, judged as our own store
+is.
+"""
 
 import asyncio
 import contextlib

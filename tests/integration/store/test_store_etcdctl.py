@@ -32,13 +32,24 @@ ROWS = (
     # These come first: they know the store's revisions, and that it has no lease.
     Row("old revision", "get /a --rev=2", "/a\n1\n", before=("put /a 1", "put /a 2")),
     Row("compaction", "compaction 2", "compacted revision 2\n", before=("put /a 1", "put /a 2")),
-    Row("compacted", "get /a --rev=1", "(?s).*required revision has been compacted\n", fails=True, before=("put /a 1", "put /a 2", "compaction 3")),
+    Row(
+        "compacted",
+        "get /a --rev=1",
+        "(?s).*required revision has been compacted\n",
+        fails=True,
+        before=("put /a 1", "put /a 2", "compaction 3"),
+    ),
     Row("lease list", "lease list", "found 0 leases\n"),
     Row("put", "put /a 1", "OK\n"),
     Row("get", "get /a", "/a\n1\n", before=("put /a 1",)),
     Row("keys", "get --prefix --keys-only /", "/a\n\n/b\n\n", before=("put /b 1", "put /a 1")),
     Row("limit", "get --prefix / --limit=1 --keys-only", "/a\n\n", before=("put /b 1", "put /a 1")),
-    Row("sort", "get --prefix / --sort-by=MODIFY --order=DESCEND --keys-only", "/a\n\n/b\n\n", before=("put /b 1", "put /a 1")),
+    Row(
+        "sort",
+        "get --prefix / --sort-by=MODIFY --order=DESCEND --keys-only",
+        "/a\n\n/b\n\n",
+        before=("put /b 1", "put /a 1"),
+    ),
     Row("prev-kv", "put /a 2 --prev-kv", "OK\n/a\n1\n", before=("put /a 1",)),
     Row("ignore-value", "put /a --ignore-value", "OK\n", before=("put /a 1",)),
     Row("del", "del /a --prev-kv", "1\n/a\n1\n", before=("put /a 1",)),
@@ -49,7 +60,9 @@ ROWS = (
     Row("no such lease", "put /a 1 --lease=99", "(?s).*requested lease not found.*", fails=True),
     Row("lease of none", "lease timetolive 99", "lease 0000000000000099 already expired\n"),
     Row("revoke none", "lease revoke 99", "(?s).*requested lease not found.*", fails=True),
-    Row("future", "get /a --rev=9999", "(?s).*required revision is a future revision\n", fails=True),
+    Row(
+        "future", "get /a --rev=9999", "(?s).*required revision is a future revision\n", fails=True
+    ),
     Row("status", "endpoint status -w table", r"(?s)\+-.*ENDPOINT.*\|\s+3\.5\.0 \|.*\| +true \|.*"),
     Row("health", "endpoint health", ".*is healthy.*\n"),
     Row("members", "member list -w table", r"(?s).*\| started \| +m1 \| https://127.*"),
@@ -57,7 +70,7 @@ ROWS = (
     Row("defragment", "defrag", "Finished defragmenting.*\n"),
     Row("alarms", "alarm list", ""),
     Row("users are not served", "user list", "(?s).*Unimplemented.*", fails=True),
-)  # fmt: skip
+)
 
 
 class Etcdctl:

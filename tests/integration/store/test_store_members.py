@@ -86,7 +86,9 @@ async def put(processes: Growing, first: int, count: int) -> None:
 
 
 async def holds(processes: Growing, name: str, count: int) -> None:
-    """Wait until one member has so many keys, by itself: it learns what is committed a little later."""
+    """Wait until one member has so many keys, by itself: it learns what is committed a little
+    later.
+    """
     client = processes.pinned(name, timeout_s=WITHIN_S)
     try:
         async with asyncio.timeout(WITHIN_S):

@@ -1,4 +1,6 @@
-"""Processes of a store, and what a client on the same machine sees of their revision without asking."""
+"""Processes of a store, and what a client on the same machine sees of their revision without
+asking.
+"""
 
 import asyncio
 import signal

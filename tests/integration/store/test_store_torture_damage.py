@@ -154,7 +154,9 @@ KEPT_S, LEFT_S = 20, 5
 
 
 async def leases_last(client: StoreClient, offsets: dict[str, Path], first: str) -> None:
-    """Set the clocks, `first`'s forward, while one lease is kept and one runs out; set them back."""
+    """Set the clocks, `first`'s forward, while one lease is kept and one runs out; set them
+    back.
+    """
     loop = asyncio.get_running_loop()
     asked = loop.time()
     left = await client.lease_grant(LEFT_S)

@@ -1,4 +1,6 @@
-"""What a release consists of: the wheel with its revision, notices and manual; the site; the workflow."""
+"""What a release consists of: the wheel with its revision, notices and manual; the site; the
+workflow.
+"""
 
 import json
 import os

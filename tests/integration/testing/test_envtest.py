@@ -1,4 +1,6 @@
-"""The stand-ins for etcd and kube-apiserver, started as controller-runtime's envtest starts them."""
+"""The stand-ins for etcd and kube-apiserver, started as controller-runtime's envtest starts
+them.
+"""
 
 import json
 import subprocess

@@ -177,7 +177,10 @@ def test_advance_waits_for_an_operator_that_received_a_watch_event(cluster):
 
 
 def test_an_operator_gets_its_environment_and_can_be_restarted(cluster, tmp_path):
-    script = 'echo "$KUBECONFIG $GREETING $PWD"; trap "echo bye; exit 0" TERM; echo up; sleep 1000 & wait'
+    script = (
+        'echo "$KUBECONFIG $GREETING $PWD"; trap "echo bye; exit 0" TERM; echo up; '
+        "sleep 1000 & wait"
+    )
     operator = cluster.run(["sh", "-c", script], env={"GREETING": "grüß"}, cwd=tmp_path)
     started = f"{operator.kubeconfig} grüß {tmp_path}\nup\n"
     until(lambda: operator.output == started, "the first start")

@@ -243,7 +243,8 @@ def test_sweep_without_an_operator_is_a_usage_error(tmp_path):
 def test_a_sweep_shows_a_failed_run_at_once_and_again_at_ctrl_c(tmp_path):
     """The test fails in the first run with a fault, and interrupts the second."""
     (tmp_path / "test").write_text(
-        "echo >> runs; case $(wc -l < runs) in 3) exit 1;; 4) kill -INT $PPID; exec sleep 99;; esac\n"
+        "echo >> runs; case $(wc -l < runs) in 3) exit 1;; 4) kill -INT $PPID; exec sleep 99;; "
+        "esac\n"
         "kubectl wait secret/a --for create --timeout 200s"
     )
     operator = "kubectl create secret generic a; exec sleep 1000"

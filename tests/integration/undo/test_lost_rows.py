@@ -1,4 +1,6 @@
-"""Generated stories of mistakes and their undo lose no row; `support/lost_rows` has the promises."""
+"""Generated stories of mistakes and their undo lose no row; `support/lost_rows` has the
+promises.
+"""
 
 from pathlib import Path
 

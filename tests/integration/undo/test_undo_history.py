@@ -76,7 +76,8 @@ def test_secret_is_restored_from_a_backup_and_an_earlier_version_needs_consent(t
     key = base64.b64encode(bytes(32)).decode()
     (keys := tmp_path / "keys.yaml").write_text(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"
-        f"- {{resources: [secrets], providers: [{{aesgcm: {{keys: [{{name: a, secret: {key}}}]}}}}]}}\n"
+        "- {resources: [secrets], providers: [{aesgcm: {keys: [{name: a, secret: "
+        f"{key}}}]}}}}]}}\n"
     )
     flag = f"--kube-apiserver-arg=encryption-provider-config={keys}"
     with (

@@ -1,7 +1,7 @@
 """Undos after random mistakes, which are killed at random writes.
 
-`--to` gives the objects of that time. Under git and an operator, no undo destroys data, displaces it
-without a consent, or hides a copy.
+`--to` gives the objects of that time. Under git and an operator, no undo destroys data, displaces
+it without a consent, or hides a copy.
 """
 
 import subprocess

@@ -11,7 +11,9 @@ from support.vagrant.host import clone, systems_host
 pytestmark = [*MARKS, pytest.mark.needs("vagrant", "kubectl")]
 
 FAULTS = {
-    "there is NAT between the pods": "type nat hook postrouting priority 0; tcp dport 8080 masquerade",
+    "there is NAT between the pods": (
+        "type nat hook postrouting priority 0; tcp dport 8080 masquerade"
+    ),
     "does not reach the pod on": "type filter hook input priority 0; udp dport 8472 drop",
 }
 
@@ -36,7 +38,10 @@ def test_a_clone_from_windows_gives_a_cluster_that_survives_a_reload(tmp_path):
             assert step.fits(host.type(step.command, project))
 
         for message, chain in FAULTS.items():
-            table = f"table ip fault; delete table ip fault; table ip fault {{ chain c {{ {chain}; }}; }}"
+            table = (
+                f"table ip fault; delete table ip fault; table ip fault {{ chain c {{ {chain}; }}; "
+                "}"
+            )
             host.type(f"vagrant ssh node -c 'sudo nft \"{table}\"'", project)
             printed = host.type("WHERRY_TIMEOUT=60 vagrant up", project, code=1)
             assert message in printed

@@ -242,7 +242,9 @@ def running(argv: list[str], log: Path) -> Iterator[None]:
 
 
 def watched_master(made: Machines) -> str:
-    """Return the master to which HAProxy has led the watch; its health checks last only a moment."""
+    """Return the master to which HAProxy has led the watch; its health checks last only a
+    moment.
+    """
 
     def lasting() -> list[str]:
         ask = "ss -Htn state established dport = :6443"

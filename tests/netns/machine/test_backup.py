@@ -1,4 +1,6 @@
-"""docs/emergencies.md: its commands are run as they stand there, but for addresses and directories."""
+"""docs/emergencies.md: its commands are run as they stand there, but for addresses and
+directories.
+"""
 
 import re
 import subprocess

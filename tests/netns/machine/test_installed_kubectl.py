@@ -1,4 +1,6 @@
-"""The kubectl that `wherry install` provides on an empty Debian 12, and the one that it must spare."""
+"""The kubectl that `wherry install` provides on an empty Debian 12, and the one that it must
+spare.
+"""
 
 import re
 

@@ -1,4 +1,6 @@
-"""Masters under `wherry up` whose data directories go back, as after reverting a virtual machine."""
+"""Masters under `wherry up` whose data directories go back, as after reverting a virtual
+machine.
+"""
 
 import re
 import shutil

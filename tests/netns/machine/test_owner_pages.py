@@ -1,4 +1,5 @@
-"""Every command of the pages on registries, encryption and upgrades, as printed, on installed systems.
+"""Every command of the pages on registries, encryption and upgrades, as printed, on installed
+systems.
 
 A test ends with `Page.check`, which fails for a command that it has neither typed nor excepted.
 """
@@ -57,7 +58,9 @@ def test_commands_of_the_registries_page_work_as_documented(machines: Machines) 
     page.type(master, "wherry install")
     page.check(
         {
-            "docker *": "no Docker here: skopeo writes the same archives; `login` only names a file",
+            "docker *": (
+                "no Docker here: skopeo writes the same archives; `login` only names a file"
+            ),
             "wherry image load shop:1": "netns/local types it",
         }
     )

@@ -138,7 +138,8 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
             spare.run("wherry", "volume", "restore", claim, "--snapshot", snapshot, "--whole-set")
             found = rows(claim)
             print(
-                f"{claim} {snapshot}: {len(committed[number][claim])} rows before it, {len(found)} now"
+                f"{claim} {snapshot}: {len(committed[number][claim])} rows before it, {len(found)} "
+                "now"
             )
             assert committed[number][claim] <= found
             assert number >= BACKUPS - 2 or not committed[-1][claim] <= found, "it is the older one"

@@ -1,4 +1,6 @@
-"""`wherry rotate` on machines with hollow nodes; under load and with containers: `tests/cluster`."""
+"""`wherry rotate` on machines with hollow nodes; under load and with containers:
+`tests/cluster`.
+"""
 
 import re
 import shutil

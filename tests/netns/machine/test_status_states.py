@@ -34,7 +34,9 @@ BY_DEFAULT = ("m3's store cannot be reached by its peers",)
 
 
 def state(name: str, on: str, fragment: str) -> Callable[[Teller], Teller]:
-    """Register a state, in which a line of `wherry status` on the machine `on` has the `fragment`."""
+    """Register a state, in which a line of `wherry status` on the machine `on` has the
+    `fragment`.
+    """
     LINES[name] = on, fragment
     return lambda story: STATES.setdefault(name, story)
 

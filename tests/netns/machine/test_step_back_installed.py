@@ -1,4 +1,6 @@
-"""A rollback on etcd, the loss of the only master and a master's removal, by the manual's commands."""
+"""A rollback on etcd, the loss of the only master and a master's removal, by the manual's
+commands.
+"""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,6 @@
-"""Upgrades of an installed system, by the commands of docs/upgrades.md, and what goes wrong in them."""
+"""Upgrades of an installed system, by the commands of docs/upgrades.md, and what goes wrong in
+them.
+"""
 
 import os
 import re
@@ -234,7 +236,10 @@ def test_a_first_installation_survives_ctrl_c_and_holds_5000_watches(machines: M
 
     # dpkg stops in the middle of its work until /run/go exists.
     unpacked = "dpkg --audit | grep -q 'not yet configured'"
-    hook = f"post-invoke=if {unpacked}; then touch /run/half; until [ -e /run/go ]; do sleep 0.1; done; fi"
+    hook = (
+        f"post-invoke=if {unpacked}; then touch /run/half; until [ -e /run/go ]; do sleep 0.1; "
+        "done; fi"
+    )
     master.run("sh", "-c", "cat > /etc/dpkg/dpkg.cfg.d/wait", stdin=f"{hook}\n")
     command = master.command(installer, "install")
     with subprocess.Popen(

@@ -115,7 +115,9 @@ def test_the_underlay_is_found_and_keeps_accepting_router_advertisements(tmp_pat
 
 
 def unfinished_checksum(source: str, destination: str) -> int:
-    """Return what the kernel leaves to the device in the probe's datagram: the pseudo header's sum."""
+    """Return what the kernel leaves to the device in the probe's datagram: the pseudo header's
+    sum.
+    """
     header = ip_address(source).packed + ip_address(destination).packed + struct.pack("!HH", 17, 14)
     return int.from_bytes(header) % 0xFFFF
 

@@ -1,4 +1,5 @@
-"""Gateways of linked clusters on real kernels and WireGuard; the test writes what the controller would.
+"""Gateways of linked clusters on real kernels and WireGuard; the test writes what the controller
+would.
 
 Every host has the same address in its pod network, and a server there.
 """

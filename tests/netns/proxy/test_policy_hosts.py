@@ -1,7 +1,7 @@
 """NetworkPolicies on real kernels: every pod tries every other.
 
-Host 1 has the proxy's iptables mode and host 2 its nftables mode. Each pair is tried by TCP and UDP,
-by IPv4 and IPv6, directly and through a Service.
+Host 1 has the proxy's iptables mode and host 2 its nftables mode. Each pair is tried by TCP and
+UDP, by IPv4 and IPv6, directly and through a Service.
 """
 
 import asyncio
@@ -60,7 +60,10 @@ CASES: list[tuple[list[str], Callable[[Probe], bool]]] = [
     (
         [
             f"ingress: [{{from: [{{{Z}, {B}}}]}}, {{ports: [{{port: web}}, {{protocol: SCTP}}]}}]",
-            f"{B}, ingress: [{{from: [{{{Z}}}], ports: [{{protocol: UDP, port: 70, endPort: 90}}]}}]",
+            (
+                f"{B}, ingress: [{{from: [{{{Z}}}], ports: [{{protocol: UDP, port: 70, endPort: "
+                "90}]}]"
+            ),
             "ingress: [{from: [{podSelector: {}}], ports: [{protocol: UDP, port: 80}]}]",
         ],
         lambda p: (
@@ -75,7 +78,8 @@ CASES: list[tuple[list[str], Callable[[Probe], bool]]] = [
         [
             f"policyTypes: [Egress], egress: [{{to: [{{{Z}}}], ports: [{{port: web}}]}}]",
             "policyTypes: [Egress], egress: [{ports: [{protocol: UDP}], to: ["
-            "{ipBlock: {cidr: 0.0.0.0/0, except: [1.0.0.0/8, 3.0.0.0/8, 5.0.0.0/8, 10.244.2.0/24]}},"
+            "{ipBlock: {cidr: 0.0.0.0/0, except: [1.0.0.0/8, 3.0.0.0/8, 5.0.0.0/8, "
+            "10.244.2.0/24]}},"
             "{ipBlock: {cidr: '::/0'}}]}]",
         ],
         lambda p: (

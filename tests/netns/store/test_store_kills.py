@@ -68,7 +68,9 @@ def test_sigstop_of_leader_or_follower_keeps_the_history_linearizable() -> None:
 
 
 def test_a_leader_that_was_stopped_answers_nothing_stale() -> None:
-    """Reads that wait in its socket are older than its election loss, but younger than the write."""
+    """Reads that wait in its socket are older than its election loss, but younger than the
+    write.
+    """
 
     async def main() -> None:
         async with members(3) as (processes, _):

@@ -171,7 +171,8 @@ class ContainerdHost:
             self._process = None
 
     def reboot(self) -> None:
-        """Leave what a reboot leaves: containerd's records on disk, and nothing that lives in memory.
+        """Leave what a reboot leaves: containerd's records on disk, and nothing that lives in
+        memory.
 
         The agent must have been stopped; containerd is not started again.
         """

@@ -21,7 +21,9 @@ SERVICE = "v1.DRAPlugin"
 
 
 class Driver(rpc.DRAPluginServicer, registration_pb2_grpc.RegistrationServicer):
-    """Has a device for each of the requests x and y; while there is an `error`, every call fails."""
+    """Has a device for each of the requests x and y; while there is an `error`, every call
+    fails.
+    """
 
     def __init__(self) -> None:
         self.calls: list[str] = []

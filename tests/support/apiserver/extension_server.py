@@ -59,7 +59,9 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncI
 
 
 class Agent:
-    """Handles `/dial` by connecting to that port on loopback; also the `Dialer` that leads to it."""
+    """Handles `/dial` by connecting to that port on loopback; also the `Dialer` that leads to
+    it.
+    """
 
     def __init__(self) -> None:
         self.port = 0
@@ -92,7 +94,9 @@ async def _loopback(port: int) -> ClientConnection:
 
 
 async def serve_as_pod(api: Api, port: int, name: str = "extension") -> None:
-    """Give `SERVICE` a ready pod, which listens on `port`; the pod and its node are called `name`."""
+    """Give `SERVICE` a ready pod, which listens on `port`; the pod and its node are called
+    `name`.
+    """
     named = {"metadata": {"name": name}}
     ip = "10.244.0.5"
     node = {"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}}

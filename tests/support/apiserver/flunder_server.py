@@ -1,4 +1,6 @@
-"""An aggregated API with one namespaced kind, in memory: list, watch, get, merge patch and delete."""
+"""An aggregated API with one namespaced kind, in memory: list, watch, get, merge patch and
+delete.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -16,7 +18,10 @@ VERBS = ("delete", "get", "list", "patch", "watch")
 
 
 class FlunderServer:
-    """Its resourceVersions are small, and unrelated to the cluster's. Items of lists have no kind."""
+    """Its resourceVersions are small, and unrelated to the cluster's.
+
+    Items of lists have no kind.
+    """
 
     def __init__(self) -> None:
         self.objects: dict[tuple[str, str], Json] = {}

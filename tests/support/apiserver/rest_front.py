@@ -125,7 +125,9 @@ class RestFront:
 
 @asynccontextmanager
 async def running(*servers: Server) -> AsyncIterator[None]:
-    """Run servers until the block ends, which takes 90 s at the most; they listen when it begins."""
+    """Run servers until the block ends, which takes 90 s at the most; they listen when it
+    begins.
+    """
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(server.run()) for server in servers]
         for server in servers:

@@ -1,4 +1,6 @@
-"""A server on loopback that does as it is told, whatever it is asked: an agent, or a pod's program."""
+"""A server on loopback that does as it is told, whatever it is asked: an agent, or a pod's
+program.
+"""
 
 import asyncio
 import ssl

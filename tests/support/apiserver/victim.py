@@ -156,7 +156,9 @@ def status_of(body: bytes) -> tuple[str, str]:
 
 @contextlib.contextmanager
 def victim_in(directory: Path, *flags: str) -> Iterator[Victim]:
-    """Run one with further flags, with as many descriptors as the system allows; it must live and log no bug."""
+    """Run one with further flags, with as many descriptors as the system allows; it must live and
+    log no bug.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     one = Victim(directory, *flags)
@@ -164,7 +166,8 @@ def victim_in(directory: Path, *flags: str) -> Iterator[Victim]:
         deadline = CLOCK.monotonic() + START_S
         while CLOCK.monotonic() < deadline:
             with contextlib.suppress(OSError, ValueError):
-                # What every cluster has is made beside the doors: who is ready may not be there yet.
+                # What every cluster has is made beside the doors: who is ready may not be there
+                # yet.
                 if one.ask("GET", "/readyz") == one.ask("GET", MAPS.rpartition("/")[0]) == 200:
                     break
             pause(0.05)

@@ -1,4 +1,7 @@
-"""What mypy makes of the client's results. `scripts/check` checks this file, and nothing runs it."""
+"""What mypy makes of the client's results.
+
+`scripts/check` checks this file, and nothing runs it.
+"""
 
 from dataclasses import dataclass
 from typing import assert_type

@@ -16,12 +16,12 @@ After `#`: `exit N` is the exit code (0), `until` repeats the command until it i
 and `1.20-1.28` are the builds that it is typed into, `< NAME` what it reads from its standard
 input. Builds for which the answer differs have the command twice.
 
-The table of commands (`tests/clients/apiserver/kubectl`) is read with `exact`: the lines are all that is
-printed, in both outputs, with their indentation; only blank lines and the width of columns do not
-count. What changes from run to run has a name: `<age>`, `<date>`, `<hash>`, `<ip>`, `<n>`
-(digits), `<time>`, `<uid>`; `...` stands for any number of lines. `[1.31+] ` before a line is for these
-builds alone. `{from}` is ` from NAME namespace`, which `kubectl delete` prints since 1.34. Lines
-that begin with `## ` are comments.
+The table of commands (`tests/clients/apiserver/kubectl`) is read with `exact`: the lines are all
+that is printed, in both outputs, with their indentation; only blank lines and the width of columns
+do not count. What changes from run to run has a name: `<age>`, `<date>`, `<hash>`, `<ip>`, `<n>`
+(digits), `<time>`, `<uid>`; `...` stands for any number of lines. `[1.31+] ` before a line is for
+these builds alone. `{from}` is ` from NAME namespace`, which `kubectl delete` prints since 1.34.
+Lines that begin with `## ` are comments.
 """
 
 import re

@@ -1,8 +1,8 @@
 """Replays the transcripts of the manual: code blocks whose commands begin with `$ `.
 
 The lines after a command are all that it prints, and `...` stands for any number of lines. Ages,
-addresses, pids and generated names may differ. A command that only reads is repeated until it prints
-its lines, as a reader would repeat it.
+addresses, pids and generated names may differ. A command that only reads is repeated until it
+prints its lines, as a reader would repeat it.
 """
 
 import os

@@ -132,7 +132,10 @@ class Life:
             time.perf_counter() - began, self._cpu_s() - before_s, peaks * 1024 / 1e6
         )
         print(
-            f"scale {self._scale}: {step}: {cost.seconds:.1f} s, {cost.cpu_s:.1f} s of CPU, {cost.memory_mb:.0f} MB",
+            (
+                f"scale {self._scale}: {step}: {cost.seconds:.1f} s, {cost.cpu_s:.1f} s of CPU, "
+                f"{cost.memory_mb:.0f} MB"
+            ),
             flush=True,
         )
 

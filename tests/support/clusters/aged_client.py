@@ -2,8 +2,8 @@
 
 python aged_client.py fill|check|running|restarted ADDRESS PKI-DIRECTORY SCALE PODS [TIME]
 
-Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object follows
-from its number, so `check` needs no record of what `fill` wrote.
+Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object
+follows from its number, so `check` needs no record of what `fill` wrote.
 """
 
 import asyncio

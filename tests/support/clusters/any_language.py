@@ -44,7 +44,9 @@ def environment(tmp_path: Path, *, kubectl: bool = False, go: bool = False) -> d
 
 @contextmanager
 def started(command: list[Any], **how: Any) -> Iterator[subprocess.Popen[bytes]]:
-    """Start a process in a session of its own, with no signal ignored; kill its group in the end."""
+    """Start a process in a session of its own, with no signal ignored; kill its group in the
+    end.
+    """
     how.setdefault("stdin", subprocess.DEVNULL)
     process = subprocess.Popen(["env", "--default-signal", *command], start_new_session=True, **how)
     try:

@@ -26,7 +26,10 @@ from support.waiting import until
 from wherry.machine.addons import write_manifests
 
 WHERRY = Path(sys.executable).with_name("wherry")
-SUMS = "cd /data && stat -c '%a %u' . && find . ! -type d | sort | xargs stat -c '%N %a %u %h' && cat *"
+SUMS = (
+    "cd /data && stat -c '%a %u' . && find . ! -type d | sort | xargs stat -c '%N %a %u %h' && cat "
+    "*"
+)
 FILL = (
     "cd /data && echo one > a && ln a hard && ln -s a link && echo secret > .b && chown 7 . .b "
     "&& chmod 750 . && chmod 600 .b"

@@ -115,7 +115,9 @@ def busybox_archive(folder: Path) -> Path:
 
 
 def wherry_from_wheel(folder: Path) -> Path:
-    """Build the wheel, unpack it into a virtual environment with our dependencies; return `wherry`."""
+    """Build the wheel, unpack it into a virtual environment with our dependencies; return
+    `wherry`.
+    """
     build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={folder}"]
     run(["env", f"--chdir={ROOT}", *build], timeout_s=LONGEST_S)
     venv.create(folder / "venv", symlinks=True)
@@ -259,7 +261,9 @@ def _remove_containers(desk: Desk) -> None:
 
 @contextmanager
 def desk_with(program: str, wherry: Path, folder: Path | None = None) -> Iterator[Desk]:
-    """Yield an empty engine, whose user has this `wherry` and kubectl; remove all of it afterwards."""
+    """Yield an empty engine, whose user has this `wherry` and kubectl; remove all of it
+    afterwards.
+    """
     folder = folder or Path(tempfile.mkdtemp(prefix="engine-", dir="/var/tmp"))
     name = f"engine-{secrets.token_hex(3)}"
     outside = f"/proc/{os.getpid()}/ns/net"

@@ -3,7 +3,8 @@
 Flux's kustomize-controller 1.9 applies on the server, labels each object, and prunes one object
 after the other, the namespace last. CloudNativePG 1.30 owns its PVCs, pods and Secret, names the
 primary only in the status and in a label of its PVC, and ignores an object that is being deleted.
-For an object without a status it adopts PVCs that have no owner, and waits for ever beside owned ones.
+For an object without a status it adopts PVCs that have no owner, and waits for ever beside owned
+ones.
 """
 
 import asyncio

@@ -143,7 +143,9 @@ def history(kubectl: Kubectl, name: str) -> list[dict[str, Any]]:
 
 
 def wait_for(kubectl: Kubectl, name: str, reason: str, part: str = "") -> dict[str, Any]:
-    """Wait for this reason ("": any), and `part` in a message, for the newest spec; return the status."""
+    """Wait for this reason ("": any), and `part` in a message, for the newest spec; return the
+    status.
+    """
     seen: list[Any] = [None]
 
     def holds() -> Any:

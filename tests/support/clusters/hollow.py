@@ -170,7 +170,9 @@ def hollow_cluster(
 def lasting_cluster(
     directory: Path, first_port: int, *more: str, python: Path | str = sys.executable
 ) -> Iterator[HollowCluster]:
-    """Run a cluster that keeps its store in `directory`, so that another version can start on it."""
+    """Run a cluster that keeps its store in `directory`, so that another version can start on
+    it.
+    """
     flags = [each for each in command(directory, first_port, *more) if each != "--ephemeral"]
     log = directory.with_name("up.log")
     # Ours is forked after its imports. -P keeps this checkout out of another version's path.

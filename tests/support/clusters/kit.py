@@ -28,7 +28,9 @@ spec:
 
 
 class QuickCluster(Cluster):
-    """A new cluster whose process is forked after its imports; for tests that are not about its start."""
+    """A new cluster whose process is forked after its imports; for tests that are not about its
+    start.
+    """
 
     def _start_process(self, control):
         return forks.popen(
@@ -69,7 +71,9 @@ def deployment(name: str, replicas: int = 1, *, load: str = "", **container: Any
 
 @pytest.fixture(scope="session")
 def template() -> Iterator[Cluster]:
-    """A cluster with the kind Widget, and the running Deployment `ready` in the namespace `kept`."""
+    """A cluster with the kind Widget, and the running Deployment `ready` in the namespace
+    `kept`.
+    """
     with QuickCluster() as prepared:
         prepared.apply(WIDGETS, named("Namespace", "kept"), deployment("ready"), namespace="kept")
         prepared.wait("deploy/ready", "condition=Available", namespace="kept")

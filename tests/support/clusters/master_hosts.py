@@ -138,7 +138,9 @@ class Machines:
         return asyncio.run(ask())
 
     def has_no_leader(self, name: str) -> bool:
-        """Tell whether a machine's store answers, and is unready although it has applied all commits."""
+        """Tell whether a machine's store answers, and is unready although it has applied all
+        commits.
+        """
         found = asyncio.run(probe(f"unix://{self.data(name) / 'store.sock'}", SocketNetwork()))
         if not isinstance(found, ProbedStore):
             return False
@@ -188,7 +190,9 @@ class Machines:
     # -- what happens to machines
 
     def processes(self, name: str) -> list[int]:
-        """Return the machine's processes: `wherry up`, whose children have sessions of their own."""
+        """Return the machine's processes: `wherry up`, whose children have sessions of their
+        own.
+        """
         first = self.running[name].pid
         children = Path(f"/proc/{first}/task/{first}/children")
         return [first, *map(int, children.read_text().split())]

@@ -1,4 +1,5 @@
-"""Run by `master_hosts.Load`: creates ConfigMaps and prints the names of those that are acknowledged.
+"""Run by `master_hosts.Load`: creates ConfigMaps and prints the names of those that are
+acknowledged.
 
 python master_load.py FILE-WITH-API-SERVERS PKI-DIRECTORY SECONDS-BETWEEN-WRITES
 """

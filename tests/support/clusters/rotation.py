@@ -59,7 +59,10 @@ def bearer(token: str) -> str:
 
 def code(made: Machines, master: str, token: str, url: str = "") -> str:
     """Return the HTTP status of a request with a bearer token, by default to the master itself."""
-    curl = f"curl -sk --noproxy '*' -m 60 -o /dev/null -w %{{http_code}} -H 'Authorization: Bearer {token}'"
+    curl = (
+        "curl -sk --noproxy '*' -m 60 -o /dev/null -w %{http_code} -H 'Authorization: "
+        f"Bearer {token}'"
+    )
     return made.shell(master, f"{curl} {url or made.server(master) + '/apis'}")
 
 

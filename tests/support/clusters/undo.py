@@ -48,7 +48,9 @@ main()
 
 
 def killed_after(writes: int, *words: str) -> list[str]:
-    """The command line of a `wherry` that gets SIGKILL when so many of its writes have succeeded."""
+    """The command line of a `wherry` that gets SIGKILL when so many of its writes have
+    succeeded.
+    """
     return [sys.executable, "-c", KILLED_AFTER, str(writes), *words]
 
 

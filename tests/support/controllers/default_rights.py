@@ -1,4 +1,6 @@
-"""Checks each call of a component against the default roles, so that its stories test its rights too."""
+"""Checks each call of a component against the default roles, so that its stories test its rights
+too.
+"""
 
 import inspect
 from functools import cache

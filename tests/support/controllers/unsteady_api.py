@@ -1,4 +1,5 @@
-"""An API server as an unlucky controller manager sees it, in front of a `FakeApi` that is always right.
+"""An API server as an unlucky controller manager sees it, in front of a `FakeApi` that is always
+right.
 
 Events come late, twice, or after the connection broke; answers to writes are lost; the process
 dies at one of its writes, which may still arrive after its death.

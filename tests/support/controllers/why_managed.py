@@ -1,4 +1,6 @@
-"""Objects of managed clusters and of operators, with their Events and statuses, for `MemoryReader`."""
+"""Objects of managed clusters and of operators, with their Events and statuses, for
+`MemoryReader`.
+"""
 
 import re
 from typing import Any

@@ -1,11 +1,12 @@
 """Makes objects with extreme numbers, lengths and counts from the schemas that a cluster serves.
 
-An object is a seed, or an earlier object that the cluster accepted, with up to three changes. A change
-follows the schema to any field, also one that the object lacks, and makes it extreme. So the accepted
-objects collect several extremes, whose product is what costs most.
+An object is a seed, or an earlier object that the cluster accepted, with up to three changes. A
+change follows the schema to any field, also one that the object lacks, and makes it extreme. So the
+accepted objects collect several extremes, whose product is what costs most.
 
-Nothing here may lead a process to another socket than the run's mock: a field or annotation that can
-hold an address or a URL gets only the mock's, and images and commands stay as the seeds have them.
+Nothing here may lead a process to another socket than the run's mock: a field or annotation that
+can hold an address or a URL gets only the mock's, and images and commands stay as the seeds have
+them.
 """
 
 import json
@@ -72,7 +73,9 @@ _PORTS = ("port", "containerPort")
 
 @dataclass(frozen=True)
 class Target:
-    """A kind that the generator writes: where its objects go, and its schema with those it names."""
+    """A kind that the generator writes: where its objects go, and its schema with those it
+    names.
+    """
 
     api_version: str
     kind: str
@@ -87,7 +90,10 @@ class Target:
 
 def annotations() -> list[str]:
     """Return the annotations that the source names, and those of ingress-nginx in the manual."""
-    prefixes = r"(?:[\w.]*wherry\.io|k8up\.io|[\w.]*istio\.io|metallb\.[\w.]+|(?:service|controller)[\w.]*\.kubernetes\.io)"
+    prefixes = (
+        r"(?:[\w.]*wherry\.io|k8up\.io|[\w.]*istio\.io|metallb\.[\w.]+|(?:service|"
+        r"controller)[\w.]*\.kubernetes\.io)"
+    )
     files = (path for top in ("proto", "master", "node") for path in (ROOT / top).rglob("*.py"))
     found = {
         name for path in files for name in re.findall(rf'"({prefixes}/[\w.-]+)"', path.read_text())

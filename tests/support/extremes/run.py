@@ -50,7 +50,10 @@ class Report:
 
     def __str__(self) -> str:
         lines = [
-            f"{self.accepted.total()} accepted, {self.refused} refused, {self.running_pods} pods ran"
+            (
+                f"{self.accepted.total()} accepted, {self.refused} refused, {self.running_pods} "
+                "pods ran"
+            )
         ]
         lines.append(" ".join(f"{kind}:{count}" for kind, count in sorted(self.accepted.items())))
         for name, (cpu_s, number) in self.most_cpu_s.items():

@@ -237,14 +237,26 @@ TARGETS: Final[dict[str, Callable[[bytes], None]]] = {
 }
 _HTTP = (
     b"GET /api/v1/pods?limit=500 HTTP/1.1\r\nHost: a\r\nAccept: */*\r\n\r\n",
-    b"POST /x HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabcGET /y HTTP/1.1\r\nHost: a\r\n\r\n",
-    b"POST /x HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;a=b\r\nab\r\n0\r\nT: 1\r\n\r\n",
+    (
+        b"POST /x HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabcGET /y HTTP/1.1\r\nHost: a\r\n"
+        b"\r\n"
+    ),
+    (
+        b"POST /x HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;a=b\r\nab\r\n0\r\n"
+        b"T: 1\r\n\r\n"
+    ),
     b"GET /x HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n\x80\x03",
-    b"PUT /x HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    (
+        b"PUT /x HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n"
+        b"0\r\n\r\n"
+    ),
     b"POST /x HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\na",
 )
 _YAML = (
-    b"apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - name: c\n    tty: yes\n",
+    (
+        b"apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - name: c\n"
+        b"    tty: yes\n"
+    ),
     b"a: &a [1, 2.5, 5_3_, 0x1f, 0o17, ~, 1e3]\nb: *a\nc: {<<: &d {x: 1}, y: !!str 2}\n",
     b"a: |\n  text\n  more\nb: >-\n  folded\n? k\n: v\n'q': \"\\u00e9\\n\"\n",
 )

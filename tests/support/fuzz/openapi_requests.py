@@ -1,4 +1,5 @@
-"""Requests made of our own OpenAPI documents: mostly what they allow, and a little that they do not.
+"""Requests made of our own OpenAPI documents: mostly what they allow, and a little that they do
+not.
 
 Chance is `random.Random` and not hypothesis: a request is worth no shrinking, and a thousand of
 them have to be made in the time of one test.
@@ -16,13 +17,51 @@ METHODS: Final = ("get", "put", "post", "patch", "delete")
 NAMES: Final = ("a", "b", "c")
 _STREAMING: Final = ("/exec", "/attach", "/portforward", "/log", "/proxy")
 _MISTAKES: Final[tuple[Any, ...]] = (
-    None, -1, 0, 2**31, 2**63 - 1, 1.5, True, "", " ", "x" * 300, "\0", "é", "../..", "1e3", "-1Mi",
-    "99999999999999999999", [], {}, [None], [[]], {"": ""}, {"a": {"b": [1]}}, [{"name": "a"}, {"name": "a"}],
-)  # fmt: skip
+    None,
+    -1,
+    0,
+    2**31,
+    2**63 - 1,
+    1.5,
+    True,
+    "",
+    " ",
+    "x" * 300,
+    "\0",
+    "é",
+    "../..",
+    "1e3",
+    "-1Mi",
+    "99999999999999999999",
+    [],
+    {},
+    [None],
+    [[]],
+    {"": ""},
+    {"a": {"b": [1]}},
+    [{"name": "a"}, {"name": "a"}],
+)
 _TEXTS: Final = (
-    "a", "b", "app", "80", "http", "TCP", "1", "100m", "1Gi", "50%", "a/b", "10.0.0.1", "10.0.0.0/24",
-    "*/5 * * * *", "Always", "Never", "example.com", "2026-01-01T00:00:00Z", "default",
-)  # fmt: skip
+    "a",
+    "b",
+    "app",
+    "80",
+    "http",
+    "TCP",
+    "1",
+    "100m",
+    "1Gi",
+    "50%",
+    "a/b",
+    "10.0.0.1",
+    "10.0.0.0/24",
+    "*/5 * * * *",
+    "Always",
+    "Never",
+    "example.com",
+    "2026-01-01T00:00:00Z",
+    "default",
+)
 _QUERIES: Final[Mapping[str, Sequence[str]]] = {
     "dryRun": ("All", "All", "None"),
     "fieldManager": ("me", "me", "x" * 200, "\t"),

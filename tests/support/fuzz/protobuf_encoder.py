@@ -1,4 +1,5 @@
-"""Objects to Kubernetes' protobuf bodies, as a Go client writes them; the other way of what is tested.
+"""Objects to Kubernetes' protobuf bodies, as a Go client writes them; the other way of what is
+tested.
 
 Written against the table of numbers alone, so that the decoder meets bodies that it did not make.
 """

@@ -1,4 +1,7 @@
-"""Runs stories side by side on one master. They share only the saving and restoring of its store."""
+"""Runs stories side by side on one master.
+
+They share only the saving and restoring of its store.
+"""
 
 import asyncio
 import threading

@@ -1,7 +1,7 @@
 """Two played operators, each for one database `pg` with one volume and a password.
 
-`Owning` does what CloudNativePG was seen to do, and has a finalizer. `Unowning` follows the source of
-Zalando's operator: it sets no owners and no finalizer, and cleans up after its object has gone.
+`Owning` does what CloudNativePG was seen to do, and has a finalizer. `Unowning` follows the source
+of Zalando's operator: it sets no owners and no finalizer, and cleans up after its object has gone.
 """
 
 import base64

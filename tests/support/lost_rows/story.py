@@ -5,8 +5,8 @@
 3. The printed commands bring back every row from before the mistake that is still on a disk. What
    was written since is set aside, and listed.
 
-A database's first row is its identity. Like Patroni, its pod notes that in a ConfigMap, and does not
-work with files of another identity.
+A database's first row is its identity. Like Patroni, its pod notes that in a ConfigMap, and does
+not work with files of another identity.
 """
 
 import re

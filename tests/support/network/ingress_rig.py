@@ -109,7 +109,8 @@ def _verdict(path: str, headers: Seen) -> bytes:
     asked = " ".join([path, *(headers.get(name, "-") for name in names)])
     return (
         f"HTTP/1.1 {headers.get('cookie', 401)} X\r\nremote-user: ann\r\nx-asked: {asked}\r\n"
-        "set-cookie: a=1\r\nset-cookie: b=2\r\nwww-authenticate: Bearer\r\ncontent-length: 0\r\n\r\n"
+        "set-cookie: a=1\r\nset-cookie: b=2\r\nwww-authenticate: Bearer\r\ncontent-length: 0\r\n"
+        "\r\n"
     ).encode()
 
 
@@ -226,7 +227,9 @@ class Rig:
     async def backend(
         self, key: str, service: str = "", *, tls: bool | bytes = False, **conditions: bool
     ) -> None:
-        """Start a server, as an endpoint of the Service of its name or of `service`; `tls` may be PEM."""
+        """Start a server, as an endpoint of the Service of its name or of `service`; `tls` may be
+        PEM.
+        """
         context = None
         if tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -1,6 +1,7 @@
 """Pilot and a relay in this process, with a fake API, and real Envoys in network namespaces.
 
-Each namespace is a pod with the agent's redirect rules. Its application is a server of this process.
+Each namespace is a pod with the agent's redirect rules. Its application is a server of this
+process.
 """
 
 import asyncio

@@ -1,4 +1,6 @@
-"""Pebble, Let's Encrypt's test server, with a DNS server for the zone `test.`; all on one address."""
+"""Pebble, Let's Encrypt's test server, with a DNS server for the zone `test.`; all on one
+address.
+"""
 
 import base64
 import hmac

@@ -20,16 +20,49 @@ def every_feature(family: str, endpoints: int = 7) -> list[ServicePortal]:
     )
     ends = tuple(ServiceBackend(f"{pod}{n + 2}", 8080) for n in range(endpoints))
     return [
-        ServicePortal("default/all:http", "tcp", f"{inner}2", 80, node_port=30080, affinity_s=3630,
-               external_ips=(f"{outer}1", f"{outer}2"), external_local=True, internal_local=True,
-               balancer_ips=(f"{outer}4",), source_ranges=ranges, health_port=30999,
-               cluster=ends, local=ends[:3], hairpins=tuple(b.address for b in ends[:3])),
-        ServicePortal("default/closed", "tcp", f"{inner}6", 80, balancer_ips=(f"{outer}5",),
-               source_ranges=(), cluster=ends),
-        ServicePortal("default/far", "tcp", f"{inner}3", 80, node_port=30081, external_local=True,
-               internal_local=True, cluster=ends[:1]),
-        ServicePortal("default/none:x", "udp", f"{inner}4", 53, node_port=30082, external_ips=(f"{outer}3",)),
-        *(ServicePortal(f"default/plain:{p}", p, f"{inner}7", 80, cluster=ends) for p in ("sctp", "tcp", "udp")),
+        ServicePortal(
+            "default/all:http",
+            "tcp",
+            f"{inner}2",
+            80,
+            node_port=30080,
+            affinity_s=3630,
+            external_ips=(f"{outer}1", f"{outer}2"),
+            external_local=True,
+            internal_local=True,
+            balancer_ips=(f"{outer}4",),
+            source_ranges=ranges,
+            health_port=30999,
+            cluster=ends,
+            local=ends[:3],
+            hairpins=tuple(b.address for b in ends[:3]),
+        ),
+        ServicePortal(
+            "default/closed",
+            "tcp",
+            f"{inner}6",
+            80,
+            balancer_ips=(f"{outer}5",),
+            source_ranges=(),
+            cluster=ends,
+        ),
+        ServicePortal(
+            "default/far",
+            "tcp",
+            f"{inner}3",
+            80,
+            node_port=30081,
+            external_local=True,
+            internal_local=True,
+            cluster=ends[:1],
+        ),
+        ServicePortal(
+            "default/none:x", "udp", f"{inner}4", 53, node_port=30082, external_ips=(f"{outer}3",)
+        ),
+        *(
+            ServicePortal(f"default/plain:{p}", p, f"{inner}7", 80, cluster=ends)
+            for p in ("sctp", "tcp", "udp")
+        ),
         ServicePortal("default/sctp", "sctp", f"{inner}8", 9, node_port=30084, cluster=ends),
         ServicePortal("default/udp", "udp", f"{inner}5", 53, node_port=30083, cluster=ends),
-    ]  # fmt: skip
+    ]

@@ -1,4 +1,6 @@
-"""A good manifest of each kind that users apply, for the tests of what is refused of a change to it."""
+"""A good manifest of each kind that users apply, for the tests of what is refused of a change to
+it.
+"""
 
 from support.objects import strategy_cases
 from support.objects.strategy_cases import Object

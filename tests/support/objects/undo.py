@@ -133,5 +133,7 @@ DELETION = change("DELETED")
 
 
 def state(target=SHOP, **fields):
-    """Return the state of an undo with `--to`, ten minutes later; with a `cause`, of a plain one."""
+    """Return the state of an undo with `--to`, ten minutes later; with a `cause`, of a plain
+    one.
+    """
     return UndoState(target=target, time=THEN, now=THEN + 600, **fields)

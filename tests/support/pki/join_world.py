@@ -51,7 +51,9 @@ class SwitchedOff(BaseException):
 
 
 class Disk:
-    """Writes and renames really, until `steps` are used up; each file costs two: before and after."""
+    """Writes and renames really, until `steps` are used up; each file costs two: before and
+    after.
+    """
 
     def __init__(self, steps: int = 1_000_000) -> None:
         self.left = steps

@@ -14,7 +14,9 @@ from support.clusters.aged import Life
 from support.clusters.master_hosts import machines
 
 NOISE = 1.5
-"""Of CPU time: a linear step has the data's factor give or take this, a quadratic one its square."""
+"""Of CPU time: a linear step has the data's factor give or take this, a quadratic one its
+square.
+"""
 
 
 def main() -> int:

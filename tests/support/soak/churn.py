@@ -1,8 +1,9 @@
 """`scripts/soak churn`: namespaces, definitions, Jobs, watches and tokens come and go.
 
 One master with hollow nodes on loopback, its store on disk, and a dead webhook. Every name is used
-once, so whatever a process keeps for a name shows as growth. The run fails if memory, data directory
-or logs are still growing in its last third, a process was restarted, or a leader lost its Lease.
+once, so whatever a process keeps for a name shows as growth. The run fails if memory, data
+directory or logs are still growing in its last third, a process was restarted, or a leader lost its
+Lease.
 """
 
 import argparse
@@ -151,7 +152,9 @@ def processes(pid: int) -> dict[str, int]:
 
 
 def sample(cluster: HollowCluster, pids: dict[str, int]) -> dict[str, float]:
-    """Return in MB each process's resident memory, the data directory without logs, and the logs."""
+    """Return in MB each process's resident memory, the data directory without logs, and the
+    logs.
+    """
     sizes = {
         name: int(Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]) * 1024
         for name, pid in pids.items()

@@ -1,4 +1,5 @@
-"""All of our OpenAPI documents by schemathesis: `scripts/soak openapi [DOCUMENT...] [--examples N]`.
+"""All of our OpenAPI documents by schemathesis: `scripts/soak openapi [DOCUMENT...] [--examples
+N]`.
 
 Each document is asked of a server of its own: every case that its schemas suggest, and so many by
 chance for each operation. The whole of it takes hours; what is found makes the command fail, with

@@ -1,4 +1,5 @@
-"""Random faults in the simulated world: no acknowledged write is lost, and nothing living is deleted.
+"""Random faults in the simulated world: no acknowledged write is lost, and nothing living is
+deleted.
 
     scripts/soak world [--faults N] [--start SEED] [--trace]
 

@@ -6,8 +6,8 @@ fails*, and this module keeps that condition: the member starts again when the f
 ended, whether or not there is a leader, and new faults wait until a leader has reached it.
 
 A directory that makes its member the only voter runs as a `Stray` first: beside the cluster, with a
-client of its own, whose writes no majority acknowledges. Its fellows must stop one of their cluster,
-and must not stop a restored one, which the owner rejoins.
+client of its own, whose writes no majority acknowledges. Its fellows must stop one of their
+cluster, and must not stop a restored one, which the owner rejoins.
 """
 
 import asyncio

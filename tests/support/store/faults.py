@@ -126,7 +126,10 @@ def generate(
 def with_deeds(
     rng: Random, faults: Sequence[Fault], members: Sequence[str], length_s: float
 ) -> list[Fault]:
-    """Add up to three of the owner's deeds. A lone member then gets fellows first, and the deeds."""
+    """Add up to three of the owner's deeds.
+
+    A lone member then gets fellows first, and the deeds.
+    """
     count = rng.randrange(4)
     alone = len(members) == 1
     more: list[Fault] = []

@@ -106,7 +106,8 @@ class Outcome:
     unknown: int = 0
     reads: int = 0
     probed: int = 0
-    shown: int = 0  # how often somebody's page (`rpc/shared_revision.py`) told a revision when it was looked at
+    # How often somebody's page (`rpc/shared_revision.py`) told a revision when it was looked at.
+    shown: int = 0
     renewals: int = 0
     watched: int = 0
     terms: int = 0

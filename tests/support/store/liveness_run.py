@@ -1,9 +1,11 @@
-"""One run that looks for stalls: members get sick, and a client beside each notes how long it waits.
+"""One run that looks for stalls: members get sick, and a client beside each notes how long it
+waits.
 
     scripts/soak store --only liveness --start SEED --seeds 1 --trace
 
-Unlike a run for safety, it is long and quiet, and members use their real connections (`rpc/peer.py`),
-because it matters what waits behind what. `slow_faults.py` has the faults, `liveness.py` the judge.
+Unlike a run for safety, it is long and quiet, and members use their real connections
+(`rpc/peer.py`), because it matters what waits behind what. `slow_faults.py` has the faults,
+`liveness.py` the judge.
 """
 
 import asyncio

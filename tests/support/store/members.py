@@ -80,7 +80,9 @@ async def change(world: Cluster, asked: Change, *, within_s: float = 20.0) -> An
 
 
 def tell(world: Cluster, name: str, configuration: MemberConfiguration) -> None:
-    """Have a member start, when it does, as its operator would with an empty disk: told who belongs."""
+    """Have a member start, when it does, as its operator would with an empty disk: told who
+    belongs.
+    """
     info = configuration.find_by_name(name)
     assert info is not None
     world.joined[name] = join_response(configuration, info)

@@ -213,7 +213,9 @@ def _now() -> float:
 
 
 def _last_durable_index(disk: SimDisk, wal: Any) -> int:
-    """Read from the synced bytes up to which entry a crash would leave the log as it is in memory."""
+    """Read from the synced bytes up to which entry a crash would leave the log as it is in
+    memory.
+    """
     terms: dict[int, int] = {}
     for name in disk.file_names():
         for _, kind, index, term, _ in iter_records(

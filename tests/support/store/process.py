@@ -4,8 +4,8 @@
     process.run(lambda: world.start("a"))     its tasks, timers and connections are the process's
     process.cpu_wait_s = 0.3                  as beside a busy neighbour, or under a cgroup's quota
 
-All members share one event loop, so a context variable says whose callback is due. Work itself takes
-no time: a process that gets the CPU does all that has piled up.
+All members share one event loop, so a context variable says whose callback is due. Work itself
+takes no time: a process that gets the CPU does all that has piled up.
 """
 
 import asyncio

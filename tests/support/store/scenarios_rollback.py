@@ -103,7 +103,9 @@ def a_rolled_back_leader_starts_before_the_election() -> None:
 
 
 async def _lose_writes(*, same_term: bool, another_election: bool = False) -> None:
-    """The remaining case: the only other member with the writes fails before a leader has looked."""
+    """The remaining case: the only other member with the writes fails before a leader has
+    looked.
+    """
     world, leader, (one, behind) = await _begun()
     copy = one.disk.copy()
     await world.kill(behind.name)

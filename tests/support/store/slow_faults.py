@@ -3,8 +3,8 @@
     2.000 disk leader 0.25,1,3 5 for 40.000      0.25 s at once, 1 s after 5 s, 3 s from 10 s on
 
 They are written as those of `faults.py`. LEVELS follow each other every STEP seconds, and the last
-one stays until the fault ends. A member is a name, `leader`, or `follower`: one that is healthy when
-the fault begins. `*` is all other members.
+one stays until the fault ends. A member is a name, `leader`, or `follower`: one that is healthy
+when the fault begins. `*` is all other members.
 
     disk M LEVELS STEP          each fsync of M takes so many seconds
     disks LEVELS STEP           each fsync of every member does

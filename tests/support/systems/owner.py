@@ -57,7 +57,10 @@ def run_pod(master: System, name: str, image: str = "busybox") -> None:
 
 def move(system: System, address: str) -> None:
     old = f"{system.guest.address}/24"
-    script = f"ip addr del {old} dev eth0; ip addr add {address}/24 dev eth0; ip route add default via 192.168.56.1"
+    script = (
+        f"ip addr del {old} dev eth0; ip addr add {address}/24 dev eth0; "
+        "ip route add default via 192.168.56.1"
+    )
     system.run("sh", "-ec", script)
 
 

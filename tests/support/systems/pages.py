@@ -1,8 +1,8 @@
 """Types the commands of a page for owners on systems, and knows which of them nobody has typed.
 
-A command is a line of a code block (in a transcript, one after `$ `), or a code span that begins with
-a program. A line must be typed from its own section. A span such as `wherry join` often only names a
-command, so any typed command that begins with it counts.
+A command is a line of a code block (in a transcript, one after `$ `), or a code span that begins
+with a program. A line must be typed from its own section. A span such as `wherry join` often only
+names a command, so any typed command that begins with it counts.
 """
 
 import fnmatch
@@ -99,7 +99,9 @@ class Page:
         pipx: str = "",
         **words: str,
     ) -> str:
-        """Type the shortest command that begins so, of the section if it has one, and then `more`."""
+        """Type the shortest command that begins so, of the section if it has one, and then
+        `more`.
+        """
         found = [c for c in self._commands if c.step.command.startswith(begin)]
         assert found, f"the page has no command that begins with {begin!r}"
         command = min(found, key=lambda c: (c.section != self.section, len(c.step.command)))

@@ -137,7 +137,9 @@ class System:
         return attempt(self.command(*command), timeout_s=timeout_s)
 
     def install(self, *flags: str, mirror: bool = True, installer: str = INSTALLER) -> str:
-        """Run `wherry install`, by default with the site's registry; print and return its output."""
+        """Run `wherry install`, by default with the site's registry; print and return its
+        output.
+        """
         flags = (*flags, "--registry-mirror", REGISTRY) if mirror else flags
         done = self.attempt(installer, "install", "--timeout=600", *flags, timeout_s=_INSTALL_S)
         print(f"{self.guest.name}$ wherry install {' '.join(flags)}\n{done.stdout}{done.stderr}")
@@ -172,7 +174,10 @@ class System:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A network with its servers. `vmlib.cluster` has `add_image` and `Kubectl.on` for its layout."""
+    """A network with its servers.
+
+    `vmlib.cluster` has `add_image` and `Kubectl.on` for its layout.
+    """
 
     layout: Layout
 

@@ -173,7 +173,9 @@ def _steps(world: World, each: Situation) -> Steps:
 
 
 def _run_beside(line: str) -> Steps:
-    """Run a command while the cluster's time passes: `kubectl delete` waits for the object's end."""
+    """Run a command while the cluster's time passes: `kubectl delete` waits for the object's
+    end.
+    """
     with ThreadPoolExecutor(1) as thread:
         running = thread.submit(run, line)
         while not running.done():

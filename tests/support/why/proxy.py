@@ -11,7 +11,9 @@ from contextlib import contextmanager, suppress
 
 @contextmanager
 def forward_proxy(port: int, login: str) -> Iterator[tuple[str, list[str]]]:
-    """Yield the proxy's `HOST:PORT`, and the host names that clients with `USER:PASSWORD` ask for."""
+    """Yield the proxy's `HOST:PORT`, and the host names that clients with `USER:PASSWORD` ask
+    for.
+    """
     asked: list[str] = []
 
     class Handler(socketserver.StreamRequestHandler):

@@ -70,7 +70,9 @@ class Network:
             await asyncio.sleep(self._rng.uniform(0.0, self.slow_s[host]))
 
     async def hop(self, one: str, other: str) -> None:
-        """Travel from one host to another; a packet that meets a cut is lost, and that shows late."""
+        """Travel from one host to another; a packet that meets a cut is lost, and that shows
+        late.
+        """
         if one != other:
             await asyncio.sleep(self.delay_s())
         if not self.connected(one, other):

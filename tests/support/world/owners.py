@@ -40,7 +40,9 @@ SETTLE_S: Final = 120.0
 
 @dataclass
 class Story:
-    """What happened: (revision, uid, object or None where it is gone), and who was to be deleted."""
+    """What happened: (revision, uid, object or None where it is gone), and who was to be
+    deleted.
+    """
 
     seed: int
     asked: set[str] = field(default_factory=set)
@@ -179,7 +181,9 @@ def lives(owner: Json | None) -> bool:
 
 
 def unsettled(objects: Sequence[Json]) -> list[str]:
-    """Return what the collector has still to do: objects that wait, or name an owner that is gone."""
+    """Return what the collector has still to do: objects that wait, or name an owner that is
+    gone.
+    """
     uids = {obj["metadata"]["uid"] for obj in objects}
     return [
         obj["metadata"]["name"]

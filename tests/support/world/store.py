@@ -1,4 +1,6 @@
-"""`wherry.store.rpc.framed_connections.Network` on the simulated wires: ordered streams that take time and break."""
+"""`wherry.store.rpc.framed_connections.Network` on the simulated wires: ordered streams that take
+time and break.
+"""
 
 import asyncio
 from collections.abc import Sequence

@@ -1,4 +1,6 @@
-"""The users of `world_soak`: they delete objects, and create them again under the same name at once."""
+"""The users of `world_soak`: they delete objects, and create them again under the same name at
+once.
+"""
 
 import asyncio
 import itertools
@@ -123,7 +125,9 @@ class User:
             await self._own(owner, WIDGET)
 
     async def remake_definition(self) -> None:
-        """Half of the time an object holds the definition, whose finalizer is then removed by hand."""
+        """Half of the time an object holds the definition, whose finalizer is then removed by
+        hand.
+        """
         name = WIDGET.qualified
         if (found := await self._find(CRD, name)) and self._rng.random() < 0.5:
             with suppress(*_REFUSALS):

@@ -36,7 +36,9 @@ class Ledger:
 
 
 class Verdict:
-    """Replays a history; `there` has the objects by uid, `collected` counts controllers' deletions."""
+    """Replays a history; `there` has the objects by uid, `collected` counts controllers'
+    deletions.
+    """
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -88,7 +90,9 @@ class Verdict:
         return uid in self.there and self.served(self.there[uid])
 
     def served(self, of: Json) -> bool:
-        """Tell whether the garbage collector can read the kind of an object or an ownerReference."""
+        """Tell whether the garbage collector can read the kind of an object or an
+        ownerReference.
+        """
         if not of["apiVersion"].startswith("example.test/"):
             return True
         definition = self._definition(of)

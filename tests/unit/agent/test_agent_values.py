@@ -617,7 +617,10 @@ def test_image_gc_spares_an_image_loaded_from_an_archive(loaded: bool) -> None:
 
 
 def test_resolv_conf_is_parsed_into_servers_searches_and_options() -> None:
-    text = "# x\nsearch a b\nnameserver 1.1.1.1\nnameserver 8.8.8.8\noptions edns0 trust-ad\nsearch c\n"
+    text = (
+        "# x\nsearch a b\nnameserver 1.1.1.1\nnameserver 8.8.8.8\noptions edns0 trust-ad\n"
+        "search c\n"
+    )
     wanted = DnsSettings(("1.1.1.1", "8.8.8.8"), ("c",), ("edns0", "trust-ad"))
     assert parse_resolv_conf(text) == wanted
     assert parse_resolv_conf("search .\n").searches == ()

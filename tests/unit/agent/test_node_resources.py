@@ -100,7 +100,9 @@ def test_a_pod_gets_only_the_huge_pages_it_asks_for(tmp_path: Path, marker: str,
         },
         {
             "memory/memory.stat": "swap 1\ntotal_swap 7\n",
-            "blkio/blkio.throttle.io_serviced_recursive": "0:0 Read 2\n0:0 Write 1\n0:0 Total 3\nTotal 3\n",
+            "blkio/blkio.throttle.io_serviced_recursive": (
+                "0:0 Read 2\n0:0 Write 1\n0:0 Total 3\nTotal 3\n"
+            ),
             "blkio/blkio.throttle.io_service_bytes_recursive": "0:0 Read 4096\n0:0 Write 512\n",
         },
     ],

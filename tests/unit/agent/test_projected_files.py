@@ -1,4 +1,6 @@
-"""The files of ConfigMap, Secret, downward API and projected volumes, and what a pod needs for them."""
+"""The files of ConfigMap, Secret, downward API and projected volumes, and what a pod needs for
+them.
+"""
 
 import msgspec
 import pytest

@@ -70,17 +70,29 @@ def test_label_selector_matches_labels(text: str, holds: bool) -> None:
         ("a in (", "unable to parse requirement: found '', expected: ',', ')' or identifier"),
         ("a in (b", "unable to parse requirement: found '', expected: ',' or ')'"),
         ("a in (b=)", "unable to parse requirement: found '=', expected: ',' or ')'"),
-        ("a>b", "values[0]: Invalid value: \"b\": for 'Gt', 'Lt' operators, the value must be an integer"),
+        (
+            "a>b",
+            (
+                "values[0]: Invalid value: \"b\": for 'Gt', 'Lt' operators, the value must be an "
+                "integer"
+            ),
+        ),
         ("a>9223372036854775808", "the value must be an integer"),
         ("a<-" + "9" * 5000, "the value must be an integer"),
         ("a>-5", 'values[0][a]: Invalid value: "-5": a valid label must be'),
-        ("-a=b", 'unable to parse requirement: <nil>: Invalid value: "-a": name part must consist of'),
-        ("a=b-", 'unable to parse requirement: values[0][a]: Invalid value: "b-": a valid label must be'),
+        (
+            "-a=b",
+            'unable to parse requirement: <nil>: Invalid value: "-a": name part must consist of',
+        ),
+        (
+            "a=b-",
+            'unable to parse requirement: values[0][a]: Invalid value: "b-": a valid label must be',
+        ),
         ("a in (c,b_)", 'values[0][a]: Invalid value: "b_": a valid label must be'),
         ("a=" + "b" * 64, "must be no more than 63 characters"),
         ("a" * 64, "name part must be no more than 63 characters"),
     ],
-)  # fmt: skip
+)
 def test_invalid_label_selector_is_rejected(text: str, said: str) -> None:
     with pytest.raises(InvalidSelectorError) as refused:
         parse_labels(text)

@@ -1,4 +1,6 @@
-"""A pod's ServiceAccount: which one, its token, its logins; and what a namespace has from the start."""
+"""A pod's ServiceAccount: which one, its token, its logins; and what a namespace has from the
+start.
+"""
 
 import asyncio
 from typing import Any

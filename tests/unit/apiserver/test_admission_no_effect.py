@@ -47,7 +47,10 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
         ),
         (
             kinds.SERVICE,
-            "{metadata: {annotations: {metallb.io/loadBalancerIPs: 192.0.2.1}}, spec: {ports: [{port: 80}]}}",
+            (
+                "{metadata: {annotations: {metallb.io/loadBalancerIPs: 192.0.2.1}}, spec: {ports: "
+                "[{port: 80}]}}"
+            ),
             "unless spec.type is LoadBalancer",
             None,
         ),
@@ -65,7 +68,10 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
         ),
         (
             kinds.POD,
-            f"spec: {{{CONTAINERS}, volumes: [{{name: v, hostPath: {{path: /run/k3s/containerd}}}}]}}",
+            (
+                f"spec: {{{CONTAINERS}, volumes: [{{name: v, hostPath: {{path: "
+                "/run/k3s/containerd}}]}"
+            ),
             "spec.volumes[0].hostPath.path: '/run/k3s/containerd' is a path of k3s",
             None,
         ),

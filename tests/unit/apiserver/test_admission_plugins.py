@@ -1,4 +1,6 @@
-"""The flags that switch plugins; RuntimeClass, DefaultIngressClass, AlwaysPullImages, EventRateLimit."""
+"""The flags that switch plugins; RuntimeClass, DefaultIngressClass, AlwaysPullImages,
+EventRateLimit.
+"""
 
 import asyncio
 from pathlib import Path

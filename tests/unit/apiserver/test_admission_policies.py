@@ -90,9 +90,16 @@ ODD = [
     ("validation", "spec", "expected"),
     [
         ({"expression": MANY, "message": "few", "reason": "Forbidden"}, {}, "403 few"),
-        ({"expression": MANY, "messageExpression": "'got ' + string(object.spec.replicas)"}, {}, "422 got 1"),
-        ({"expression": MANY, "messageExpression": "'got ' + object.spec.replicas"}, {},
-         f"422 failed expression: {MANY}"),
+        (
+            {"expression": MANY, "messageExpression": "'got ' + string(object.spec.replicas)"},
+            {},
+            "422 got 1",
+        ),
+        (
+            {"expression": MANY, "messageExpression": "'got ' + object.spec.replicas"},
+            {},
+            f"422 failed expression: {MANY}",
+        ),
         ("variables.odd", {"variables": ODD}, "admitted"),
         ("namespaceObject.metadata.name == request.namespace && oldObject == null", {}, "admitted"),
         ("namespaceObject != null && request.userInfo.username == 'admin'", {}, "admitted"),
@@ -102,10 +109,16 @@ ODD = [
         ("true", conditions(FAILS, "true"), NO_KEY),
         ("false", matching("replicasets"), "admitted"),
         ("params == null", {"paramKind": CONFIG_MAPS}, "admitted"),
-        ("true", {"paramKind": {"apiVersion": "a.b/v1", "kind": "C"}},
-         "422 failed to configure policy: failed to find resource referenced by paramKind: 'a.b/v1, Kind=C'"),
+        (
+            "true",
+            {"paramKind": {"apiVersion": "a.b/v1", "kind": "C"}},
+            (
+                "422 failed to configure policy: failed to find resource referenced by paramKind: "
+                "'a.b/v1, Kind=C'"
+            ),
+        ),
     ],
-)  # fmt: skip
+)
 def test_validating_policy_expressions_admit_or_deny_an_object(validation, spec, expected):
     async def story(w):
         await validating(w, validation, **spec)
@@ -131,7 +144,8 @@ def test_a_policy_that_denies_everything_can_be_removed():
         with pytest.raises(InvalidError) as refused:
             await w.api.delete(kinds.DEPLOYMENT, "d1", "default")
         assert str(refused.value) == (
-            f'deployments.apps "d1" is forbidden: ValidatingAdmissionPolicy {BOUND} denied request: '
+            f'deployments.apps "d1" is forbidden: ValidatingAdmissionPolicy {BOUND} denied '
+            "request: "
             "failed expression: false"
         )
         await w.api.delete(VALIDATING[0], "p")
@@ -221,7 +235,8 @@ def test_cel_expressions_can_query_the_authorizer():
         await grant(w, "system:serviceaccount:n:s", "get", "pods/log")
         await validating(
             w,
-            "authorizer.requestResource.check('approve').allowed() && authorizer.serviceAccount('n', 's')"
+            "authorizer.requestResource.check('approve').allowed() && "
+            "authorizer.serviceAccount('n', 's')"
             ".group('').resource('pods').subresource('log').namespace('n').check('get').allowed()",
         )
         assert (await verdict(w, asked=creation(User("bob")))).startswith("422 failed expression")
@@ -233,11 +248,20 @@ def test_cel_expressions_can_query_the_authorizer():
 @pytest.mark.parametrize(
     ("make", "pair", "spec", "expected"),
     [
-        (lambda w: validating(w, "true"), VALIDATING, {"validations": [{"expression": "object.("}]},
-         "422 compilation error: compilation failed"),
-        (lambda w: mutating(w, "Object{}"), MUTATING, {"mutations": [{}]}, "403 unsupported patchType"),
+        (
+            lambda w: validating(w, "true"),
+            VALIDATING,
+            {"validations": [{"expression": "object.("}]},
+            "422 compilation error: compilation failed",
+        ),
+        (
+            lambda w: mutating(w, "Object{}"),
+            MUTATING,
+            {"mutations": [{}]},
+            "403 unsupported patchType",
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expected):
     async def story(w):
         await make(w)

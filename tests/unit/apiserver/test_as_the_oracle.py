@@ -1,4 +1,6 @@
-"""Answers in which `scripts/compare` found Wherry unlike kube-apiserver; the expected ones are the latter's."""
+"""Answers in which `scripts/compare` found Wherry unlike kube-apiserver; the expected ones are the
+latter's.
+"""
 
 import orjson
 import pytest
@@ -51,21 +53,49 @@ REFUSED = [
     ("Pod", windows(gmsaCredentialSpec=""), "cannot be an empty string"),
     ("Pod", windows(hostProcess=True), "hostNetwork must be true"),
     ("Pod", {"spec": {"hostUsers": False, "volumes": CLAIM, **DEVICE}}, "volumeDevices: Forbidden"),
-    ("Pod", annotated(ARMOR, "runtime/default", **container(securityContext={"appArmorProfile": UNCONFINED})), "apparmor type in annotation"),
-    ("Pod", annotated("seccomp.security.alpha.kubernetes.io/pod", "runtime/default", securityContext={"seccompProfile": UNCONFINED}), "seccomp type in annotation"),
+    (
+        "Pod",
+        annotated(
+            ARMOR, "runtime/default", **container(securityContext={"appArmorProfile": UNCONFINED})
+        ),
+        "apparmor type in annotation",
+    ),
+    (
+        "Pod",
+        annotated(
+            "seccomp.security.alpha.kubernetes.io/pod",
+            "runtime/default",
+            securityContext={"seccompProfile": UNCONFINED},
+        ),
+        "seccomp type in annotation",
+    ),
     ("CronJob", {"spec": {"timeZone": "Europe/Berln"}}, "unknown time zone Europe/Berln"),
     ("EndpointSlice", {"ports": [{"port": 80, "appProtocol": ""}]}, "appProtocol: Invalid"),
     ("StorageClass", {"allowedTopologies": ZONES}, "key: Duplicate value"),
-    ("ResourceClaimTemplate", {"spec": {"metadata": {"name": "a"}}}, "name: Forbidden: cannot be set"),
-]  # fmt: skip
+    (
+        "ResourceClaimTemplate",
+        {"spec": {"metadata": {"name": "a"}}},
+        "name: Forbidden: cannot be set",
+    ),
+]
 BACKEND = {"service": {"name": "2048-game", "port": {"number": 80}}}
 STORED = [
-    ("Pod", annotated(ARMOR, "unconfined"), "spec.containers.0.securityContext.appArmorProfile", UNCONFINED),
-    ("Pod", {"spec": {"terminationGracePeriodSeconds": -1}}, "spec.terminationGracePeriodSeconds", 1),
+    (
+        "Pod",
+        annotated(ARMOR, "unconfined"),
+        "spec.containers.0.securityContext.appArmorProfile",
+        UNCONFINED,
+    ),
+    (
+        "Pod",
+        {"spec": {"terminationGracePeriodSeconds": -1}},
+        "spec.terminationGracePeriodSeconds",
+        1,
+    ),
     ("Node", {"spec": {"podCIDR": None}}, "spec.podCIDR", "10.1.0.0/24"),
     ("Ingress", {"spec": {"defaultBackend": BACKEND}}, "spec.defaultBackend", BACKEND),
     ("PodDisruptionBudget", {"metadata": {"name": "A_b"}}, "metadata.name", "A_b"),
-]  # fmt: skip
+]
 STATUSES = [
     ("Pod", {"podIPs": [{"ip": "10.1.2.3"}]}, "podIP", "10.1.2.3"),
     ("Pod", {"podIP": "10.1.2.3"}, "podIPs.0.ip", "10.1.2.3"),

@@ -1,4 +1,6 @@
-"""What the API conventions say of every write: names, metadata that only the server sets, owners."""
+"""What the API conventions say of every write: names, metadata that only the server sets,
+owners.
+"""
 
 from typing import Any
 
@@ -119,8 +121,8 @@ def test_deletion_timestamp_cannot_be_removed_by_an_update() -> None:
 OWNER = {"apiVersion": "v1", "kind": "Pod", "name": "o", "uid": "u"}
 REPEATED = (
     ".metadata.ownerReferences contains duplicate entries{}; API server dedups owner references in "
-    "1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) "
-    "observed: u"
+    "1.20+, and may reject such requests as early as 1.24; please fix your requests; "
+    "duplicate UID(s) observed: u"
 )
 
 
@@ -145,7 +147,8 @@ def test_duplicate_owner_references_are_dropped_with_a_warning(validation: str) 
         )
         assert orjson.loads(written.object)["metadata"]["ownerReferences"] == [OWNER, another]
         assert warnings == [REPEATED.format("")]
-        # The cache has not heard of it yet: the first attempt is made on what is not there any more.
+        # The cache has not heard of it yet: the first attempt is made on what is not there any
+        # more.
         for number in "12":
             obj["data"] = {"number": number}
             warnings = []
@@ -171,7 +174,8 @@ def test_name_collision_with_generate_name_gives_409_with_retry_after() -> None:
         with pytest.raises(AlreadyExistsError) as refused:
             await w.create(kinds.CONFIG_MAP, "default", metadata=metadata)
         assert refused.value.message == (
-            'configmaps "x" already exists, the server was not able to generate a unique name for the object'
+            'configmaps "x" already exists, the server was not able to generate a unique name for '
+            "the object"
         )
         assert refused.value.to_status()["details"] == {
             "name": "x",

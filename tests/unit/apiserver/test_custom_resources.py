@@ -250,7 +250,10 @@ def test_server_side_apply_merges_by_the_schema() -> None:
 
 
 def test_crd_versions_appear_in_discovery_and_openapi() -> None:
-    schema = "{type: object, required: [a], additionalProperties: true, properties: {a: {type: string, nullable: true}}}"
+    schema = (
+        "{type: object, required: [a], additionalProperties: true, properties: {a: {type: "
+        "string, nullable: true}}}"
+    )
 
     async def run(w: World) -> None:
         await define(

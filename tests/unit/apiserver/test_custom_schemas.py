@@ -45,14 +45,25 @@ KEYED = (
     "{type: array, x-list-type: map, x-list-map-keys: [k], items: {properties: {v: {maximum: 1}}}}"
 )
 ANY_RESOURCE = {"type": "object", EMBEDDED: True, PRESERVE: True}
-# fmt: off
 SETTLED = [
     ("{properties: {a: {}}}", "{a: {b: 1}, c: 2}", "{a: {}}"),
-    ("{properties: {a: {}}, x-preserve-unknown-fields: true}", "{a: {b: 1}, c: [{d: null}]}", "{a: {}, c: [{d: null}]}"),
-    ("{properties: {a: {}, b: {default: 1}, c: {default: 1, nullable: true}}}", "{a: null, b: null, c: null}", "{b: 1, c: null}"),
+    (
+        "{properties: {a: {}}, x-preserve-unknown-fields: true}",
+        "{a: {b: 1}, c: [{d: null}]}",
+        "{a: {}, c: [{d: null}]}",
+    ),
+    (
+        "{properties: {a: {}, b: {default: 1}, c: {default: 1, nullable: true}}}",
+        "{a: null, b: null, c: null}",
+        "{b: 1, c: null}",
+    ),
     ("{properties: {a: {default: {}, properties: {b: {default: 1}}}}}", "{}", "{a: {b: 1}}"),
     ("{additionalProperties: {items: {default: 1}}}", "{a: [null, 2.0], b: null}", "{a: [1, 2]}"),
-    ("{x-embedded-resource: true}", "{kind: K, metadata: {name: a, b: c}, d: 1}", "{kind: K, metadata: {name: a}}"),
+    (
+        "{x-embedded-resource: true}",
+        "{kind: K, metadata: {name: a, b: c}, d: 1}",
+        "{kind: K, metadata: {name: a}}",
+    ),
 ]
 VALUES = [
     ("{type: integer}", "1", "true", 'must be of type integer: "boolean"'),
@@ -67,32 +78,62 @@ VALUES = [
     ("{enum: [1, a]}", "1", "true", 'Unsupported value: true: supported values: "1", "a"'),
     ("{maxLength: 2}", "äö", "abc", "Too long"),
     (r"{pattern: '^(\pL+)+$'}", "ä", f'"{"a" * 64}\\n"', "should match"),
-    ("{format: date-time}", "'2024-02-29T10:00:00.5+01:00'", "'2023-02-29T10:00:00Z'", "must be of type date-time"),
+    (
+        "{format: date-time}",
+        "'2024-02-29T10:00:00.5+01:00'",
+        "'2023-02-29T10:00:00Z'",
+        "must be of type date-time",
+    ),
     ("{items: {type: string}}", "[a]", "[null]", 'spec[0] in body must be of type string: "null"'),
     ("{minItems: 1}", "[1]", "[]", "should have at least 1 items"),
     ("{maxProperties: 0}", "{}", "{a: 1}", "Too many: 1"),
     ("{x-list-type: set}", "[1, true]", "[1, 1]", "spec[1]: Duplicate value: 1"),
     (KEYED, "[{k: a}, {k: b}]", "[{k: a}, {k: a, v: 1}]", 'Duplicate value: {"k":"a"}'),
-    ("{oneOf: [{required: [a]}, {required: [b]}]}", "{a: 1}", "{a: 1, b: 1}", "Found 2 valid alternatives"),
+    (
+        "{oneOf: [{required: [a]}, {required: [b]}]}",
+        "{a: 1}",
+        "{a: 1, b: 1}",
+        "Found 2 valid alternatives",
+    ),
     ("{anyOf: [{required: [a]}, {required: [b]}]}", "{b: 1}", "{}", "at least one schema (anyOf)"),
     ("{allOf: [{not: {enum: [a]}}]}", "b", "a", "must not validate the schema (not)"),
-    ("{x-embedded-resource: true}", "{apiVersion: v1, kind: Pod}", "{kind: Pod}", "spec.apiVersion: Required value"),
+    (
+        "{x-embedded-resource: true}",
+        "{apiVersion: v1, kind: Pod}",
+        "{kind: Pod}",
+        "spec.apiVersion: Required value",
+    ),
 ]
 SCHEMAS = [
-    ("{}", "spec.validation.openAPIV3Schema.properties[spec].type: Required value: must not be empty"),
+    (
+        "{}",
+        "spec.validation.openAPIV3Schema.properties[spec].type: Required value: must not be empty",
+    ),
     ("{type: array}", "items: Required value: must be specified"),
     ("{type: array, items: [{type: string}]}", "items must be a schema object and not an array"),
     ("{type: array, items: {type: 1}}", "cannot unmarshal number"),
     ("{type: object, $ref: a}", "$ref is not supported"),
     ("{type: string, pattern: '(?=a)'}", "must be a valid regular expression"),
-    ("{type: string, anyOf: [{type: string}]}", "anyOf[0].type: Forbidden: must be empty to be structural"),
-    ("{type: string, default: 1}", 'default: Invalid value: "integer":  in body must be of type string'),
+    (
+        "{type: string, anyOf: [{type: string}]}",
+        "anyOf[0].type: Forbidden: must be empty to be structural",
+    ),
+    (
+        "{type: string, default: 1}",
+        'default: Invalid value: "integer":  in body must be of type string',
+    ),
     ("{type: string, pattern: '*'}", "missing argument to repetition operator: `*`"),
-    ("{type: string, not: {$schema: a}}", "openAPIV3Schema: Invalid value: \"\": OpenAPIV3Schema 'schema' is not"),
+    (
+        "{type: string, not: {$schema: a}}",
+        "openAPIV3Schema: Invalid value: \"\": OpenAPIV3Schema 'schema' is not",
+    ),
     ("{definitions: {a: {uniqueItems: true}}}", "definitions[a].uniqueItems: Forbidden"),
     ("{x-list-type: map}", "items: Required value: must have a schema if"),
     ("{x-validations: [{}]}", "rule is not specified"),
-    ("{type: string, x-validations: [{rule: 'size([1, 1.5]) > 0'}]}", "expected type 'int' but found 'double'"),
+    (
+        "{type: string, x-validations: [{rule: 'size([1, 1.5]) > 0'}]}",
+        "expected type 'int' but found 'double'",
+    ),
     ("{type: object, default: {a: 1}}", "must not have unknown fields"),
     ("{type: integer, default: 0, x-validations: [{rule: self > 0}]}", "failed rule: self > 0"),
     (KEYED, "entries must all be names of item properties"),
@@ -102,37 +143,73 @@ DEFINITIONS = [
     (definition(group="example.k8s.io"), "protected groups must have approval annotation"),
     (definition() | {"metadata": {"name": "a"}}, 'must be spec.names.plural+"."+spec.group'),
     (definition(version(storage=False)), "exactly one version marked as storage version"),
-    (definition(version(), version("{}", "v2")), "spec.versions[1].schema.openAPIV3Schema.properties[spec].type"),
+    (
+        definition(version(), version("{}", "v2")),
+        "spec.versions[1].schema.openAPIV3Schema.properties[spec].type",
+    ),
     (definition(conversion={"strategy": "Webhook"}), "required when strategy is set to Webhook"),
-    (definition(version(subresources={"scale": {"specReplicasPath": ".a"}})), "should be a json path under .spec"),
-    (definition(version(selectableFields=[{"jsonPath": ".spec"}])), "must point to a field of type string"),
+    (
+        definition(version(subresources={"scale": {"specReplicasPath": ".a"}})),
+        "should be a json path under .spec",
+    ),
+    (
+        definition(version(selectableFields=[{"jsonPath": ".spec"}])),
+        "must point to a field of type string",
+    ),
     (definition(version(selectableFields=[{"jsonPath": "a/b"}])), "expected [ or . but got: a/b"),
     (definition(version(additionalPrinterColumns=[{}])), "[0].JSONPath: Required value"),
-    (definition(version(subresources={"scale": {"specReplicasPath": "a"}})), "must be a simple json path"),
+    (
+        definition(version(subresources={"scale": {"specReplicasPath": "a"}})),
+        "must be a simple json path",
+    ),
     (definition(conversion={}), "spec.conversion.strategy: Required value"),
     (definition(versions=[]), "spec.versions: Invalid value: null: must have exactly one"),
-    (definition(conversion={"strategy": "None", "webhook": {"conversionReviewVersions": ["v1"]}}), "conversionReviewVersions: Forbidden"),
+    (
+        definition(
+            conversion={"strategy": "None", "webhook": {"conversionReviewVersions": ["v1"]}}
+        ),
+        "conversionReviewVersions: Forbidden",
+    ),
     (definition(version(name="A")), 'spec.version: Invalid value: "A"'),
     (definition(version(storage=False)), "must have at least one stored version"),
-    (definition(version(schema={"openAPIV3Schema": ANY_RESOURCE}, subresources={"status": {}})), "only [Description Type Format"),
+    (
+        definition(version(schema={"openAPIV3Schema": ANY_RESOURCE}, subresources={"status": {}})),
+        "only [Description Type Format",
+    ),
     *((definition(version(yaml.dump(load(schema)))), message) for schema, message in SCHEMAS),
 ]
 TEXTS = [
-    ("byte", "YQ==", "a"), ("cidr", "10.0.0.1/8", "10.0.0.1"), ("creditcard", "4111 1111 1111 1111", "4111111111111112"),
-    ("duration", "3 days", "3"), ("email", "Ann <a@b.test>", "a"), ("hostname", "a-b.test", "a-.test"),
-    ("hostname", "a-bc", "1.2.3.4"), ("ipv4", "010.0.0.1", "1.2.3"), ("cidr", "01.2.3.0/024", "1.2.3.0/33"),
-    ("uri", "/a b", "https://a b/"), ("byte", "YWI=", ""),
-    ("ipv4", "10.0.0.1", "::1"), ("isbn", "978-0321751041", "0321751044"), ("mac", "0000.5e00.5301", "00:00:5e"),
-    ("uri", "urn:a", "a/b"), ("uuid4", "0000000A-0000-4000-8000-000000000000", "0" * 32),
-    ("duration", "PT5M", "P1Y"), ("duration", "1 hour, 30 minutes", "an hour"),
+    ("byte", "YQ==", "a"),
+    ("cidr", "10.0.0.1/8", "10.0.0.1"),
+    ("creditcard", "4111 1111 1111 1111", "4111111111111112"),
+    ("duration", "3 days", "3"),
+    ("email", "Ann <a@b.test>", "a"),
+    ("hostname", "a-b.test", "a-.test"),
+    ("hostname", "a-bc", "1.2.3.4"),
+    ("ipv4", "010.0.0.1", "1.2.3"),
+    ("cidr", "01.2.3.0/024", "1.2.3.0/33"),
+    ("uri", "/a b", "https://a b/"),
+    ("byte", "YWI=", ""),
+    ("ipv4", "10.0.0.1", "::1"),
+    ("isbn", "978-0321751041", "0321751044"),
+    ("mac", "0000.5e00.5301", "00:00:5e"),
+    ("uri", "urn:a", "a/b"),
+    ("uuid4", "0000000A-0000-4000-8000-000000000000", "0" * 32),
+    ("duration", "PT5M", "P1Y"),
+    ("duration", "1 hour, 30 minutes", "an hour"),
 ]
 CELLS = [
-    ('.list[?(@.type == "Ready")].count', "integer", 2), (".list[?(@.count<2)].type", "string", "Old"),
-    (".list[-1:].count", "string", "2"), (".list[*].count", "boolean", None), (".list[2]", "string", None),
-    (r".a\.test/b", "string", '["c"]'), ("..since", "date", "60s"), (".list[", "string", None),
-    (".list[].type", "string", "Old"), (".list[?(.type == 'Ready')].count", "integer", 2),
+    ('.list[?(@.type == "Ready")].count', "integer", 2),
+    (".list[?(@.count<2)].type", "string", "Old"),
+    (".list[-1:].count", "string", "2"),
+    (".list[*].count", "boolean", None),
+    (".list[2]", "string", None),
+    (r".a\.test/b", "string", '["c"]'),
+    ("..since", "date", "60s"),
+    (".list[", "string", None),
+    (".list[].type", "string", "Old"),
+    (".list[?(.type == 'Ready')].count", "integer", 2),
 ]
-# fmt: on
 
 
 @pytest.mark.parametrize(("schema", "sent", "stored"), SETTLED)

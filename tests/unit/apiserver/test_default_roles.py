@@ -1,4 +1,6 @@
-"""The default roles are written at the start, repaired at the next, and keep what administrators add."""
+"""The default roles are written at the start, repaired at the next, and keep what administrators
+add.
+"""
 
 import asyncio
 from random import Random

@@ -1,4 +1,7 @@
-"""A deletion of many objects takes time, and spares what no longer belongs to it. Time is virtual."""
+"""A deletion of many objects takes time, and spares what no longer belongs to it.
+
+Time is virtual.
+"""
 
 import asyncio
 

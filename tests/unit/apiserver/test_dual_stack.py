@@ -35,8 +35,21 @@ async def claimed(w: World) -> set[str]:
     ("ranges", "spec", "patch", "want"),
     [
         (SINGLE, PREFER, {}, V4),
-        (SINGLE, REQUIRE, {}, 'spec.ipFamilyPolicy: Invalid value: "RequireDualStack": this cluster is not configured for dual-stack'),
-        (SINGLE, {"ipFamilies": V6}, {}, 'spec.ipFamilies[0]: Invalid value: "IPv6": not configured on this cluster'),
+        (
+            SINGLE,
+            REQUIRE,
+            {},
+            (
+                'spec.ipFamilyPolicy: Invalid value: "RequireDualStack": '
+                "this cluster is not configured for dual-stack"
+            ),
+        ),
+        (
+            SINGLE,
+            {"ipFamilies": V6},
+            {},
+            'spec.ipFamilies[0]: Invalid value: "IPv6": not configured on this cluster',
+        ),
         (SINGLE, {"clusterIP": "fd00::7"}, {}, '"IPv6": not configured on this cluster'),
         (SINGLE, {"clusterIP": "None"}, {}, BOTH),
         (DUAL, {}, {}, V4),
@@ -56,7 +69,7 @@ async def claimed(w: World) -> set[str]:
         (DUAL, CHOSEN, {"clusterIPs": ["10.96.0.7"]}, "to release the secondary cluster IP"),
         (DUAL, CHOSEN, {"ipFamilies": V4}, "to release the secondary IP family"),
     ],
-)  # fmt: skip
+)
 def test_service_ip_families_follow_the_policy_and_cluster_families(
     ranges: str, spec: dict, patch: dict, want: list[str] | str
 ) -> None:

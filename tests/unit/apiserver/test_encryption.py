@@ -1,4 +1,6 @@
-"""Encryption at rest: the file, the stored bytes, rotation, and what is left on the stores' disks."""
+"""Encryption at rest: the file, the stored bytes, rotation, and what is left on the stores'
+disks.
+"""
 
 import asyncio
 from base64 import b64encode

@@ -61,33 +61,128 @@ LATER = [
     ("DeviceClass", spec(extendedResourceName="cpu"), ["spec.extendedResourceName: Invalid"]),
     ("ResourceSlice", spec(allNodes=False), ["spec.allNodes: Invalid value: false"]),
     ("ResourceSlice", device(bindingConditions=["a"]), [f"{D}.bindingFailureConditions: Invalid"]),
-    ("ResourceSlice", device(bindingConditions=["a", "*"], bindingFailureConditions=["a"]), [f"{D}.bindingConditions[1]: Invalid", f"{D}.bindingFailureConditions[0]: Invalid"]),
-    ("ResourceSlice", device(consumesCounters=[{"counterSet": "a", "counters": {"A": {"value": "1"}}}]), [f"{D}.consumesCounters[0].counters[A]: Invalid"]),
-    ("ResourceSlice", policy(default="1", validValues=["1", "1"]), [f'{POLICY}.validValues[1]: Duplicate value: "1"']),
-    ("ResourceSlice", policy(default="3", validValues=["2", "1", "11"]), [f'{POLICY}.validValues[1]: Invalid value: "1": values must be sorted', f"{POLICY}.validValues[2]: Invalid", f'{POLICY}.validValues: Invalid value: "3"']),
-    ("ResourceSlice", policy(default="1", validRange={"min": "2", "max": "11"}), [f'{POLICY}.validRange.min: Invalid value: "1": default is less', f'{POLICY}.validRange.max: Invalid value: "11"']),
-    ("ResourceSlice", policy(default="2", validRange={"min": "1", "step": "10"}), [f'{POLICY}.validRange.step: Invalid value: "10": one step 11 is', f'{POLICY}.validRange.step: Invalid value: "2": value is not a multiple']),
-    ("StorageClass", {"allowedTopologies": [ZONE, ZONE]}, ["allowedTopologies[1].matchLabelExpressions: Duplicate"]),
-    ("PersistentVolume", spec(hostPath=None, cinder={"volumeID": "a", "secretRef": {"name": "a"}}), ["spec.cinder.secretRef.namespace: Required"]),
-    ("Endpoints", {"subsets": [{"addresses": [{"ip": "10.0.0.1", "nodeName": ""}]}]}, ["subsets[0].addresses[0].nodeName: Invalid"]),
-]  # fmt: skip
+    (
+        "ResourceSlice",
+        device(bindingConditions=["a", "*"], bindingFailureConditions=["a"]),
+        [f"{D}.bindingConditions[1]: Invalid", f"{D}.bindingFailureConditions[0]: Invalid"],
+    ),
+    (
+        "ResourceSlice",
+        device(consumesCounters=[{"counterSet": "a", "counters": {"A": {"value": "1"}}}]),
+        [f"{D}.consumesCounters[0].counters[A]: Invalid"],
+    ),
+    (
+        "ResourceSlice",
+        policy(default="1", validValues=["1", "1"]),
+        [f'{POLICY}.validValues[1]: Duplicate value: "1"'],
+    ),
+    (
+        "ResourceSlice",
+        policy(default="3", validValues=["2", "1", "11"]),
+        [
+            f'{POLICY}.validValues[1]: Invalid value: "1": values must be sorted',
+            f"{POLICY}.validValues[2]: Invalid",
+            f'{POLICY}.validValues: Invalid value: "3"',
+        ],
+    ),
+    (
+        "ResourceSlice",
+        policy(default="1", validRange={"min": "2", "max": "11"}),
+        [
+            f'{POLICY}.validRange.min: Invalid value: "1": default is less',
+            f'{POLICY}.validRange.max: Invalid value: "11"',
+        ],
+    ),
+    (
+        "ResourceSlice",
+        policy(default="2", validRange={"min": "1", "step": "10"}),
+        [
+            f'{POLICY}.validRange.step: Invalid value: "10": one step 11 is',
+            f'{POLICY}.validRange.step: Invalid value: "2": value is not a multiple',
+        ],
+    ),
+    (
+        "StorageClass",
+        {"allowedTopologies": [ZONE, ZONE]},
+        ["allowedTopologies[1].matchLabelExpressions: Duplicate"],
+    ),
+    (
+        "PersistentVolume",
+        spec(hostPath=None, cinder={"volumeID": "a", "secretRef": {"name": "a"}}),
+        ["spec.cinder.secretRef.namespace: Required"],
+    ),
+    (
+        "Endpoints",
+        {"subsets": [{"addresses": [{"ip": "10.0.0.1", "nodeName": ""}]}]},
+        ["subsets[0].addresses[0].nodeName: Invalid"],
+    ),
+]
 """Refused now, and stored by release 8e0634af."""
 CREATIONS = [
     *LATER,
     ("ResourceSlice", policy(default="3", validRange={"min": "1", "max": "9", "step": "2"}), []),
-    ("ResourceSlice", spec(nodeSelector={}), ["spec.nodeSelector.nodeSelectorTerms: Required", "spec.nodeSelector.nodeSelectorTerms: Invalid", "spec: Invalid"]),
-    ("ClusterRole", {"aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"": ""}}]}}, [f"{AGGREGATED}.matchLabels: Invalid", f"{AGGREGATED}.matchLabels: Invalid", f"{AGGREGATED}: Invalid value: null"]),
-    ("Node", {"status": {"nodeInfo": {"swap": {"capacity": -1}}}}, ["nodeSwapStatus.capacity: Invalid value: -1"]),
+    (
+        "ResourceSlice",
+        spec(nodeSelector={}),
+        [
+            "spec.nodeSelector.nodeSelectorTerms: Required",
+            "spec.nodeSelector.nodeSelectorTerms: Invalid",
+            "spec: Invalid",
+        ],
+    ),
+    (
+        "ClusterRole",
+        {"aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"": ""}}]}},
+        [
+            f"{AGGREGATED}.matchLabels: Invalid",
+            f"{AGGREGATED}.matchLabels: Invalid",
+            f"{AGGREGATED}: Invalid value: null",
+        ],
+    ),
+    (
+        "Node",
+        {"status": {"nodeInfo": {"swap": {"capacity": -1}}}},
+        ["nodeSwapStatus.capacity: Invalid value: -1"],
+    ),
     ("ResourceSlice", device(nodeSelector={}), [f"{D}: Invalid value: null: `nodeName`"]),
     ("ResourceClaim", request(tolerations=[{"value": "-a"}]), [f"{TOLERATION}: Invalid"]),
-    ("ResourceClaim", request(tolerations=[{"operator": "Exists", "value": "a"}]), [f'{TOLERATION}: Invalid value: "a": must be empty']),
-    ("DeviceClass", spec(config=[{"opaque": {"driver": "a", "parameters": "text"}}]), ["spec.config[0].opaque.parameters: Invalid"]),
+    (
+        "ResourceClaim",
+        request(tolerations=[{"operator": "Exists", "value": "a"}]),
+        [f'{TOLERATION}: Invalid value: "a": must be empty'],
+    ),
+    (
+        "DeviceClass",
+        spec(config=[{"opaque": {"driver": "a", "parameters": "text"}}]),
+        ["spec.config[0].opaque.parameters: Invalid"],
+    ),
     ("LimitRange", spec(limits=[{"type": "Container", "min": {"cpu": "-1"}}]), []),
-    ("EndpointSlice", {"ports": [{"port": 80, "protocol": ""}]}, ["ports[0].protocol: Unsupported"]),
-    ("Service", spec(ports=None, ipFamilies=["IPv5"], clusterIP=None), ["spec.ipFamilies[0]: Unsupported"]),
-    ("VolumeAttachment", spec(source={"persistentVolumeName": None, "inlineVolumeSpec": INLINE}), []),
-    ("VolumeAttachment", spec(source={"persistentVolumeName": None, "inlineVolumeSpec": INLINE | {"storageClassName": "a"}}), ["spec.source.inlineVolumeSpec.storageClassName: Forbidden"]),
-]  # fmt: skip
+    (
+        "EndpointSlice",
+        {"ports": [{"port": 80, "protocol": ""}]},
+        ["ports[0].protocol: Unsupported"],
+    ),
+    (
+        "Service",
+        spec(ports=None, ipFamilies=["IPv5"], clusterIP=None),
+        ["spec.ipFamilies[0]: Unsupported"],
+    ),
+    (
+        "VolumeAttachment",
+        spec(source={"persistentVolumeName": None, "inlineVolumeSpec": INLINE}),
+        [],
+    ),
+    (
+        "VolumeAttachment",
+        spec(
+            source={
+                "persistentVolumeName": None,
+                "inlineVolumeSpec": INLINE | {"storageClassName": "a"},
+            }
+        ),
+        ["spec.source.inlineVolumeSpec.storageClassName: Forbidden"],
+    ),
+]
 
 
 @pytest.mark.parametrize(("name", "change", "expected"), CREATIONS)
@@ -111,13 +206,29 @@ def test_invalid_objects_from_an_earlier_release_can_still_be_updated():
 GPU = {"driver": "a", "pool": "a", "device": "a"}
 ALLOCATED = {"allocation": {"devices": {"results": [GPU | {"request": "gpu"}]}}}
 STATUSES = [
-    ("PersistentVolumeClaim", {"allocatedResources": {"cpu": "1", "a.b/c": "1"}}, ['status.allocatedResources: Unsupported value: "cpu"']),
-    ("PersistentVolumeClaim", {"allocatedResourceStatuses": {"storage": "Done"}}, ["status.allocatedResourceStatuses: Unsupported"]),
+    (
+        "PersistentVolumeClaim",
+        {"allocatedResources": {"cpu": "1", "a.b/c": "1"}},
+        ['status.allocatedResources: Unsupported value: "cpu"'],
+    ),
+    (
+        "PersistentVolumeClaim",
+        {"allocatedResourceStatuses": {"storage": "Done"}},
+        ["status.allocatedResourceStatuses: Unsupported"],
+    ),
     ("PersistentVolumeClaim", {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}, []),
     ("ResourceClaim", ALLOCATED | {"devices": [GPU, GPU]}, ["status.devices[1]: Duplicate"]),
-    ("ResourceClaim", ALLOCATED | {"devices": [GPU | {"shareID": "a"}]}, ["status.devices[0].shareID: Invalid", "status.devices[0]: Invalid"]),
-    ("ResourceClaim", ALLOCATED | {"devices": [GPU | {"networkData": {"ips": ["10.0.0.7/24", "10.0.0.7"]}}]}, ["status.devices[0].networkData.ips[1]: Invalid"]),
-]  # fmt: skip
+    (
+        "ResourceClaim",
+        ALLOCATED | {"devices": [GPU | {"shareID": "a"}]},
+        ["status.devices[0].shareID: Invalid", "status.devices[0]: Invalid"],
+    ),
+    (
+        "ResourceClaim",
+        ALLOCATED | {"devices": [GPU | {"networkData": {"ips": ["10.0.0.7/24", "10.0.0.7"]}}]},
+        ["status.devices[0].networkData.ips[1]: Invalid"],
+    ),
+]
 
 
 @pytest.mark.parametrize(("name", "status", "expected"), STATUSES)
@@ -129,8 +240,11 @@ DROPPED = [
     ("Node", spec(configSource={})),
     ("Lease", spec(strategy="a", preferredHolder="a")),
     ("PersistentVolumeClaim", spec(dataSource={"apiGroup": "a.b", "kind": "Backup", "name": "a"})),
-    ("PersistentVolumeClaim", spec(dataSourceRef={"kind": "PersistentVolumeClaim", "name": "a", "namespace": "b"})),
-]  # fmt: skip
+    (
+        "PersistentVolumeClaim",
+        spec(dataSourceRef={"kind": "PersistentVolumeClaim", "name": "a", "namespace": "b"}),
+    ),
+]
 
 
 @pytest.mark.parametrize(("name", "change"), DROPPED)
@@ -171,11 +285,15 @@ def test_applied_volume_attributes_class_cannot_be_unset_on_a_pvc():
     [
         (None, {"phase": "Pending"}, NOW),
         ({"phase": "Bound", "lastPhaseTransitionTime": THEN}, {"phase": "Bound"}, THEN),
-        ({"phase": "Bound", "lastPhaseTransitionTime": THEN}, {"phase": "Released", "lastPhaseTransitionTime": THEN}, NOW),
+        (
+            {"phase": "Bound", "lastPhaseTransitionTime": THEN},
+            {"phase": "Released", "lastPhaseTransitionTime": THEN},
+            NOW,
+        ),
         ({"phase": "Bound"}, {"phase": "Released", "lastPhaseTransitionTime": THEN}, THEN),
         ({"phase": "Bound"}, {"phase": "Bound"}, None),
     ],
-)  # fmt: skip
+)
 def test_pv_phase_change_sets_last_phase_transition_time(was, status, expected):
     new = {"status": dict(status)}
     row_of(SAMPLES["PersistentVolume"]).strategy.set_timestamps(new, was and {"status": was}, NOW)

@@ -1,4 +1,6 @@
-"""Metadata, deletion and selectors as kube-apiserver answers them, where `scripts/compare` found otherwise."""
+"""Metadata, deletion and selectors as kube-apiserver answers them, where `scripts/compare` found
+otherwise.
+"""
 
 import orjson
 import pytest

@@ -1,4 +1,6 @@
-"""PodCertificateRequests and ClusterTrustBundles on the real registry: who may ask, sign and attest."""
+"""PodCertificateRequests and ClusterTrustBundles on the real registry: who may ask, sign and
+attest.
+"""
 
 import asyncio
 import base64

@@ -39,56 +39,151 @@ SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 @pytest.mark.parametrize(
     ("obj", "forbids", "allows", "expected"),
     [
-        (pod({"appArmorProfile": UNCONFINED}, annotations={ARMOR: "x"}), "baseline", "privileged",
-         f"forbidden AppArmor profiles: {C} and annotation must not set AppArmor profile type to "
-         f'"Unconfined", "{ARMOR}="x""'),
-        (pod({"capabilities": {"add": ["CHOWN", "NET_RAW"]}}), "baseline", "privileged",
-         f'non-default capabilities: {C} must not include "NET_RAW" in securityContext.capabilities.add'),
-        (pod(hostNetwork=True, hostIPC=True), "baseline", "privileged",
-         "host namespaces: hostNetwork=true, hostIPC=true"),
+        (
+            pod({"appArmorProfile": UNCONFINED}, annotations={ARMOR: "x"}),
+            "baseline",
+            "privileged",
+            f"forbidden AppArmor profiles: {C} and annotation must not set AppArmor profile type "
+            "to "
+            f'"Unconfined", "{ARMOR}="x""',
+        ),
+        (
+            pod({"capabilities": {"add": ["CHOWN", "NET_RAW"]}}),
+            "baseline",
+            "privileged",
+            (
+                f'non-default capabilities: {C} must not include "NET_RAW" in '
+                "securityContext.capabilities.add"
+            ),
+        ),
+        (
+            pod(hostNetwork=True, hostIPC=True),
+            "baseline",
+            "privileged",
+            "host namespaces: hostNetwork=true, hostIPC=true",
+        ),
         (pod(volumes=HOST_PATH), "baseline", "privileged", 'hostPath volumes: volume "v"'),
-        (pod(container={"ports": [{"hostPort": 80}, {}]}), "baseline", "privileged",
-         f"hostPort: {C} uses hostPort 80"),
-        (pod(container={"lifecycle": {"preStop": {"httpGet": {"host": "h"}}}}),
-         "baseline v1.34", "baseline v1.33",
-         f'probe or lifecycle host: {C} uses probe or lifecycle host "h"'),
-        (pod({"privileged": True}, initContainers=[{"name": "i", "securityContext": {"privileged": True}}]),
-         "baseline", "privileged",
-         'privileged: containers "i", "c" must not set securityContext.privileged=true'),
-        (pod({"procMount": "Unmasked"}, hostUsers=False), "baseline v1.34", "baseline v1.35",
-         f'procMount: {C} must not set securityContext.procMount to "Unmasked"'),
-        (pod({"procMount": "Unmasked"}, hostUsers=False), "restricted", "baseline",
-         f'procMount: {C} must not set securityContext.procMount to "Unmasked"'),
-        (pod({"seLinuxOptions": {"type": "container_engine_t"}}), "baseline v1.30", "baseline v1.31",
-         f'seLinuxOptions: {C} set forbidden securityContext.seLinuxOptions: type "container_engine_t"'),
-        (pod(securityContext={"seLinuxOptions": {"user": "u"}}), "baseline", "privileged",
-         "seLinuxOptions: pod set forbidden securityContext.seLinuxOptions: user may not be set"),
-        (pod(annotations={SECCOMP: "unconfined"}), "baseline v1.18", "baseline v1.19",
-         f'seccompProfile: forbidden annotation {SECCOMP}="unconfined"'),
-        (pod({"seccompProfile": UNCONFINED}), "restricted v1.19", "restricted v1.18",
-         f'seccompProfile: {C} must not set securityContext.seccompProfile.type to "Unconfined"'),
-        (pod(securityContext={"sysctls": [{"name": "net.ipv4.tcp_rmem"}]}), "baseline v1.31", "baseline v1.32",
-         "forbidden sysctls: net.ipv4.tcp_rmem"),
-        (pod({"windowsOptions": {"hostProcess": True}}), "baseline", "privileged",
-         f"hostProcess: {C} must not set securityContext.windowsOptions.hostProcess=true"),
-        (pod({"allowPrivilegeEscalation": None}, os={"name": "windows"}), "restricted v1.24", "restricted v1.25",
-         f"allowPrivilegeEscalation != false: {C} must set securityContext.allowPrivilegeEscalation=false"),
-        (pod({"capabilities": {"drop": None, "add": ["KILL"]}}), "restricted v1.22", "restricted v1.21",
-         f'unrestricted capabilities: {C} must set securityContext.capabilities.drop=["ALL"]; '
-         f'{C} must not include "KILL" in securityContext.capabilities.add'),
-        (pod(volumes=HOST_PATH), "restricted", "privileged",
-         'restricted volume types: volume "v" uses restricted volume type "hostPath"'),
-        (pod({"runAsNonRoot": False}), "restricted", "baseline",
-         f"runAsNonRoot != true: {C} must not set securityContext.runAsNonRoot=false"),
-        (pod(securityContext={"runAsNonRoot": None}, hostUsers=False), "restricted v1.34", "restricted v1.99",
-         f"runAsNonRoot != true: pod or {C} must set securityContext.runAsNonRoot=true"),
-        (pod({"runAsUser": 0}, securityContext={"runAsUser": 0}), "restricted v1.23", "restricted v1.22",
-         f"runAsUser=0: pod and {C} must not set runAsUser=0"),
-        (pod(securityContext={"seccompProfile": None}), "restricted", "baseline",
-         f'seccompProfile: pod or {C} must set securityContext.seccompProfile.type to "RuntimeDefault" '
-         'or "Localhost"'),
+        (
+            pod(container={"ports": [{"hostPort": 80}, {}]}),
+            "baseline",
+            "privileged",
+            f"hostPort: {C} uses hostPort 80",
+        ),
+        (
+            pod(container={"lifecycle": {"preStop": {"httpGet": {"host": "h"}}}}),
+            "baseline v1.34",
+            "baseline v1.33",
+            f'probe or lifecycle host: {C} uses probe or lifecycle host "h"',
+        ),
+        (
+            pod(
+                {"privileged": True},
+                initContainers=[{"name": "i", "securityContext": {"privileged": True}}],
+            ),
+            "baseline",
+            "privileged",
+            'privileged: containers "i", "c" must not set securityContext.privileged=true',
+        ),
+        (
+            pod({"procMount": "Unmasked"}, hostUsers=False),
+            "baseline v1.34",
+            "baseline v1.35",
+            f'procMount: {C} must not set securityContext.procMount to "Unmasked"',
+        ),
+        (
+            pod({"procMount": "Unmasked"}, hostUsers=False),
+            "restricted",
+            "baseline",
+            f'procMount: {C} must not set securityContext.procMount to "Unmasked"',
+        ),
+        (
+            pod({"seLinuxOptions": {"type": "container_engine_t"}}),
+            "baseline v1.30",
+            "baseline v1.31",
+            (
+                f"seLinuxOptions: {C} set forbidden securityContext.seLinuxOptions: "
+                'type "container_engine_t"'
+            ),
+        ),
+        (
+            pod(securityContext={"seLinuxOptions": {"user": "u"}}),
+            "baseline",
+            "privileged",
+            "seLinuxOptions: pod set forbidden securityContext.seLinuxOptions: user may not be set",
+        ),
+        (
+            pod(annotations={SECCOMP: "unconfined"}),
+            "baseline v1.18",
+            "baseline v1.19",
+            f'seccompProfile: forbidden annotation {SECCOMP}="unconfined"',
+        ),
+        (
+            pod({"seccompProfile": UNCONFINED}),
+            "restricted v1.19",
+            "restricted v1.18",
+            f'seccompProfile: {C} must not set securityContext.seccompProfile.type to "Unconfined"',
+        ),
+        (
+            pod(securityContext={"sysctls": [{"name": "net.ipv4.tcp_rmem"}]}),
+            "baseline v1.31",
+            "baseline v1.32",
+            "forbidden sysctls: net.ipv4.tcp_rmem",
+        ),
+        (
+            pod({"windowsOptions": {"hostProcess": True}}),
+            "baseline",
+            "privileged",
+            f"hostProcess: {C} must not set securityContext.windowsOptions.hostProcess=true",
+        ),
+        (
+            pod({"allowPrivilegeEscalation": None}, os={"name": "windows"}),
+            "restricted v1.24",
+            "restricted v1.25",
+            (
+                f"allowPrivilegeEscalation != false: {C} must set "
+                "securityContext.allowPrivilegeEscalation=false"
+            ),
+        ),
+        (
+            pod({"capabilities": {"drop": None, "add": ["KILL"]}}),
+            "restricted v1.22",
+            "restricted v1.21",
+            f'unrestricted capabilities: {C} must set securityContext.capabilities.drop=["ALL"]; '
+            f'{C} must not include "KILL" in securityContext.capabilities.add',
+        ),
+        (
+            pod(volumes=HOST_PATH),
+            "restricted",
+            "privileged",
+            'restricted volume types: volume "v" uses restricted volume type "hostPath"',
+        ),
+        (
+            pod({"runAsNonRoot": False}),
+            "restricted",
+            "baseline",
+            f"runAsNonRoot != true: {C} must not set securityContext.runAsNonRoot=false",
+        ),
+        (
+            pod(securityContext={"runAsNonRoot": None}, hostUsers=False),
+            "restricted v1.34",
+            "restricted v1.99",
+            f"runAsNonRoot != true: pod or {C} must set securityContext.runAsNonRoot=true",
+        ),
+        (
+            pod({"runAsUser": 0}, securityContext={"runAsUser": 0}),
+            "restricted v1.23",
+            "restricted v1.22",
+            f"runAsUser=0: pod and {C} must not set runAsUser=0",
+        ),
+        (
+            pod(securityContext={"seccompProfile": None}),
+            "restricted",
+            "baseline",
+            f"seccompProfile: pod or {C} must set securityContext.seccompProfile.type to "
+            '"RuntimeDefault" or "Localhost"',
+        ),
     ],
-)  # fmt: skip
+)
 def test_each_check_reports_violations_by_level_and_version(obj, forbids, allows, expected):
     assert [
         ": ".join(each) for each in SecurityStandard(*forbids.split()).find_violations(obj).items()
@@ -147,7 +242,10 @@ def test_existing_violating_pods_are_warned_about_and_get_no_new_containers():
         for each in (pod(hostPID=True, name="a"), pod(hostPID=True, name="b"), pod(name="good")):
             await create(w, kinds.POD, each)
         assert (await label(w, enforce="restricted")).warnings == [
-            'existing pods in namespace "default" violate the new PodSecurity enforce level "restricted:latest"',
+            (
+                'existing pods in namespace "default" violate the new PodSecurity enforce level '
+                '"restricted:latest"'
+            ),
             "a (and 1 other pod): host namespaces",
         ]
         await update(w, kinds.POD, "a", {"metadata": {"labels": {"may": "change"}}})

@@ -101,18 +101,54 @@ DEFAULT = {"type": "RuntimeDefault"}
 STRICTER = [
     ("Deployment", noted(SECCOMP, "?"), "must be a valid seccomp profile"),
     ("Deployment", noted(SECCOMP, "localhost/../a"), "must not contain '..'"),
-    ("Deployment", noted(SECCOMP, "unconfined", seccompProfile=DEFAULT), "seccomp type in annotation"),
-    ("Deployment", noted(ARMOR, "unconfined", appArmorProfile=DEFAULT), "apparmor type in annotation"),
-    ("Deployment", in_pod("Deployment", containers=container(env=[FROM_FILE])), 'volumeName: Not found: "x"'),
+    (
+        "Deployment",
+        noted(SECCOMP, "unconfined", seccompProfile=DEFAULT),
+        "seccomp type in annotation",
+    ),
+    (
+        "Deployment",
+        noted(ARMOR, "unconfined", appArmorProfile=DEFAULT),
+        "apparmor type in annotation",
+    ),
+    (
+        "Deployment",
+        in_pod("Deployment", containers=container(env=[FROM_FILE])),
+        'volumeName: Not found: "x"',
+    ),
     ("Deployment", bundle(name="a", labelSelector={}), "labelSelector must be unset"),
     ("Deployment", bundle(signerName="a"), "signerName: Invalid value"),
-    ("Deployment", bundle(signerName="a.b/c", labelSelector={"matchLabels": {"*": ""}}), "matchLabels: Invalid"),
-    ("Pod", {"spec": {"os": {"name": "windows"}, "resources": {}}}, "may not be set for a windows pod"),
-    ("Job", in_pod("Job", containers=container(resources=PAGES) + container(name="d", resources=PAGES), resources=PAGES), "aggregate container limits of 8Mi"),
-    ("Pod", {"spec": {"ephemeralContainers": container(name="e", lifecycle={})}}, "lifecycle: Forbidden"),
+    (
+        "Deployment",
+        bundle(signerName="a.b/c", labelSelector={"matchLabels": {"*": ""}}),
+        "matchLabels: Invalid",
+    ),
+    (
+        "Pod",
+        {"spec": {"os": {"name": "windows"}, "resources": {}}},
+        "may not be set for a windows pod",
+    ),
+    (
+        "Job",
+        in_pod(
+            "Job",
+            containers=container(resources=PAGES) + container(name="d", resources=PAGES),
+            resources=PAGES,
+        ),
+        "aggregate container limits of 8Mi",
+    ),
+    (
+        "Pod",
+        {"spec": {"ephemeralContainers": container(name="e", lifecycle={})}},
+        "lifecycle: Forbidden",
+    ),
     ("RuntimeClass", {"scheduling": {"tolerations": TWICE}}, r"tolerations\[1\]: Duplicate"),
-    ("StatefulSet", {"spec": {"volumeClaimTemplates": [{"metadata": {}, "spec": CLAIM}]}}, "claimName: Required"),
-]  # fmt: skip
+    (
+        "StatefulSet",
+        {"spec": {"volumeClaimTemplates": [{"metadata": {}, "spec": CLAIM}]}},
+        "claimName: Required",
+    ),
+]
 
 
 @pytest.mark.parametrize(("kind", "change", "message"), STRICTER)
@@ -137,13 +173,29 @@ TWO_SOURCES = [{"name": "v", "cephfs": {"monitors": ["a"]}, "quobyte": {}, "down
         ("Pod", {"spec": {"resources": {"requests": {"memory": "1Gi"}}}}, []),
         ("Pod", {"spec": {"preemptionPolicy": ""}}, ["spec.preemptionPolicy: Required value"]),
         ("PriorityClass", {"preemptionPolicy": ""}, ["preemptionPolicy: Required value"]),
-        ("Pod", {"spec": {"initContainers": container(name="i", restartPolicyRules=RULES)}}, ["spec.initContainers[0].restartPolicy: Required"]),
-        ("Pod", {"spec": {"containers": container(), "volumes": TWO_SOURCES}}, ["spec.volumes[0].quobyte: Forbidden", "spec.volumes[0].downwarAPI: Forbidden"]),
-        ("DaemonSet", below("spec.updateStrategy.rollingUpdate.maxUnavailable", "1"), ["spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid"]),
+        (
+            "Pod",
+            {"spec": {"initContainers": container(name="i", restartPolicyRules=RULES)}},
+            ["spec.initContainers[0].restartPolicy: Required"],
+        ),
+        (
+            "Pod",
+            {"spec": {"containers": container(), "volumes": TWO_SOURCES}},
+            ["spec.volumes[0].quobyte: Forbidden", "spec.volumes[0].downwarAPI: Forbidden"],
+        ),
+        (
+            "DaemonSet",
+            below("spec.updateStrategy.rollingUpdate.maxUnavailable", "1"),
+            ["spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid"],
+        ),
         ("StatefulSet", in_pod("StatefulSet", hostname="A", subdomain="B"), []),
-        ("ControllerRevision", {"data": [1]}, ["data: Required value: data must be a valid JSON object"]),
+        (
+            "ControllerRevision",
+            {"data": [1]},
+            ["data: Required value: data must be a valid JSON object"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_create_validation_matches_kube_apiserver(kind, change, expected):
     assert cut(refused(address(kind), SAMPLES[kind], change), expected) == expected
 
@@ -151,11 +203,17 @@ def test_create_validation_matches_kube_apiserver(kind, change, expected):
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ({"backoffLimitPerIndex": 0}, "spec.backoffLimitPerIndex: Invalid value: 0: field is immutable"),
+        (
+            {"backoffLimitPerIndex": 0},
+            "spec.backoffLimitPerIndex: Invalid value: 0: field is immutable",
+        ),
         ({"podFailurePolicy": {}}, "spec.podFailurePolicy: Invalid value: {}: field is immutable"),
-        ({"template": {"metadata": {"labels": {"job-name": None}}}}, "spec.template.metadata.labels[job-name]: Required value: must be 'sample'"),
+        (
+            {"template": {"metadata": {"labels": {"job-name": None}}}},
+            "spec.template.metadata.labels[job-name]: Required value: must be 'sample'",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_updates_of_a_suspended_job_are_rejected(change, expected):
     job = created(address("Job"), SAMPLES["Job"], {"spec": {"suspend": True}})
     assert step_refused(address("Job"), job, {"spec": change}) == [expected]
@@ -187,17 +245,32 @@ GPU = {"limits": {"a.b/gpu": "1"}, "claims": [{"name": "x"}, {"name": "y", "requ
         (devices("claim:y/z"), []),
         (devices("claim:y"), ["name: Invalid"]),
         (devices("cpu"), ["name: Invalid"]),
-        (devices("a.b/gpu", WELL, {"resourceID": "0", "message": ""}), ["health: Unsupported", "message: Required", "resourceID: Duplicate"]),
-        (reported("ephemeralContainer", allocatedResourcesStatus=[{}]), ["allocatedResourcesStatus: Forbidden"]),
+        (
+            devices("a.b/gpu", WELL, {"resourceID": "0", "message": ""}),
+            ["health: Unsupported", "message: Required", "resourceID: Duplicate"],
+        ),
+        (
+            reported("ephemeralContainer", allocatedResourcesStatus=[{}]),
+            ["allocatedResourcesStatus: Forbidden"],
+        ),
         (reported(user={"linux": {"uid": (1 << 32) - 2}}), []),
-        (reported(user={"linux": {"uid": -1, "supplementalGroups": [1 << 32]}}), ["uid: Invalid", "supplementalGroups[0]: Invalid"]),
+        (
+            reported(user={"linux": {"uid": -1, "supplementalGroups": [1 << 32]}}),
+            ["uid: Invalid", "supplementalGroups[0]: Invalid"],
+        ),
         (mapped({}, {"requestName": "s"}), []),
         (mapped(), ["requestMappings: Required"]),
-        (mapped({"containerName": "d"}, {"resourceName": "cpu", "requestName": "R"}), ["containerName: Invalid", "resourceName: Invalid", "requestName: Invalid"]),
-        (mapped({}, {}), ["containerName: Duplicate", "resourceName: Duplicate", "requestName: Duplicate"]),
+        (
+            mapped({"containerName": "d"}, {"resourceName": "cpu", "requestName": "R"}),
+            ["containerName: Invalid", "resourceName: Invalid", "requestName: Invalid"],
+        ),
+        (
+            mapped({}, {}),
+            ["containerName: Duplicate", "resourceName: Duplicate", "requestName: Duplicate"],
+        ),
         ({"observedGeneration": -1}, ["observedGeneration: Invalid"]),
     ],
-)  # fmt: skip
+)
 def test_pod_status_validation_matches_kube_apiserver(status, expected):
     pod = created("v1/Pod", {"spec": {"containers": container(resources=GPU)}})
     found = [text.split(": ", 1) for text in status_refused("v1/Pod", pod, status)]
@@ -283,9 +356,17 @@ def test_gated_fields_are_dropped_from_pod_status():
     [
         ({}, False),
         ({"restartPolicy": "OnFailure"}, True),
-        ({"restartPolicy": "Never", "restartPolicyRules": [{"action": "Restart", "exitCodes": {"operator": "In", "values": [3]}}]}, True),
+        (
+            {
+                "restartPolicy": "Never",
+                "restartPolicyRules": [
+                    {"action": "Restart", "exitCodes": {"operator": "In", "values": [3]}}
+                ],
+            },
+            True,
+        ),
     ],
-)  # fmt: skip
+)
 def test_container_restart_policy_allows_terminated_to_running_status(own, allowed):
     pod = created("v1/Pod", {"spec": {"restartPolicy": "Never", "containers": container(**own)}})
     pod["status"] |= reported(state={"terminated": {"exitCode": 3}})

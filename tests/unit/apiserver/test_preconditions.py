@@ -1,4 +1,6 @@
-"""Writes that were made for another version or incarnation: who is told what, in upstream's words."""
+"""Writes that were made for another version or incarnation: who is told what, in upstream's
+words.
+"""
 
 import asyncio
 import random
@@ -34,8 +36,8 @@ WEB = (kinds.DEPLOYMENT, DEPLOYMENT)
 POD_SPEC = {"containers": [{"name": "c", "image": "i"}]}
 STORED = (
     'Operation cannot be fulfilled on {what} "x": StorageError: invalid object, Code: 4, Key: '
-    "/registry/{plural}/default/x, ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: UID "
-    "in precondition: other, UID in object meta: {uid}"
+    "/registry/{plural}/default/x, ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: "
+    "UID in precondition: other, UID in object meta: {uid}"
 )
 SCALED = (
     'Operation cannot be fulfilled on deployments/scale.apps "x": Precondition failed: UID in '
@@ -171,7 +173,8 @@ def test_delete_with_a_different_uid_is_a_conflict() -> None:
             )
         assert refused.value.message == (
             'Operation cannot be fulfilled on ConfigMap "x": the UID in the precondition (other) '
-            f"does not match the UID in record ({uid}). The object might have been deleted and then recreated"
+            f"does not match the UID in record ({uid}). "
+            "The object might have been deleted and then recreated"
         )
 
     in_world(run)
@@ -186,7 +189,8 @@ def test_missing_resource_version_error_names_the_resource() -> None:
                 ApiRequest("update", BUILT_IN[kinds.LEASE], "default", "x", user=ADMIN), lease
             )
         assert refused.value.message == (
-            'leases.coordination.k8s.io "x" is invalid: metadata.resourceVersion: Invalid value: 0: '
+            'leases.coordination.k8s.io "x" is invalid: metadata.resourceVersion: Invalid value: '
+            "0: "
             "must be specified for an update"
         )
 

@@ -65,7 +65,10 @@ def test_pod_without_a_class_gets_the_global_default() -> None:
         ),
         (
             {"preemptionPolicy": "Never"},
-            r"string value of PreemptionPolicy \(Never\) must not be .* computed PreemptLowerPriority",
+            (
+                r"string value of PreemptionPolicy \(Never\) must not be .* computed "
+                r"PreemptLowerPriority"
+            ),
         ),
     ],
 )

@@ -1,4 +1,6 @@
-"""RBAC against a brute-force reading of the rules, over a world small enough to list every request."""
+"""RBAC against a brute-force reading of the rules, over a world small enough to list every
+request.
+"""
 
 from itertools import product
 from typing import Any

@@ -1,4 +1,6 @@
-"""Single RBAC decisions with their reasons, their cache, and the edges of constrained impersonation."""
+"""Single RBAC decisions with their reasons, their cache, and the edges of constrained
+impersonation.
+"""
 
 import pytest
 

@@ -84,7 +84,10 @@ def test_objects_begin_with_their_metadata_and_resource_version() -> None:
             kinds.CONFIG_MAP,
             {},
             InvalidError,
-            'ConfigMap "" is invalid: metadata.name: Required value: name or generateName is required',
+            (
+                'ConfigMap "" is invalid: metadata.name: Required value: '
+                "name or generateName is required"
+            ),
         ),
         (
             kinds.CONFIG_MAP,
@@ -370,7 +373,8 @@ def test_an_unknown_field_selector_is_refused() -> None:
             {"metadata": {"uid": "1"}},
             ConflictError,
             r'on pods "p": StorageError: invalid object, Code: 4, Key: /registry/pods/default/p, '
-            r"ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: UID in precondition: 1, UID in",
+            r"ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: UID in precondition: "
+            r"1, UID in",
         ),
         (
             {"metadata": {"resourceVersion": "1"}},

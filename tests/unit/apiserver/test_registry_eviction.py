@@ -112,8 +112,8 @@ def test_eviction_uses_one_disruption_and_sets_the_disruption_condition() -> Non
                 ],
             },
             TooManyRequestsError,
-            "The disruption budget b does not allow evicting pods currently because it failed sync: "
-            "jobs.batch does not implement the scale subresource",
+            "The disruption budget b does not allow evicting pods currently because it failed "
+            "sync: jobs.batch does not implement the scale subresource",
             0,
             id="nobody can count",
         ),

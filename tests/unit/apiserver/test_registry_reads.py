@@ -1,4 +1,6 @@
-"""Lists and watches while others write: nothing twice, nothing missed, and what is left when it is too late."""
+"""Lists and watches while others write: nothing twice, nothing missed, and what is left when it is
+too late.
+"""
 
 import asyncio
 import contextlib
@@ -73,7 +75,9 @@ def test_paginated_list_stays_at_one_revision_during_writes(
     limit: int,
     labels: str,
 ) -> None:
-    """Whether the cache has the writes already (a list waits for that), or has them still to come."""
+    """Whether the cache has the writes already (a list waits for that), or has them still to
+    come.
+    """
 
     async def run(w: World) -> None:
         for number, name in before:
@@ -142,7 +146,9 @@ def test_filtered_list_continues_where_the_store_scan_stopped() -> None:
 def test_watch_events_reproduce_the_list_at_every_revision(
     before: list[tuple[int, str]], after: list[tuple[int, str]], labels: str
 ) -> None:
-    """Also through a selector: what begins to be selected is added, what ceases to be is deleted."""
+    """Also through a selector: what begins to be selected is added, what ceases to be is
+    deleted.
+    """
 
     async def run(w: World) -> None:
         for number, name in before:

@@ -1,4 +1,6 @@
-"""The store is asked for its revision once for all who wait, and nobody gets an answer that is too old."""
+"""The store is asked for its revision once for all who wait, and nobody gets an answer that is too
+old.
+"""
 
 import asyncio
 import random
@@ -124,7 +126,9 @@ def test_cancelling_one_caller_does_not_affect_other_callers(cancelled: str) -> 
 
 @pytest.mark.parametrize("seed", range(30))
 def test_returned_revision_is_never_older_than_the_call(seed: int) -> None:
-    """Whoever comes, goes or is refused: an answer is as new as the store was when it was asked for."""
+    """Whoever comes, goes or is refused: an answer is as new as the store was when it was asked
+    for.
+    """
     rng = random.Random(seed)
 
     async def story(store: SlowStore, reader: RevisionReader, tasks: asyncio.TaskGroup) -> None:

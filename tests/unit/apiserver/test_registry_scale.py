@@ -1,4 +1,6 @@
-"""The scale of a workload as a view: what is not asked for stays as it was, also in the old object."""
+"""The scale of a workload as a view: what is not asked for stays as it was, also in the old
+object.
+"""
 
 from typing import Any
 

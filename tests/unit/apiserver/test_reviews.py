@@ -35,7 +35,8 @@ def ask(kind: str, spec: Object, namespace: str = "") -> Object:
         (
             "SelfSubjectAccessReview",
             {},
-            'spec.resourceAttributes: Invalid value: "null": exactly one of nonResourceAttributes or '
+            'spec.resourceAttributes: Invalid value: "null": '
+            "exactly one of nonResourceAttributes or "
             "resourceAttributes must be specified",
         ),
         (

@@ -52,73 +52,155 @@ PATH = f"{W}.clientConfig.service.path"
     [
         (hook(), []),
         (hook(name=""), [f"{W}.name: Required value"]),
-        (hook(name="a.b"),
-         [f'{W}.name: Invalid value: "a.b": should be a domain with at least three segments '
-          "separated by dots"]),
-        (hook(admissionReviewVersions=None),
-         [f"{W}.admissionReviewVersions: Required value: must specify one of v1, v1beta1"]),
-        (hook(admissionReviewVersions=["v2"]),
-         [f'{W}.admissionReviewVersions: Invalid value: ["v2"]: must include at least one of v1, '
-          "v1beta1"]),
-        (hook(admissionReviewVersions=["v1", "v1"]),
-         [f'{W}.admissionReviewVersions[1]: Invalid value: "v1": duplicate version']),
-        (hook(sideEffects=None),
-         [f"{W}.sideEffects: Required value: must specify one of None, NoneOnDryRun"]),
-        (hook(sideEffects="Some"),
-         [f'{W}.sideEffects: Unsupported value: "Some": supported values: "None", "NoneOnDryRun"']),
-        (hook(failurePolicy="Cry", matchPolicy="Near", timeoutSeconds=31),
-         [f'{W}.failurePolicy: Unsupported value: "Cry": supported values: "Fail", "Ignore"',
-          f'{W}.matchPolicy: Unsupported value: "Near": supported values: "Equivalent", "Exact"',
-          f"{W}.timeoutSeconds: Invalid value: 31: the timeout value must be between 1 and 30 "
-          "seconds"]),
-        (hook(clientConfig={}),
-         [f"{W}.clientConfig: Required value: exactly one of url or service is required"]),
-        (url("http://u:p@h/x?q#f"),
-         [f'{URL}: Invalid value: "http": \'https\' is the only allowed URL scheme{FORM}',
-          f'{URL}: Invalid value: "u:p": user information is not permitted in the URL',
-          f'{URL}: Invalid value: "f": fragments are not permitted in the URL',
-          f'{URL}: Invalid value: "q": query parameters are not permitted in the URL']),
+        (
+            hook(name="a.b"),
+            [
+                f'{W}.name: Invalid value: "a.b": should be a domain with at least three segments '
+                "separated by dots"
+            ],
+        ),
+        (
+            hook(admissionReviewVersions=None),
+            [f"{W}.admissionReviewVersions: Required value: must specify one of v1, v1beta1"],
+        ),
+        (
+            hook(admissionReviewVersions=["v2"]),
+            [
+                f'{W}.admissionReviewVersions: Invalid value: ["v2"]: '
+                "must include at least one of v1, "
+                "v1beta1"
+            ],
+        ),
+        (
+            hook(admissionReviewVersions=["v1", "v1"]),
+            [f'{W}.admissionReviewVersions[1]: Invalid value: "v1": duplicate version'],
+        ),
+        (
+            hook(sideEffects=None),
+            [f"{W}.sideEffects: Required value: must specify one of None, NoneOnDryRun"],
+        ),
+        (
+            hook(sideEffects="Some"),
+            [
+                (
+                    f'{W}.sideEffects: Unsupported value: "Some": supported values: '
+                    '"None", "NoneOnDryRun"'
+                )
+            ],
+        ),
+        (
+            hook(failurePolicy="Cry", matchPolicy="Near", timeoutSeconds=31),
+            [
+                f'{W}.failurePolicy: Unsupported value: "Cry": supported values: "Fail", "Ignore"',
+                (
+                    f'{W}.matchPolicy: Unsupported value: "Near": supported values: '
+                    '"Equivalent", "Exact"'
+                ),
+                f"{W}.timeoutSeconds: Invalid value: 31: "
+                "the timeout value must be between 1 and 30 seconds",
+            ],
+        ),
+        (
+            hook(clientConfig={}),
+            [f"{W}.clientConfig: Required value: exactly one of url or service is required"],
+        ),
+        (
+            url("http://u:p@h/x?q#f"),
+            [
+                f"{URL}: Invalid value: \"http\": 'https' is the only allowed URL scheme{FORM}",
+                f'{URL}: Invalid value: "u:p": user information is not permitted in the URL',
+                f'{URL}: Invalid value: "f": fragments are not permitted in the URL',
+                f'{URL}: Invalid value: "q": query parameters are not permitted in the URL',
+            ],
+        ),
         (url("https:///x"), [f'{URL}: Invalid value: "": host must be specified{FORM}']),
         (service(), []),
         (service(path="/a/b/"), []),
-        (service(name="", port=0),
-         [f"{W}.clientConfig.service.name: Required value: service name is required",
-          f"{W}.clientConfig.service.port: Invalid value: 0: port is not valid: must be between 1 "
-          "and 65535, inclusive"]),
+        (
+            service(name="", port=0),
+            [
+                f"{W}.clientConfig.service.name: Required value: service name is required",
+                f"{W}.clientConfig.service.port: Invalid value: 0: port is not valid: "
+                "must be between 1 and 65535, inclusive",
+            ],
+        ),
         (service(path="a"), [f"{PATH}: Invalid value: \"a\": must start with a '/'"]),
         (service(path="//"), [f'{PATH}: Invalid value: "//": segment[0] may not be empty']),
         (service(path="/a//b"), [f'{PATH}: Invalid value: "/a//b": segment[1] may not be empty']),
-        (rule(operations=["CREATE", "*"]),
-         [f'{R}.operations: Invalid value: ["CREATE","*"]: {OTHERS} operations']),
-        (rule(operations=["GET"]),
-         [f'{R}.operations[0]: Unsupported value: "GET": supported values: "*", "CONNECT", '
-          '"CREATE", "DELETE", "UPDATE"']),
-        (rule(apiGroups=[], apiVersions=[""]),
-         [f"{R}.apiGroups: Required value", f"{R}.apiVersions[0]: Required value"]),
-        (rule(resources=["pods/*", "pods/log"]),
-         [f"{R}.resources[1]: Invalid value: \"pods/log\": if 'pods/*' is present, must not specify "
-          "pods/log"]),
-        (rule(resources=["*/scale", "pods/scale"]),
-         [f"{R}.resources[1]: Invalid value: \"pods/scale\": if '*/scale' is present, must not "
-          "specify pods/scale"]),
-        (rule(resources=["*/*", "pods"]),
-         [f"{R}.resources: Invalid value: [\"*/*\",\"pods\"]: if '*/*' is present, must not specify "
-          "other resources"]),
-        (rule(resources=["*", "pods"]),
-         [f'{R}.resources: Invalid value: ["*","pods"]: {OTHERS} resources without subresources']),
+        (
+            rule(operations=["CREATE", "*"]),
+            [f'{R}.operations: Invalid value: ["CREATE","*"]: {OTHERS} operations'],
+        ),
+        (
+            rule(operations=["GET"]),
+            [
+                f'{R}.operations[0]: Unsupported value: "GET": supported values: "*", "CONNECT", '
+                '"CREATE", "DELETE", "UPDATE"'
+            ],
+        ),
+        (
+            rule(apiGroups=[], apiVersions=[""]),
+            [f"{R}.apiGroups: Required value", f"{R}.apiVersions[0]: Required value"],
+        ),
+        (
+            rule(resources=["pods/*", "pods/log"]),
+            [
+                f'{R}.resources[1]: Invalid value: "pods/log": '
+                "if 'pods/*' is present, must not specify pods/log"
+            ],
+        ),
+        (
+            rule(resources=["*/scale", "pods/scale"]),
+            [
+                f'{R}.resources[1]: Invalid value: "pods/scale": '
+                "if '*/scale' is present, must not specify pods/scale"
+            ],
+        ),
+        (
+            rule(resources=["*/*", "pods"]),
+            [
+                f'{R}.resources: Invalid value: ["*/*","pods"]: '
+                "if '*/*' is present, must not specify "
+                "other resources"
+            ],
+        ),
+        (
+            rule(resources=["*", "pods"]),
+            [
+                (
+                    f'{R}.resources: Invalid value: ["*","pods"]: '
+                    f"{OTHERS} resources without subresources"
+                )
+            ],
+        ),
         (rule(resources=["*", "pods/log"], scope="*"), []),
-        (rule(resources=[""], scope="World"),
-         [f"{R}.resources[0]: Required value",
-          f'{R}.scope: Unsupported value: "World": supported values: "*", "Cluster", "Namespaced"']),
-        (hook(matchConditions=[{"name": "a", "expression": "true"}] * 2),
-         [f'{W}.matchConditions[1].name: Duplicate value: "a"']),
-        (hook(matchConditions=[{"expression": " "}]),
-         [f"{W}.matchConditions[0].expression: Required value",
-          f"{W}.matchConditions[0].name: Required value"]),
-        (hook(matchConditions=[{"name": f"a{n}", "expression": "true"} for n in range(65)]),
-         [f"{W}.matchConditions: Too many: 65: must have at most 64 items"]),
+        (
+            rule(resources=[""], scope="World"),
+            [
+                f"{R}.resources[0]: Required value",
+                (
+                    f'{R}.scope: Unsupported value: "World": supported values: '
+                    '"*", "Cluster", "Namespaced"'
+                ),
+            ],
+        ),
+        (
+            hook(matchConditions=[{"name": "a", "expression": "true"}] * 2),
+            [f'{W}.matchConditions[1].name: Duplicate value: "a"'],
+        ),
+        (
+            hook(matchConditions=[{"expression": " "}]),
+            [
+                f"{W}.matchConditions[0].expression: Required value",
+                f"{W}.matchConditions[0].name: Required value",
+            ],
+        ),
+        (
+            hook(matchConditions=[{"name": f"a{n}", "expression": "true"} for n in range(65)]),
+            [f"{W}.matchConditions: Too many: 65: must have at most 64 items"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_webhook_configurations_are_validated(
     manifest: dict[str, Any], expected: list[str]
 ) -> None:
@@ -153,43 +235,78 @@ K = "spec.paramKind"
         (policy(), []),
         (policy(matchConstraints=None), ["spec.matchConstraints: Required value"]),
         (policy(matchConstraints={}), ["spec.matchConstraints.resourceRules: Required value"]),
-        (policy(matchConstraints={"resourceRules": [RULE | {"resourceNames": ["a", "a", "b/c"]}]}),
-         ['spec.matchConstraints.resourceRules[0].resourceNames[1]: Duplicate value: "a"',
-          "spec.matchConstraints.resourceRules[0].resourceNames[2]: Invalid value: \"b/c\": may not "
-          "contain '/'"]),
-        (policy(failurePolicy="Cry"),
-         ['spec.failurePolicy: Unsupported value: "Cry": supported values: "Fail", "Ignore"']),
-        (policy(validations=None),
-         ["spec.validations: Required value: validations or auditAnnotations must contain at least "
-          "one item",
-          "spec.auditAnnotations: Required value: validations or auditAnnotations must contain at "
-          "least one item"]),
-        (policy(validations=[{"expression": " ", "message": "a\nb", "reason": "Mood"}]),
-         [f"{V}.expression: Required value: expression is not specified",
-          f'{V}.message: Invalid value: "a\\nb": must not contain line breaks',
-          f'{V}.reason: Unsupported value: "Mood": supported values: "Forbidden", "Invalid", '
-          '"RequestEntityTooLarge", "Unauthorized"']),
-        (policy(validations=[SAYS | {"message": " ", "messageExpression": " "}]),
-         [f'{V}.messageExpression: Invalid value: " ": must be non-empty if specified',
-          f'{V}.message: Invalid value: " ": must be non-empty if specified']),
-        (policy(variables=[{"name": "for", "expression": ""}, {"name": " "}]),
-         ['spec.variables[0].name: Invalid value: "for": must be a valid CEL identifier',
-          "spec.variables[0].expression: Required value: expression is not specified",
-          "spec.variables[1].name: Required value: name is not specified",
-          "spec.variables[1].expression: Required value: expression is not specified"]),
+        (
+            policy(
+                matchConstraints={"resourceRules": [RULE | {"resourceNames": ["a", "a", "b/c"]}]}
+            ),
+            [
+                'spec.matchConstraints.resourceRules[0].resourceNames[1]: Duplicate value: "a"',
+                'spec.matchConstraints.resourceRules[0].resourceNames[2]: Invalid value: "b/c": '
+                "may not "
+                "contain '/'",
+            ],
+        ),
+        (
+            policy(failurePolicy="Cry"),
+            ['spec.failurePolicy: Unsupported value: "Cry": supported values: "Fail", "Ignore"'],
+        ),
+        (
+            policy(validations=None),
+            [
+                "spec.validations: Required value: validations or auditAnnotations must contain at "
+                "least one item",
+                "spec.auditAnnotations: Required value: validations or auditAnnotations must "
+                "contain at least one item",
+            ],
+        ),
+        (
+            policy(validations=[{"expression": " ", "message": "a\nb", "reason": "Mood"}]),
+            [
+                f"{V}.expression: Required value: expression is not specified",
+                f'{V}.message: Invalid value: "a\\nb": must not contain line breaks',
+                f'{V}.reason: Unsupported value: "Mood": supported values: "Forbidden", "Invalid", '
+                '"RequestEntityTooLarge", "Unauthorized"',
+            ],
+        ),
+        (
+            policy(validations=[SAYS | {"message": " ", "messageExpression": " "}]),
+            [
+                f'{V}.messageExpression: Invalid value: " ": must be non-empty if specified',
+                f'{V}.message: Invalid value: " ": must be non-empty if specified',
+            ],
+        ),
+        (
+            policy(variables=[{"name": "for", "expression": ""}, {"name": " "}]),
+            [
+                'spec.variables[0].name: Invalid value: "for": must be a valid CEL identifier',
+                "spec.variables[0].expression: Required value: expression is not specified",
+                "spec.variables[1].name: Required value: name is not specified",
+                "spec.variables[1].expression: Required value: expression is not specified",
+            ],
+        ),
         (policy(paramKind={}), [f"{K}.apiVersion: Required value", f"{K}.kind: Required value"]),
-        (policy(paramKind={"apiVersion": "a/b/c", "kind": "Limit"}),
-         [f'{K}.apiVersion: Invalid value: "a/b/c": unexpected GroupVersion string: a/b/c']),
-        (policy(paramKind={"apiVersion": "a/", "kind": "Limit"}),
-         [f'{K}.apiVersion: Invalid value: "a/": version must be specified']),
-        (policy(auditAnnotations=[{"key": "k", "valueExpression": "'a'"}] * 2),
-         [f'{N}[1].key: Duplicate value: "k"']),
-        (policy(auditAnnotations=[{"key": "k"}]),
-         [f"{N}[0].valueExpression: Required value: valueExpression is not specified"]),
-        (policy(auditAnnotations=[{"key": "k", "valueExpression": "x" * 5121}]),
-         [f"{N}[0].valueExpression: Required value: must not exceed 5120 bytes in length"]),
+        (
+            policy(paramKind={"apiVersion": "a/b/c", "kind": "Limit"}),
+            [f'{K}.apiVersion: Invalid value: "a/b/c": unexpected GroupVersion string: a/b/c'],
+        ),
+        (
+            policy(paramKind={"apiVersion": "a/", "kind": "Limit"}),
+            [f'{K}.apiVersion: Invalid value: "a/": version must be specified'],
+        ),
+        (
+            policy(auditAnnotations=[{"key": "k", "valueExpression": "'a'"}] * 2),
+            [f'{N}[1].key: Duplicate value: "k"'],
+        ),
+        (
+            policy(auditAnnotations=[{"key": "k"}]),
+            [f"{N}[0].valueExpression: Required value: valueExpression is not specified"],
+        ),
+        (
+            policy(auditAnnotations=[{"key": "k", "valueExpression": "x" * 5121}]),
+            [f"{N}[0].valueExpression: Required value: must not exceed 5120 bytes in length"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_admission_policies_are_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(POLICY, manifest) == expected
 
@@ -210,26 +327,76 @@ def patch(expression: str = "[JSONPatch{}]") -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("address", "manifest", "field", "message"),
     [
-        (HOOKS, hook(matchConditions=[BAD]), f"{W}.matchConditions[0].expression", "compilation failed"),
-        (POLICY, policy(matchConditions=[BAD]), "spec.matchConditions[0].expression", "Syntax error"),
+        (
+            HOOKS,
+            hook(matchConditions=[BAD]),
+            f"{W}.matchConditions[0].expression",
+            "compilation failed",
+        ),
+        (
+            POLICY,
+            policy(matchConditions=[BAD]),
+            "spec.matchConditions[0].expression",
+            "Syntax error",
+        ),
         (POLICY, policy(variables=[BAD]), "spec.variables[0].expression", "Syntax error"),
-        (POLICY, policy(variables=[{"name": "a", "expression": "variables.a"}]),
-         "spec.variables[0].expression", "undefined field 'a'"),
-        (POLICY, policy(validations=[{"expression": "object.a"}]),
-         f"{V}.expression", "must evaluate to bool but got dyn"),
-        (POLICY, policy(validations=[SAYS | {"messageExpression": "authorizer.path('/').check('get').reason()"}]),
-         f"{V}.messageExpression", "undeclared reference to 'authorizer'"),
-        (POLICY, policy(auditAnnotations=[{"key": "k", "valueExpression": "1"}]),
-         f"{N}[0].valueExpression", "must evaluate to one of [string null_type] but got int"),
+        (
+            POLICY,
+            policy(variables=[{"name": "a", "expression": "variables.a"}]),
+            "spec.variables[0].expression",
+            "undefined field 'a'",
+        ),
+        (
+            POLICY,
+            policy(validations=[{"expression": "object.a"}]),
+            f"{V}.expression",
+            "must evaluate to bool but got dyn",
+        ),
+        (
+            POLICY,
+            policy(
+                validations=[
+                    SAYS | {"messageExpression": "authorizer.path('/').check('get').reason()"}
+                ]
+            ),
+            f"{V}.messageExpression",
+            "undeclared reference to 'authorizer'",
+        ),
+        (
+            POLICY,
+            policy(auditAnnotations=[{"key": "k", "valueExpression": "1"}]),
+            f"{N}[0].valueExpression",
+            "must evaluate to one of [string null_type] but got int",
+        ),
         (CHANGES, mutating(), "spec.mutations", "at least one item"),
-        (CHANGES, mutating(patch(), reinvocationPolicy=None), "spec.reinvocationPolicy", "Required"),
-        (CHANGES, mutating({"patchType": "JSONPatch"}), "spec.mutations[0].jsonPatch", "must be specified"),
-        (CHANGES, mutating(patch("Object{}")),
-         "spec.mutations[0].jsonPatch.expression", "must evaluate to list(JSONPatch)"),
-        (CHANGES, mutating(patch(), matchConstraints={"resourceRules": [RULE | {"operations": ["DELETE"]}]}),
-         "spec.matchConstraints.resourceRules.operations", 'Unsupported value: "DELETE"'),
+        (
+            CHANGES,
+            mutating(patch(), reinvocationPolicy=None),
+            "spec.reinvocationPolicy",
+            "Required",
+        ),
+        (
+            CHANGES,
+            mutating({"patchType": "JSONPatch"}),
+            "spec.mutations[0].jsonPatch",
+            "must be specified",
+        ),
+        (
+            CHANGES,
+            mutating(patch("Object{}")),
+            "spec.mutations[0].jsonPatch.expression",
+            "must evaluate to list(JSONPatch)",
+        ),
+        (
+            CHANGES,
+            mutating(
+                patch(), matchConstraints={"resourceRules": [RULE | {"operations": ["DELETE"]}]}
+            ),
+            "spec.matchConstraints.resourceRules.operations",
+            'Unsupported value: "DELETE"',
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_cel_expressions_and_mutations_are_rejected(
     address, manifest, field, message
 ) -> None:

@@ -40,73 +40,174 @@ CODES = {"operator": "In", "values": [1]}
     ("change", "expected"),
     [
         (spec(), []),
-        (spec(parallelism=-1, completions=-1, activeDeadlineSeconds=-1, backoffLimit=-1,
-              ttlSecondsAfterFinished=-1),
-         [f"spec.{field}: Invalid value: -1: {LESS}" for field in (
-             "parallelism", "completions", "activeDeadlineSeconds", "backoffLimit",
-             "ttlSecondsAfterFinished")]),
-        (spec(completionMode="Sorted"),
-         ['spec.completionMode: Unsupported value: "Sorted": supported values: "NonIndexed", '
-          '"Indexed"']),
-        (spec(backoffLimitPerIndex=1, maxFailedIndexes=1),
-         ["spec.backoffLimitPerIndex: Invalid value: 1: requires indexed completion mode",
-          "spec.maxFailedIndexes: Invalid value: 1: requires indexed completion mode"]),
-        (indexed(completions=None),
-         ["spec.completions: Required value: when completion mode is Indexed"]),
-        (indexed(parallelism=100_001),
-         ["spec.parallelism: Invalid value: 100001: must be less than or equal to 100000 when "
-          "completion mode is Indexed"]),
-        (indexed(maxFailedIndexes=1),
-         ["spec.backoffLimitPerIndex: Required value: when maxFailedIndexes is specified"]),
-        (indexed(maxFailedIndexes=6, backoffLimitPerIndex=0),
-         ["spec.maxFailedIndexes: Invalid value: 6: must be less than or equal to completions"]),
-        (indexed(completions=200_000, maxFailedIndexes=100_001, backoffLimitPerIndex=0),
-         ["spec.maxFailedIndexes: Invalid value: 100001: must be less than or equal to 100000",
-          f"spec.maxFailedIndexes: Invalid value: 100001: must be less than or equal to 10000 {MANY}"]),
-        (indexed(completions=100_001, backoffLimitPerIndex=0, parallelism=10_001),
-         ["spec.maxFailedIndexes: Required value: must be specified when completions is above "
-          "100000",
-          f"spec.parallelism: Invalid value: 10001: must be less than or equal to 10000 {MANY}"]),
+        (
+            spec(
+                parallelism=-1,
+                completions=-1,
+                activeDeadlineSeconds=-1,
+                backoffLimit=-1,
+                ttlSecondsAfterFinished=-1,
+            ),
+            [
+                f"spec.{field}: Invalid value: -1: {LESS}"
+                for field in (
+                    "parallelism",
+                    "completions",
+                    "activeDeadlineSeconds",
+                    "backoffLimit",
+                    "ttlSecondsAfterFinished",
+                )
+            ],
+        ),
+        (
+            spec(completionMode="Sorted"),
+            [
+                'spec.completionMode: Unsupported value: "Sorted": supported values: "NonIndexed", '
+                '"Indexed"'
+            ],
+        ),
+        (
+            spec(backoffLimitPerIndex=1, maxFailedIndexes=1),
+            [
+                "spec.backoffLimitPerIndex: Invalid value: 1: requires indexed completion mode",
+                "spec.maxFailedIndexes: Invalid value: 1: requires indexed completion mode",
+            ],
+        ),
+        (
+            indexed(completions=None),
+            ["spec.completions: Required value: when completion mode is Indexed"],
+        ),
+        (
+            indexed(parallelism=100_001),
+            [
+                "spec.parallelism: Invalid value: 100001: "
+                "must be less than or equal to 100000 when completion mode is Indexed"
+            ],
+        ),
+        (
+            indexed(maxFailedIndexes=1),
+            ["spec.backoffLimitPerIndex: Required value: when maxFailedIndexes is specified"],
+        ),
+        (
+            indexed(maxFailedIndexes=6, backoffLimitPerIndex=0),
+            ["spec.maxFailedIndexes: Invalid value: 6: must be less than or equal to completions"],
+        ),
+        (
+            indexed(completions=200_000, maxFailedIndexes=100_001, backoffLimitPerIndex=0),
+            [
+                (
+                    "spec.maxFailedIndexes: Invalid value: 100001: "
+                    "must be less than or equal to 100000"
+                ),
+                (
+                    "spec.maxFailedIndexes: Invalid value: 100001: "
+                    f"must be less than or equal to 10000 {MANY}"
+                ),
+            ],
+        ),
+        (
+            indexed(completions=100_001, backoffLimitPerIndex=0, parallelism=10_001),
+            [
+                "spec.maxFailedIndexes: Required value: must be specified when completions is "
+                "above 100000",
+                (
+                    "spec.parallelism: Invalid value: 10001: "
+                    f"must be less than or equal to 10000 {MANY}"
+                ),
+            ],
+        ),
         (spec(managedBy="example.com/kueue"), []),
         (spec(managedBy=""), ["spec.managedBy: Required value"]),
-        (spec(managedBy="kueue"),
-         ['spec.managedBy: Invalid value: "kueue": must be a domain-prefixed path (such as '
-          '"acme.io/foo")']),
-        (spec(managedBy="example.com/" + "a" * 60),
-         ["spec.managedBy: Too long: may not be more than 63 bytes"]),
-        (spec(podReplacementPolicy="Soon"),
-         ['spec.podReplacementPolicy: Unsupported value: "Soon": supported values: "Failed", '
-          '"TerminatingOrFailed"']),
-        (failing(podReplacementPolicy="TerminatingOrFailed"),
-         ['spec.podReplacementPolicy: Unsupported value: "TerminatingOrFailed": supported values: '
-          '"Failed"']),
-        (failing({"action": "Count", "onExitCodes": CODES},
-                 template={"spec": {"restartPolicy": "OnFailure"}}),
-         ['spec.template.spec.restartPolicy: Invalid value: "OnFailure": only "Never" is supported '
-          "when podFailurePolicy is specified"]),
-        (spec(template={"spec": {"restartPolicy": None}}),
-         ['spec.template.spec.restartPolicy: Required value: valid values: "OnFailure", "Never"']),
-        (spec(template=None),
-         ["spec.template.spec.containers: Required value",
-          'spec.template.spec.restartPolicy: Required value: valid values: "OnFailure", "Never"']),
-        (indexed() | {"metadata": {"name": "a" * 62}},
-         [f'metadata.name: Invalid value: "{"a" * 62}": will not able to create pod with invalid '
-          f"DNS label: {'a' * 62}-4"]),
+        (
+            spec(managedBy="kueue"),
+            [
+                'spec.managedBy: Invalid value: "kueue": must be a domain-prefixed path (such as '
+                '"acme.io/foo")'
+            ],
+        ),
+        (
+            spec(managedBy="example.com/" + "a" * 60),
+            ["spec.managedBy: Too long: may not be more than 63 bytes"],
+        ),
+        (
+            spec(podReplacementPolicy="Soon"),
+            [
+                'spec.podReplacementPolicy: Unsupported value: "Soon": supported values: "Failed", '
+                '"TerminatingOrFailed"'
+            ],
+        ),
+        (
+            failing(podReplacementPolicy="TerminatingOrFailed"),
+            [
+                'spec.podReplacementPolicy: Unsupported value: "TerminatingOrFailed": '
+                'supported values: "Failed"'
+            ],
+        ),
+        (
+            failing(
+                {"action": "Count", "onExitCodes": CODES},
+                template={"spec": {"restartPolicy": "OnFailure"}},
+            ),
+            [
+                'spec.template.spec.restartPolicy: Invalid value: "OnFailure": '
+                'only "Never" is supported '
+                "when podFailurePolicy is specified"
+            ],
+        ),
+        (
+            spec(template={"spec": {"restartPolicy": None}}),
+            [
+                (
+                    "spec.template.spec.restartPolicy: Required value: valid values: "
+                    '"OnFailure", "Never"'
+                )
+            ],
+        ),
+        (
+            spec(template=None),
+            [
+                "spec.template.spec.containers: Required value",
+                (
+                    "spec.template.spec.restartPolicy: Required value: valid values: "
+                    '"OnFailure", "Never"'
+                ),
+            ],
+        ),
+        (
+            indexed() | {"metadata": {"name": "a" * 62}},
+            [
+                f'metadata.name: Invalid value: "{"a" * 62}": '
+                "will not able to create pod with invalid "
+                f"DNS label: {'a' * 62}-4"
+            ],
+        ),
         (indexed() | {"metadata": {"name": "a" * 61}}, []),
         (spec() | {"metadata": {"name": "a.b"}}, []),
-        (spec(manualSelector=True),
-         ["spec.selector: Required value",
-          "spec.template.metadata.labels: Invalid value: null: `selector` does not match template "
-          "`labels`"]),
-        (spec(manualSelector=True, selector={"matchLabels": {"a": "b"}}),
-         ["spec.template.metadata.labels: Invalid value: null: `selector` does not match template "
-          "`labels`"]),
-        (spec(template={"metadata": {"labels": {"job-name": "other"}}}),
-         ["spec.template.metadata.labels[job-name]: Invalid value: "
-          '{"job-name":"other","controller-uid":"u-1","batch.kubernetes.io/controller-uid":"u-1",'
-          '"batch.kubernetes.io/job-name":"x"}: must be \'x\'']),
+        (
+            spec(manualSelector=True),
+            [
+                "spec.selector: Required value",
+                "spec.template.metadata.labels: Invalid value: null: "
+                "`selector` does not match template `labels`",
+            ],
+        ),
+        (
+            spec(manualSelector=True, selector={"matchLabels": {"a": "b"}}),
+            [
+                "spec.template.metadata.labels: Invalid value: null: "
+                "`selector` does not match template `labels`"
+            ],
+        ),
+        (
+            spec(template={"metadata": {"labels": {"job-name": "other"}}}),
+            [
+                "spec.template.metadata.labels[job-name]: Invalid value: "
+                '{"job-name":"other","controller-uid":"u-1","batch.kubernetes.io/controller-uid":"u-1",'
+                '"batch.kubernetes.io/job-name":"x"}: must be \'x\''
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_job_spec_is_validated(change: dict[str, Any], expected: list[str]) -> None:
     assert refused(JOB, MANIFEST, change) == expected
 
@@ -262,22 +363,47 @@ def test_suspended_inactive_job_allows_scheduling_changes_to_its_template(
 @pytest.mark.parametrize(
     ("before", "change", "expected"),
     [
-        (spec(completions=3), spec(completions=4), [f"{COUNT}: Invalid value: 4: field is immutable"]),
-        (indexed(), spec(completions=6),
-         [f"{COUNT}: Invalid value: 6: can only be modified in tandem with spec.parallelism"]),
+        (
+            spec(completions=3),
+            spec(completions=4),
+            [f"{COUNT}: Invalid value: 4: field is immutable"],
+        ),
+        (
+            indexed(),
+            spec(completions=6),
+            [f"{COUNT}: Invalid value: 6: can only be modified in tandem with spec.parallelism"],
+        ),
         (indexed(), spec(completions=6, parallelism=6), []),
         (indexed(), spec(parallelism=2), []),
-        (spec(), spec(suspend=True, parallelism=3, activeDeadlineSeconds=9, backoffLimit=2,
-                      ttlSecondsAfterFinished=5), []),
-        (spec(), spec(managedBy="a.b/c"),
-         ['spec.managedBy: Invalid value: "a.b/c": field is immutable']),
-        (indexed(backoffLimitPerIndex=1), spec(backoffLimitPerIndex=2),
-         ["spec.backoffLimitPerIndex: Invalid value: 2: field is immutable"]),
-        (indexed(), spec(completionMode="NonIndexed"),
-         ['spec.completionMode: Invalid value: "NonIndexed": field is immutable']),
+        (
+            spec(),
+            spec(
+                suspend=True,
+                parallelism=3,
+                activeDeadlineSeconds=9,
+                backoffLimit=2,
+                ttlSecondsAfterFinished=5,
+            ),
+            [],
+        ),
+        (
+            spec(),
+            spec(managedBy="a.b/c"),
+            ['spec.managedBy: Invalid value: "a.b/c": field is immutable'],
+        ),
+        (
+            indexed(backoffLimitPerIndex=1),
+            spec(backoffLimitPerIndex=2),
+            ["spec.backoffLimitPerIndex: Invalid value: 2: field is immutable"],
+        ),
+        (
+            indexed(),
+            spec(completionMode="NonIndexed"),
+            ['spec.completionMode: Invalid value: "NonIndexed": field is immutable'],
+        ),
         (spec(), spec(selector={"matchLabels": {"a": "b"}}), ["spec.selector", "spec.selector"]),
     ],
-)  # fmt: skip
+)
 def test_job_update_rejects_changes_to_immutable_fields(
     before: dict[str, Any], change: dict[str, Any], expected: list[str]
 ) -> None:
@@ -294,35 +420,74 @@ ZONES = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
         (spec(), []),
         (spec(timeZone="America/Argentina/Buenos_Aires"), []),
         (spec(timeZone="Etc/GMT+8"), []),
-        (spec(timeZone=""),
-         ['spec.timeZone: Invalid value: "": timeZone must be nil or non-empty string']),
-        (spec(timeZone="../etc"), ['spec.timeZone: Invalid value: "../etc": unknown time zone ../etc']),
+        (
+            spec(timeZone=""),
+            ['spec.timeZone: Invalid value: "": timeZone must be nil or non-empty string'],
+        ),
+        (
+            spec(timeZone="../etc"),
+            ['spec.timeZone: Invalid value: "../etc": unknown time zone ../etc'],
+        ),
         (spec(timeZone="a//b"), ['spec.timeZone: Invalid value: "a//b": unknown time zone a//b']),
         (spec(timeZone="-a"), ['spec.timeZone: Invalid value: "-a": unknown time zone -a']),
-        (spec(timeZone="a" * 15),
-         [f'spec.timeZone: Invalid value: "{"a" * 15}": unknown time zone {"a" * 15}']),
-        (spec(schedule="CRON_TZ=UTC 0 * * * *"),
-         [f'spec.schedule: Invalid value: "CRON_TZ=UTC 0 * * * *": {ZONES}']),
-        (spec(schedule="TZ=UTC 0 * * *"),
-         ['spec.schedule: Invalid value: "TZ=UTC 0 * * *": expected exactly 5 fields, found 4: [0 * '
-          "* *]",
-          f'spec.schedule: Invalid value: "TZ=UTC 0 * * *": {ZONES}']),
-        (spec(startingDeadlineSeconds=-1, successfulJobsHistoryLimit=-1, failedJobsHistoryLimit=-1),
-         [f"spec.startingDeadlineSeconds: Invalid value: -1: {LESS}",
-          f"spec.successfulJobsHistoryLimit: Invalid value: -1: {LESS}",
-          f"spec.failedJobsHistoryLimit: Invalid value: -1: {LESS}"]),
-        (spec(jobTemplate={"spec": {"manualSelector": True, "selector": {}}}),
-         ["spec.jobTemplate.spec.selector: Invalid value: {}: `selector` will be auto-generated",
-          "spec.jobTemplate.spec.manualSelector: Unsupported value: true: supported values: \"nil\", "
-          '"false"']),
-        (spec(jobTemplate={"spec": failing({"action": "Ignore", "onPodConditions": [{"type": "A"}]}
-                                           )["spec"]}), []),
-        (spec(jobTemplate={"spec": {"template": None}}),
-         ["spec.jobTemplate.spec.template.spec.containers: Required value",
-          "spec.jobTemplate.spec.template.spec.restartPolicy: Required value: valid values: "
-          '"OnFailure", "Never"']),
+        (
+            spec(timeZone="a" * 15),
+            [f'spec.timeZone: Invalid value: "{"a" * 15}": unknown time zone {"a" * 15}'],
+        ),
+        (
+            spec(schedule="CRON_TZ=UTC 0 * * * *"),
+            [f'spec.schedule: Invalid value: "CRON_TZ=UTC 0 * * * *": {ZONES}'],
+        ),
+        (
+            spec(schedule="TZ=UTC 0 * * *"),
+            [
+                'spec.schedule: Invalid value: "TZ=UTC 0 * * *": '
+                "expected exactly 5 fields, found 4: [0 * "
+                "* *]",
+                f'spec.schedule: Invalid value: "TZ=UTC 0 * * *": {ZONES}',
+            ],
+        ),
+        (
+            spec(
+                startingDeadlineSeconds=-1, successfulJobsHistoryLimit=-1, failedJobsHistoryLimit=-1
+            ),
+            [
+                f"spec.startingDeadlineSeconds: Invalid value: -1: {LESS}",
+                f"spec.successfulJobsHistoryLimit: Invalid value: -1: {LESS}",
+                f"spec.failedJobsHistoryLimit: Invalid value: -1: {LESS}",
+            ],
+        ),
+        (
+            spec(jobTemplate={"spec": {"manualSelector": True, "selector": {}}}),
+            [
+                (
+                    "spec.jobTemplate.spec.selector: Invalid value: {}: "
+                    "`selector` will be auto-generated"
+                ),
+                "spec.jobTemplate.spec.manualSelector: Unsupported value: true: supported values: "
+                '"nil", "false"',
+            ],
+        ),
+        (
+            spec(
+                jobTemplate={
+                    "spec": failing({"action": "Ignore", "onPodConditions": [{"type": "A"}]})[
+                        "spec"
+                    ]
+                }
+            ),
+            [],
+        ),
+        (
+            spec(jobTemplate={"spec": {"template": None}}),
+            [
+                "spec.jobTemplate.spec.template.spec.containers: Required value",
+                "spec.jobTemplate.spec.template.spec.restartPolicy: Required value: valid values: "
+                '"OnFailure", "Never"',
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_cron_job_spec_is_validated(change: dict[str, Any], expected: list[str]) -> None:
     assert refused(CRON, CRON_MANIFEST, change) == expected
 

@@ -46,50 +46,112 @@ SUB = {"name": "b", "deviceClassName": "gpu"}
         (claim({"name": "A", "exactly": GPU}), [f'{Q}.name: Invalid value: "A"']),
         (claim({"exactly": GPU}), [f'{Q}.name: Invalid value: ""']),
         (claim({"name": "a"}), [f"{Q}: Required value: {ONE_OF}"]),
-        (claim({"name": "a", "exactly": GPU, "firstAvailable": [SUB]}),
-         [f"{Q}: Invalid value: null: {ONE_OF}, but multiple fields are set"]),
-        (claim({"name": "a", "exactly": GPU}, {"name": "a", "exactly": GPU}),
-         ['spec.devices.requests[1]: Duplicate value: "a"']),
-        (claim({"name": "a", "firstAvailable": [SUB, SUB]}),
-         [f'{Q}.firstAvailable[1]: Duplicate value: "b"']),
-        (claim(*[{"name": f"a{n}", "exactly": GPU} for n in range(33)]),
-         ["spec.devices.requests: Too many: 33: must have at most 32 items"]),
+        (
+            claim({"name": "a", "exactly": GPU, "firstAvailable": [SUB]}),
+            [f"{Q}: Invalid value: null: {ONE_OF}, but multiple fields are set"],
+        ),
+        (
+            claim({"name": "a", "exactly": GPU}, {"name": "a", "exactly": GPU}),
+            ['spec.devices.requests[1]: Duplicate value: "a"'],
+        ),
+        (
+            claim({"name": "a", "firstAvailable": [SUB, SUB]}),
+            [f'{Q}.firstAvailable[1]: Duplicate value: "b"'],
+        ),
+        (
+            claim(*[{"name": f"a{n}", "exactly": GPU} for n in range(33)]),
+            ["spec.devices.requests: Too many: 33: must have at most 32 items"],
+        ),
         (exactly(deviceClassName=""), [f"{Q}.exactly.deviceClassName: Required value"]),
-        (exactly(allocationMode="Some"),
-         [f'{Q}.exactly.allocationMode: Unsupported value: "Some": supported values: "All", '
-          '"ExactCount"']),
-        (exactly(allocationMode="All", count=2),
-         [f"{Q}.exactly.count: Invalid value: 2: must not be specified when allocationMode is 'All'"]),
+        (
+            exactly(allocationMode="Some"),
+            [
+                f'{Q}.exactly.allocationMode: Unsupported value: "Some": supported values: "All", '
+                '"ExactCount"'
+            ],
+        ),
+        (
+            exactly(allocationMode="All", count=2),
+            [
+                (
+                    f"{Q}.exactly.count: Invalid value: 2: "
+                    "must not be specified when allocationMode is 'All'"
+                )
+            ],
+        ),
         (exactly(count=-1), [f"{Q}.exactly.count: Invalid value: -1: must be greater than zero"]),
         (exactly(selectors=[{}]), [f"{Q}.exactly.selectors[0].cel: Required value"]),
-        (exactly(selectors=[{"cel": {"expression": "x" * 10241}}]),
-         [f"{Q}.exactly.selectors[0].cel.expression: Too long: may not be more than 10240 bytes"]),
+        (
+            exactly(selectors=[{"cel": {"expression": "x" * 10241}}]),
+            [
+                (
+                    f"{Q}.exactly.selectors[0].cel.expression: Too long: "
+                    "may not be more than 10240 bytes"
+                )
+            ],
+        ),
         (claim(constraints=[{"matchAttribute": "a.b/model", "requests": ["a"]}]), []),
-        (claim(constraints=[{"matchAttribute": "model"}]),
-         [f'{C}.matchAttribute: Invalid value: "model": must include a domain']),
-        (claim(constraints=[{"matchAttribute": "a/b/c"}]),
-         [f'{C}.matchAttribute: Invalid value: "a/b/c": a fully qualified name must be a domain and '
-          "a name separated by a slash"]),
-        (claim(constraints=[{"matchAttribute": "a.b/" + "m" * 33}]),
-         [f"{C}.matchAttribute: Too long: may not be more than 32 bytes"]),
-        (claim(constraints=[{"matchAttribute": "/"}]),
-         [f'{C}.matchAttribute: Invalid value: "": the domain must not be empty',
-          f'{C}.matchAttribute: Invalid value: "": the name must not be empty']),
-        (claim(constraints=[{}]),
-         [f'{C}: Required value: exactly one of "matchAttribute" or "distinctAttribute" is required']),
-        (claim(constraints=[{"matchAttribute": "a.b/c", "requests": ["z", "a", "a", "a/b/c"]}]),
-         [f'{C}.requests[0]: Invalid value: "z": {REFERENCE}',
-          f'{C}.requests[3]: Invalid value: "a/b/c": {REFERENCE}',
-          f'{C}.requests[2]: Duplicate value: "a"']),
-        (claim({"name": "a", "firstAvailable": [SUB]},
-               config=[{"requests": ["a/b"], "opaque": {"driver": "a.b", "parameters": {}}}]), []),
+        (
+            claim(constraints=[{"matchAttribute": "model"}]),
+            [f'{C}.matchAttribute: Invalid value: "model": must include a domain'],
+        ),
+        (
+            claim(constraints=[{"matchAttribute": "a/b/c"}]),
+            [
+                f'{C}.matchAttribute: Invalid value: "a/b/c": '
+                "a fully qualified name must be a domain and "
+                "a name separated by a slash"
+            ],
+        ),
+        (
+            claim(constraints=[{"matchAttribute": "a.b/" + "m" * 33}]),
+            [f"{C}.matchAttribute: Too long: may not be more than 32 bytes"],
+        ),
+        (
+            claim(constraints=[{"matchAttribute": "/"}]),
+            [
+                f'{C}.matchAttribute: Invalid value: "": the domain must not be empty',
+                f'{C}.matchAttribute: Invalid value: "": the name must not be empty',
+            ],
+        ),
+        (
+            claim(constraints=[{}]),
+            [
+                (
+                    f'{C}: Required value: exactly one of "matchAttribute" or "distinctAttribute" '
+                    "is required"
+                )
+            ],
+        ),
+        (
+            claim(constraints=[{"matchAttribute": "a.b/c", "requests": ["z", "a", "a", "a/b/c"]}]),
+            [
+                f'{C}.requests[0]: Invalid value: "z": {REFERENCE}',
+                f'{C}.requests[3]: Invalid value: "a/b/c": {REFERENCE}',
+                f'{C}.requests[2]: Duplicate value: "a"',
+            ],
+        ),
+        (
+            claim(
+                {"name": "a", "firstAvailable": [SUB]},
+                config=[{"requests": ["a/b"], "opaque": {"driver": "a.b", "parameters": {}}}],
+            ),
+            [],
+        ),
         (claim(config=[{}]), [f"{OPAQUE}.opaque: Required value"]),
-        (claim(config=[{"opaque": {}}]),
-         [f"{OPAQUE}.opaque.driver: Required value", f"{OPAQUE}.opaque.parameters: Required value"]),
-        (claim(config=[{"opaque": {"driver": "a.b", "parameters": {"a": "b" * 10240}}}]),
-         [f"{OPAQUE}.opaque.parameters: Too long: may not be more than 10240 bytes"]),
+        (
+            claim(config=[{"opaque": {}}]),
+            [
+                f"{OPAQUE}.opaque.driver: Required value",
+                f"{OPAQUE}.opaque.parameters: Required value",
+            ],
+        ),
+        (
+            claim(config=[{"opaque": {"driver": "a.b", "parameters": {"a": "b" * 10240}}}]),
+            [f"{OPAQUE}.opaque.parameters: Too long: may not be more than 10240 bytes"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_resource_claims_and_their_templates_are_validated(
     manifest: dict[str, Any], expected: list[str]
 ) -> None:
@@ -160,21 +222,54 @@ REMOTE = {"name": "s", "namespace": "n"}
         (served(), []),
         (served(service=REMOTE, insecureSkipTLSVerify=True), []),
         (served(group=""), []),
-        (served(group="", version="v2"),
-         ["spec.group: Required value: only v1 may have an empty group and it better be legacy kube"]),
-        (served(groupPriorityMinimum=20001, versionPriority=0),
-         ["spec.groupPriorityMinimum: Invalid value: 20001: must be positive and less than 20000",
-          "spec.versionPriority: Invalid value: 0: must be positive and less than 1000"]),
-        (served(caBundle="YWJj", insecureSkipTLSVerify=True),
-         ['spec.caBundle: Invalid value: "3 bytes": local APIServices may not have a caBundle',
-          "spec.insecureSkipTLSVerify: Invalid value: true: local APIServices may not have "
-          "insecureSkipTLSVerify"]),
-        (served(service={"port": 0}),
-         ["spec.service.namespace: Required value", "spec.service.name: Required value",
-          f"spec.service.port: Invalid value: 0: port is not valid: {PORT}"]),
-        (served(service=REMOTE, caBundle="YWJj", insecureSkipTLSVerify=True),
-         ["spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present"]),
+        (
+            served(group="", version="v2"),
+            [
+                (
+                    "spec.group: Required value: only v1 may have an empty group and it better be "
+                    "legacy kube"
+                )
+            ],
+        ),
+        (
+            served(groupPriorityMinimum=20001, versionPriority=0),
+            [
+                (
+                    "spec.groupPriorityMinimum: Invalid value: 20001: "
+                    "must be positive and less than 20000"
+                ),
+                "spec.versionPriority: Invalid value: 0: must be positive and less than 1000",
+            ],
+        ),
+        (
+            served(caBundle="YWJj", insecureSkipTLSVerify=True),
+            [
+                (
+                    'spec.caBundle: Invalid value: "3 bytes": '
+                    "local APIServices may not have a caBundle"
+                ),
+                "spec.insecureSkipTLSVerify: Invalid value: true: local APIServices may not have "
+                "insecureSkipTLSVerify",
+            ],
+        ),
+        (
+            served(service={"port": 0}),
+            [
+                "spec.service.namespace: Required value",
+                "spec.service.name: Required value",
+                f"spec.service.port: Invalid value: 0: port is not valid: {PORT}",
+            ],
+        ),
+        (
+            served(service=REMOTE, caBundle="YWJj", insecureSkipTLSVerify=True),
+            [
+                (
+                    "spec.insecureSkipTLSVerify: Invalid value: true: "
+                    "may not be true if caBundle is present"
+                )
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_api_service_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SERVICE, manifest) == expected

@@ -87,17 +87,43 @@ def test_core_v1_events_are_validated(change: Object, expected: list[str]) -> No
     [
         ({}, []),
         ({"series": {"count": 2, "lastObservedTime": LATER}}, []),
-        ({"series": {"count": 1}}, ['series.count: Invalid value: "": should be at least 2', "series.lastObservedTime: Required value"]),
+        (
+            {"series": {"count": 1}},
+            [
+                'series.count: Invalid value: "": should be at least 2',
+                "series.lastObservedTime: Required value",
+            ],
+        ),
         ({"eventTime": None}, ["eventTime: Required value"]),
         ({"type": None}, ['type: Invalid value: "": has invalid value: ']),
         ({"type": "Loud"}, ['type: Invalid value: "": has invalid value: Loud']),
-        ({"firstTimestamp": SEEN, "lastTimestamp": SEEN, "count": 1, "source": {"component": "c"}}, [f'{field}: Invalid value: "": needs to be unset' for field in ("firstTimestamp", "lastTimestamp", "count", "source")]),
-        ({"reportingComponent": "a b"}, ['reportingController: Invalid value: "a b": name part must consist']),
-        ({"metadata": {"name": "A"}}, ['metadata.name: Invalid value: "A": a lowercase RFC 1123 subdomain']),
-        ({"metadata": {"name": "", "generateName": "AB-"}}, ['metadata.generateName: Invalid value: "AB-": a lowercase']),
+        (
+            {
+                "firstTimestamp": SEEN,
+                "lastTimestamp": SEEN,
+                "count": 1,
+                "source": {"component": "c"},
+            },
+            [
+                f'{field}: Invalid value: "": needs to be unset'
+                for field in ("firstTimestamp", "lastTimestamp", "count", "source")
+            ],
+        ),
+        (
+            {"reportingComponent": "a b"},
+            ['reportingController: Invalid value: "a b": name part must consist'],
+        ),
+        (
+            {"metadata": {"name": "A"}},
+            ['metadata.name: Invalid value: "A": a lowercase RFC 1123 subdomain'],
+        ),
+        (
+            {"metadata": {"name": "", "generateName": "AB-"}},
+            ['metadata.generateName: Invalid value: "AB-": a lowercase'],
+        ),
         ({"metadata": {"name": "", "generateName": "a-"}}, []),
     ],
-)  # fmt: skip
+)
 def test_events_k8s_io_events_are_validated(change: Object, expected: list[str]) -> None:
     found = said(validate_events_v1_create(created(EVENT, FORM, change)))
     assert len(found) == len(expected), found
@@ -107,17 +133,35 @@ def test_events_k8s_io_events_are_validated(change: Object, expected: list[str])
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ({"series": {"count": 2, "lastObservedTime": LATER}, "metadata": {"labels": {"a": "b"}}}, []),
-        ({"series": {"count": 1, "lastObservedTime": LATER}}, ['series.count: Invalid value: "": should be at least 2']),
+        (
+            {"series": {"count": 2, "lastObservedTime": LATER}, "metadata": {"labels": {"a": "b"}}},
+            [],
+        ),
+        (
+            {"series": {"count": 1, "lastObservedTime": LATER}},
+            ['series.count: Invalid value: "": should be at least 2'],
+        ),
         ({"source": {}, "count": 0, "message": "", "related": None}, []),
-        ({"type": "Warning", "reason": "x"}, ['reason: Invalid value: "x"', 'type: Invalid value: "Warning"']),
+        (
+            {"type": "Warning", "reason": "x"},
+            ['reason: Invalid value: "x"', 'type: Invalid value: "Warning"'],
+        ),
         ({"eventTime": LATER}, [f'eventTime: Invalid value: "{LATER}"']),
         ({"reportingComponent": "c"}, ['reportingController: Invalid value: "c"']),
-        ({"involvedObject": {"name": "x"}}, ['involvedObject: Invalid value: {"namespace":"default","name":"x"}']),
-        ({"count": 1, "source": {"host": "h"}}, ['source: Invalid value: {"host":"h"}', "count: Invalid value: 1"]),
-        ({"related": {"name": "x"}, "reportingInstance": "j"}, ['related: Invalid value: {"name":"x"}', 'reportingInstance: Invalid value: "j"']),
+        (
+            {"involvedObject": {"name": "x"}},
+            ['involvedObject: Invalid value: {"namespace":"default","name":"x"}'],
+        ),
+        (
+            {"count": 1, "source": {"host": "h"}},
+            ['source: Invalid value: {"host":"h"}', "count: Invalid value: 1"],
+        ),
+        (
+            {"related": {"name": "x"}, "reportingInstance": "j"},
+            ['related: Invalid value: {"name":"x"}', 'reportingInstance: Invalid value: "j"'],
+        ),
     ],
-)  # fmt: skip
+)
 def test_events_k8s_io_update_may_change_only_the_series(
     change: Object, expected: list[str]
 ) -> None:

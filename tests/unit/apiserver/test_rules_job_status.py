@@ -52,54 +52,325 @@ STEPS: list[tuple[Object, Object, Object, list[str]]] = [
     (LIMITED, RUNNING, {**RUNNING, "failedIndexes": ""}, []),
     ({"suspend": True}, RUNNING, on("Suspended"), []),
     ({}, on("Suspended", startTime=BEGUN), {"startTime": ENDED}, []),
-    ({"suspend": True, "completions": 0}, {}, on("SuccessCriteriaMet", "Complete", completionTime=ENDED), []),
+    (
+        {"suspend": True, "completions": 0},
+        {},
+        on("SuccessCriteriaMet", "Complete", completionTime=ENDED),
+        [],
+    ),
     # counts and lists
-    ({}, {}, {"active": -1, "succeeded": -1, "failed": -1, "ready": -2, "terminating": -1}, [f"status.{each}: Invalid value: {count}: {NOT_NEGATIVE}" for each, count in (("active", -1), ("succeeded", -1), ("failed", -1), ("ready", -2), ("terminating", -1))] + ["status.failed: Invalid value: -1: cannot decrease the failed counter", "status.succeeded: Invalid value: -1: cannot decrease the succeeded counter"]),
-    ({}, {}, {"uncountedTerminatedPods": {"succeeded": ["a", "", "a"], "failed": ["a", "b", ""]}}, ['status.uncountedTerminatedPods.succeeded[1]: Invalid value: "": must not be empty', 'status.uncountedTerminatedPods.succeeded[2]: Duplicate value: "a"', 'status.uncountedTerminatedPods.failed[0]: Duplicate value: "a"', 'status.uncountedTerminatedPods.failed[2]: Invalid value: "": must not be empty']),
-    ({}, {"active": 2}, {"active": 2, "ready": 3}, ["status.ready: Invalid value: 3: cannot set more ready pods than active"]),
-    ({}, {"active": 2, "ready": 2}, {"ready": 2}, ["status.ready: Invalid value: 2: cannot set more ready pods than active"]),
+    (
+        {},
+        {},
+        {"active": -1, "succeeded": -1, "failed": -1, "ready": -2, "terminating": -1},
+        [
+            f"status.{each}: Invalid value: {count}: {NOT_NEGATIVE}"
+            for each, count in (
+                ("active", -1),
+                ("succeeded", -1),
+                ("failed", -1),
+                ("ready", -2),
+                ("terminating", -1),
+            )
+        ]
+        + [
+            "status.failed: Invalid value: -1: cannot decrease the failed counter",
+            "status.succeeded: Invalid value: -1: cannot decrease the succeeded counter",
+        ],
+    ),
+    (
+        {},
+        {},
+        {"uncountedTerminatedPods": {"succeeded": ["a", "", "a"], "failed": ["a", "b", ""]}},
+        [
+            'status.uncountedTerminatedPods.succeeded[1]: Invalid value: "": must not be empty',
+            'status.uncountedTerminatedPods.succeeded[2]: Duplicate value: "a"',
+            'status.uncountedTerminatedPods.failed[0]: Duplicate value: "a"',
+            'status.uncountedTerminatedPods.failed[2]: Invalid value: "": must not be empty',
+        ],
+    ),
+    (
+        {},
+        {"active": 2},
+        {"active": 2, "ready": 3},
+        ["status.ready: Invalid value: 3: cannot set more ready pods than active"],
+    ),
+    (
+        {},
+        {"active": 2, "ready": 2},
+        {"ready": 2},
+        ["status.ready: Invalid value: 2: cannot set more ready pods than active"],
+    ),
     ({}, {"ready": 3}, {"ready": 3, "failed": 1}, []),
     ({}, {"ready": 3}, {"ready": 3, "active": 0}, []),
-    ({}, {"failed": 2, "succeeded": 2}, {"failed": 1, "succeeded": 1}, ["status.failed: Invalid value: 1: cannot decrease the failed counter", "status.succeeded: Invalid value: 1: cannot decrease the succeeded counter"]),
-    (INDEXED, {"succeeded": 2}, {}, ["status.succeeded: Invalid value: 0: cannot decrease the succeeded counter"]),
+    (
+        {},
+        {"failed": 2, "succeeded": 2},
+        {"failed": 1, "succeeded": 1},
+        [
+            "status.failed: Invalid value: 1: cannot decrease the failed counter",
+            "status.succeeded: Invalid value: 1: cannot decrease the succeeded counter",
+        ],
+    ),
+    (
+        INDEXED,
+        {"succeeded": 2},
+        {},
+        ["status.succeeded: Invalid value: 0: cannot decrease the succeeded counter"],
+    ),
     (ELASTIC, {"succeeded": 2}, {}, []),
     # two ends, and none that was announced
-    ({}, RUNNING, {**DONE, **on("Complete", "Failed", "FailureTarget", "SuccessCriteriaMet")}, [f"{AT}cannot set Complete=True and Failed=true conditions", f"{AT}cannot set Complete=True and FailureTarget=true conditions", f"{AT}cannot set SuccessCriteriaMet=True and Failed=true conditions", f"{AT}cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"]),
-    ({}, RUNNING, {**DONE, **on("Complete")}, [f"{AT}cannot set Complete=True condition without the SuccessCriteriaMet=true condition"]),
-    ({}, RUNNING, on("Failed", startTime=BEGUN), [f"{AT}cannot set Failed=True condition without the FailureTarget=true condition"]),
+    (
+        {},
+        RUNNING,
+        {**DONE, **on("Complete", "Failed", "FailureTarget", "SuccessCriteriaMet")},
+        [
+            f"{AT}cannot set Complete=True and Failed=true conditions",
+            f"{AT}cannot set Complete=True and FailureTarget=true conditions",
+            f"{AT}cannot set SuccessCriteriaMet=True and Failed=true conditions",
+            f"{AT}cannot set SuccessCriteriaMet=True and FailureTarget=true conditions",
+        ],
+    ),
+    (
+        {},
+        RUNNING,
+        {**DONE, **on("Complete")},
+        [f"{AT}cannot set Complete=True condition without the SuccessCriteriaMet=true condition"],
+    ),
+    (
+        {},
+        RUNNING,
+        on("Failed", startTime=BEGUN),
+        [f"{AT}cannot set Failed=True condition without the FailureTarget=true condition"],
+    ),
     ({}, on("Failed", startTime=BEGUN), on("Failed", startTime=BEGUN, failed=1), []),
-    (POLICY, {**DONE, **on("Complete")}, {**DONE, **on("Complete")}, [f"{AT}cannot set Complete=True for Job with SuccessPolicy unless SuccessCriteriaMet=True"]),
+    (
+        POLICY,
+        {**DONE, **on("Complete")},
+        {**DONE, **on("Complete")},
+        [f"{AT}cannot set Complete=True for Job with SuccessPolicy unless SuccessCriteriaMet=True"],
+    ),
     # when it ended
-    ({}, RUNNING, {**RUNNING, "completionTime": ENDED}, [f'status.completionTime: Invalid value: "{ENDED}": cannot set completionTime when there is no Complete=True condition']),
-    ({}, RUNNING, on("SuccessCriteriaMet", "Complete", startTime=BEGUN), ["status.completionTime: Required value: completionTime is required for Complete jobs"]),
-    ({}, {"startTime": ENDED}, {**DONE, "startTime": ENDED, "completionTime": BEGUN}, [f'status.completionTime: Invalid value: "{BEGUN}": completionTime cannot be set before startTime']),
-    ({}, DONE, {**DONE, "completionTime": "2026-01-01T02:00:00Z"}, ['status.completionTime: Invalid value: "2026-01-01T02:00:00Z": completionTime cannot be mutated']),
-    ({}, RUNNING, {"active": 1}, ["status.startTime: Required value: startTime cannot be removed for unsuspended job"]),
-    ({}, RUNNING, {**RUNNING, "startTime": ENDED}, ["status.startTime: Required value: startTime cannot be removed for unsuspended job"]),
+    (
+        {},
+        RUNNING,
+        {**RUNNING, "completionTime": ENDED},
+        [
+            (
+                f'status.completionTime: Invalid value: "{ENDED}": '
+                "cannot set completionTime when there is no Complete=True condition"
+            )
+        ],
+    ),
+    (
+        {},
+        RUNNING,
+        on("SuccessCriteriaMet", "Complete", startTime=BEGUN),
+        ["status.completionTime: Required value: completionTime is required for Complete jobs"],
+    ),
+    (
+        {},
+        {"startTime": ENDED},
+        {**DONE, "startTime": ENDED, "completionTime": BEGUN},
+        [
+            (
+                f'status.completionTime: Invalid value: "{BEGUN}": '
+                "completionTime cannot be set before startTime"
+            )
+        ],
+    ),
+    (
+        {},
+        DONE,
+        {**DONE, "completionTime": "2026-01-01T02:00:00Z"},
+        [
+            (
+                'status.completionTime: Invalid value: "2026-01-01T02:00:00Z": '
+                "completionTime cannot be mutated"
+            )
+        ],
+    ),
+    (
+        {},
+        RUNNING,
+        {"active": 1},
+        ["status.startTime: Required value: startTime cannot be removed for unsuspended job"],
+    ),
+    (
+        {},
+        RUNNING,
+        {**RUNNING, "startTime": ENDED},
+        ["status.startTime: Required value: startTime cannot be removed for unsuspended job"],
+    ),
     # what is left of it
-    ({}, {}, on("SuccessCriteriaMet", "Complete", completionTime=ENDED), ["status.startTime: Required value: startTime is required for finished job"]),
-    ({}, RUNNING, {**DONE, "active": 1}, ["status.active: Invalid value: 1: active>0 is invalid for finished job"]),
-    ({}, RUNNING, {**BROKEN, "terminating": 2}, ["status.terminating: Invalid value: 2: terminating>0 is invalid for finished job"]),
-    ({}, RUNNING, {**BROKEN, "uncountedTerminatedPods": {"failed": ["u"]}}, ['status.uncountedTerminatedPods: Invalid value: {"failed":["u"]}: uncountedTerminatedPods needs to be empty for finished job']),
+    (
+        {},
+        {},
+        on("SuccessCriteriaMet", "Complete", completionTime=ENDED),
+        ["status.startTime: Required value: startTime is required for finished job"],
+    ),
+    (
+        {},
+        RUNNING,
+        {**DONE, "active": 1},
+        ["status.active: Invalid value: 1: active>0 is invalid for finished job"],
+    ),
+    (
+        {},
+        RUNNING,
+        {**BROKEN, "terminating": 2},
+        ["status.terminating: Invalid value: 2: terminating>0 is invalid for finished job"],
+    ),
+    (
+        {},
+        RUNNING,
+        {**BROKEN, "uncountedTerminatedPods": {"failed": ["u"]}},
+        [
+            (
+                'status.uncountedTerminatedPods: Invalid value: {"failed":["u"]}: '
+                "uncountedTerminatedPods needs to be empty for finished job"
+            )
+        ],
+    ),
     ({}, {**DONE, "active": 1}, {**DONE, "active": 1, "succeeded": 2}, []),
-    ({}, DONE, {**DONE, "active": 1}, ["status.active: Invalid value: 1: active>0 is invalid for finished job"]),
-    ({}, BROKEN, {**BROKEN, "terminating": 1}, ["status.terminating: Invalid value: 1: terminating>0 is invalid for finished job"]),
+    (
+        {},
+        DONE,
+        {**DONE, "active": 1},
+        ["status.active: Invalid value: 1: active>0 is invalid for finished job"],
+    ),
+    (
+        {},
+        BROKEN,
+        {**BROKEN, "terminating": 1},
+        ["status.terminating: Invalid value: 1: terminating>0 is invalid for finished job"],
+    ),
     # indexes
-    (INDEXED, {}, {"completedIndexes": "1,1"}, ['status.completedIndexes: Invalid value: "1,1": error parsing completedIndexes: non-increasing order, previous: 1, current: 1']),
-    (INDEXED, {}, {"completedIndexes": "5"}, ['status.completedIndexes: Invalid value: "5": error parsing completedIndexes: too large index: "5"']),
+    (
+        INDEXED,
+        {},
+        {"completedIndexes": "1,1"},
+        [
+            (
+                'status.completedIndexes: Invalid value: "1,1": error parsing completedIndexes: '
+                "non-increasing order, previous: 1, current: 1"
+            )
+        ],
+    ),
+    (
+        INDEXED,
+        {},
+        {"completedIndexes": "5"},
+        [
+            (
+                'status.completedIndexes: Invalid value: "5": error parsing completedIndexes: '
+                'too large index: "5"'
+            )
+        ],
+    ),
     (INDEXED, {"completedIndexes": "5"}, {"completedIndexes": "5", "active": 1}, []),
-    ({}, {}, {"completedIndexes": "0"}, ['status.completedIndexes: Invalid value: "0": cannot set non-empty completedIndexes when non-indexed completion mode']),
-    (INDEXED, {}, {"failedIndexes": "0"}, ['status.failedIndexes: Invalid value: "0": cannot set non-null failedIndexes when backoffLimitPerIndex is null']),
-    (INDEXED, {}, {"failedIndexes": ""}, ['status.failedIndexes: Invalid value: "": cannot set non-null failedIndexes when backoffLimitPerIndex is null']),
-    (LIMITED, {}, {"failedIndexes": "a"}, ['status.failedIndexes: Invalid value: "a": error parsing failedIndexes: cannot convert string to integer for index: "a"']),
-    (LIMITED, {}, {"completedIndexes": "0-2,4", "failedIndexes": "3-4"}, ['status.failedIndexes: Invalid value: "3-4": failedIndexes and completedIndexes overlap at index: 4']),
-    (LIMITED, {}, {"completedIndexes": "x,2", "failedIndexes": "2"}, ['status.completedIndexes: Invalid value: "x,2": error parsing completedIndexes: cannot convert string to integer for index: "x"', 'status.failedIndexes: Invalid value: "2": failedIndexes and completedIndexes overlap at index: 2']),
+    (
+        {},
+        {},
+        {"completedIndexes": "0"},
+        [
+            (
+                'status.completedIndexes: Invalid value: "0": '
+                "cannot set non-empty completedIndexes when non-indexed completion mode"
+            )
+        ],
+    ),
+    (
+        INDEXED,
+        {},
+        {"failedIndexes": "0"},
+        [
+            (
+                'status.failedIndexes: Invalid value: "0": '
+                "cannot set non-null failedIndexes when backoffLimitPerIndex is null"
+            )
+        ],
+    ),
+    (
+        INDEXED,
+        {},
+        {"failedIndexes": ""},
+        [
+            (
+                'status.failedIndexes: Invalid value: "": '
+                "cannot set non-null failedIndexes when backoffLimitPerIndex is null"
+            )
+        ],
+    ),
+    (
+        LIMITED,
+        {},
+        {"failedIndexes": "a"},
+        [
+            (
+                'status.failedIndexes: Invalid value: "a": error parsing failedIndexes: '
+                'cannot convert string to integer for index: "a"'
+            )
+        ],
+    ),
+    (
+        LIMITED,
+        {},
+        {"completedIndexes": "0-2,4", "failedIndexes": "3-4"},
+        [
+            (
+                'status.failedIndexes: Invalid value: "3-4": '
+                "failedIndexes and completedIndexes overlap at index: 4"
+            )
+        ],
+    ),
+    (
+        LIMITED,
+        {},
+        {"completedIndexes": "x,2", "failedIndexes": "2"},
+        [
+            (
+                'status.completedIndexes: Invalid value: "x,2": error parsing completedIndexes: '
+                'cannot convert string to integer for index: "x"'
+            ),
+            (
+                'status.failedIndexes: Invalid value: "2": '
+                "failedIndexes and completedIndexes overlap at index: 2"
+            ),
+        ],
+    ),
     # what was said
-    ({}, BROKEN, on("FailureTarget", failed=7, startTime=BEGUN), [f"{AT}cannot disable the terminal Failed=True condition"]),
-    ({}, BROKEN, on(failed=7, startTime=BEGUN), [f"{AT}cannot disable the terminal Failed=True condition", f"{AT}cannot disable the terminal FailureTarget=True condition"]),
-    ({}, DONE, on(succeeded=1, startTime=BEGUN), [f"{AT}cannot disable the terminal Complete=True condition", f"{AT}cannot disable the SuccessCriteriaMet=True condition"]),
-    ({}, {**DONE, **on("Complete")}, DONE, [f"{AT}cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions"]),
-]  # fmt: skip
+    (
+        {},
+        BROKEN,
+        on("FailureTarget", failed=7, startTime=BEGUN),
+        [f"{AT}cannot disable the terminal Failed=True condition"],
+    ),
+    (
+        {},
+        BROKEN,
+        on(failed=7, startTime=BEGUN),
+        [
+            f"{AT}cannot disable the terminal Failed=True condition",
+            f"{AT}cannot disable the terminal FailureTarget=True condition",
+        ],
+    ),
+    (
+        {},
+        DONE,
+        on(succeeded=1, startTime=BEGUN),
+        [
+            f"{AT}cannot disable the terminal Complete=True condition",
+            f"{AT}cannot disable the SuccessCriteriaMet=True condition",
+        ],
+    ),
+    (
+        {},
+        {**DONE, **on("Complete")},
+        DONE,
+        [f"{AT}cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions"],
+    ),
+]
 
 
 @pytest.mark.parametrize(("spec", "was", "becomes", "expected"), STEPS)

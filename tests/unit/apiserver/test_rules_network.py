@@ -1,4 +1,6 @@
-"""Ingress, IngressClass, NetworkPolicy, ServiceCIDR, IPAddress, EndpointSlice, budgets: upstream's rules."""
+"""Ingress, IngressClass, NetworkPolicy, ServiceCIDR, IPAddress, EndpointSlice, budgets: upstream's
+rules.
+"""
 
 from typing import Any
 
@@ -50,36 +52,60 @@ def to(backend: dict[str, Any]) -> dict[str, Any]:
         ({"spec": {"defaultBackend": SERVICE}}, []),
         ({}, ["spec: Invalid value: null: either `defaultBackend` or `rules` must be specified"]),
         ({"spec": {"rules": [{"host": "*.example.com"}]}}, []),
-        ({"spec": {"rules": [{"http": {"paths": []}}]}},
-         ["spec.rules[0].http.paths: Required value"]),
+        (
+            {"spec": {"rules": [{"http": {"paths": []}}]}},
+            ["spec.rules[0].http.paths: Required value"],
+        ),
         (path(pathType=None), [f"{PATHS}.pathType: Required value: pathType must be specified"]),
-        (path(pathType="Regex"),
-         [f'{PATHS}.pathType: Unsupported value: "Regex": supported values: "Exact", '
-          '"ImplementationSpecific", "Prefix"']),
+        (
+            path(pathType="Regex"),
+            [
+                f'{PATHS}.pathType: Unsupported value: "Regex": supported values: "Exact", '
+                '"ImplementationSpecific", "Prefix"'
+            ],
+        ),
         (path(path="", pathType="Exact"), [f'{PATHS}.path: Invalid value: "": {ABSOLUTE}']),
         (path(path="", pathType="ImplementationSpecific"), []),
-        (path(path="a", pathType="ImplementationSpecific"),
-         [f'{PATHS}.path: Invalid value: "a": {ABSOLUTE}']),
-        (path(path="/a/../b"), [f"{PATHS}.path: Invalid value: \"/a/../b\": must not contain '/../'"]),
+        (
+            path(path="a", pathType="ImplementationSpecific"),
+            [f'{PATHS}.path: Invalid value: "a": {ABSOLUTE}'],
+        ),
+        (
+            path(path="/a/../b"),
+            [f"{PATHS}.path: Invalid value: \"/a/../b\": must not contain '/../'"],
+        ),
         (path(path="/a/.."), [f"{PATHS}.path: Invalid value: \"/a/..\": cannot end with '/..'"]),
         (path(path="/a%2Fb"), [f"{PATHS}.path: Invalid value: \"/a%2Fb\": must not contain '%2F'"]),
-        (to({}),
-         [f'{PATHS}.backend: Invalid value: "": resource or service backend is required']),
-        (to(SERVICE | {"resource": {"kind": "A", "name": "b"}}),
-         [f'{PATHS}.backend: Invalid value: "": cannot set both resource and service backends']),
-        (to({"service": {"name": "web"}}),
-         [f"{PATHS}.backend: Required value: port name or number is required"]),
-        (to({"service": {"name": "web", "port": {"name": "http", "number": 80}}}),
-         [f'{PATHS}.backend: Invalid value: "": cannot set both port name & port number']),
-        (to({"service": {"name": "", "port": {"number": 65536}}}),
-         [f"{PATHS}.backend.service.name: Required value",
-          f"{PATHS}.backend.service.port.number: Invalid value: 65536: {PORT}"]),
-        (to({"resource": {"kind": "a/b", "name": ""}}),
-         [f"{PATHS}.backend.resource.kind: Invalid value: \"a/b\": may not contain '/'",
-          f"{PATHS}.backend.resource.name: Required value"]),
+        (to({}), [f'{PATHS}.backend: Invalid value: "": resource or service backend is required']),
+        (
+            to(SERVICE | {"resource": {"kind": "A", "name": "b"}}),
+            [f'{PATHS}.backend: Invalid value: "": cannot set both resource and service backends'],
+        ),
+        (
+            to({"service": {"name": "web"}}),
+            [f"{PATHS}.backend: Required value: port name or number is required"],
+        ),
+        (
+            to({"service": {"name": "web", "port": {"name": "http", "number": 80}}}),
+            [f'{PATHS}.backend: Invalid value: "": cannot set both port name & port number'],
+        ),
+        (
+            to({"service": {"name": "", "port": {"number": 65536}}}),
+            [
+                f"{PATHS}.backend.service.name: Required value",
+                f"{PATHS}.backend.service.port.number: Invalid value: 65536: {PORT}",
+            ],
+        ),
+        (
+            to({"resource": {"kind": "a/b", "name": ""}}),
+            [
+                f"{PATHS}.backend.resource.kind: Invalid value: \"a/b\": may not contain '/'",
+                f"{PATHS}.backend.resource.name: Required value",
+            ],
+        ),
         (to({"resource": {"apiGroup": "example.com", "kind": "Bucket", "name": "b"}}), []),
     ],
-)  # fmt: skip
+)
 def test_ingress_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(ING, manifest) == expected
 
@@ -138,32 +164,60 @@ PEER = "spec.egress[0].to[0]"
     [
         ({}, []),
         (ports({"port": 80}, {"port": "http"}, {"port": 80, "endPort": 90}, {}), []),
-        (ports({"protocol": "ICMP"}),
-         [f'{P}.protocol: Unsupported value: "ICMP": supported values: "TCP", "UDP", "SCTP"']),
+        (
+            ports({"protocol": "ICMP"}),
+            [f'{P}.protocol: Unsupported value: "ICMP": supported values: "TCP", "UDP", "SCTP"'],
+        ),
         (ports({"port": 0}), [f"{P}.port: Invalid value: 0: {PORT}"]),
-        (ports({"endPort": 90}),
-         [f"{P}.endPort: Invalid value: 90: may not be specified when `port` is not specified"]),
-        (ports({"port": "http", "endPort": 90}),
-         [f"{P}.endPort: Invalid value: 90: may not be specified when `port` is non-numeric"]),
+        (
+            ports({"endPort": 90}),
+            [f"{P}.endPort: Invalid value: 90: may not be specified when `port` is not specified"],
+        ),
+        (
+            ports({"port": "http", "endPort": 90}),
+            [f"{P}.endPort: Invalid value: 90: may not be specified when `port` is non-numeric"],
+        ),
         (ports({"port": 80, "endPort": 70000}), [f"{P}.endPort: Invalid value: 70000: {PORT}"]),
         (peers({}), [f"{PEER}: Required value: must specify a peer"]),
-        (peers({"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}),
-         [f"{PEER}: Forbidden: may not specify both ipBlock and another peer"]),
+        (
+            peers({"ipBlock": {"cidr": "10.0.0.0/8"}, "podSelector": {}}),
+            [f"{PEER}: Forbidden: may not specify both ipBlock and another peer"],
+        ),
         (peers({"podSelector": {}, "namespaceSelector": {}}), []),
         (peers({"ipBlock": {}}), [f"{PEER}.ipBlock.cidr: Required value"]),
-        (peers({"ipBlock": {"cidr": "10.0.0.1/8"}}),
-         [f'{PEER}.ipBlock.cidr: Invalid value: "10.0.0.1/8": {BITS}']),
-        (peers({"ipBlock": {"cidr": "10.0.0.0/8", "except": ["here", "10.1.0.0/16", "fd00::/64"]}}),
-         [f'{PEER}.ipBlock.except[0]: Invalid value: "here": {CIDR_TEXT}',
-          f'{PEER}.ipBlock.except[2]: Invalid value: "fd00::/64": must be a strict subset of `cidr`']),
-        ({"spec": {"policyTypes": ["Ingress", "Sideways"]}},
-         ['spec.policyTypes[1]: Unsupported value: "Sideways": supported values: "Ingress", '
-          '"Egress"']),
-        ({"spec": {"policyTypes": ["Ingress", "Egress", "Ingress"]}},
-         ['spec.policyTypes: Invalid value: ["Ingress","Egress","Ingress"]: may not specify more '
-          "than two policyTypes"]),
+        (
+            peers({"ipBlock": {"cidr": "10.0.0.1/8"}}),
+            [f'{PEER}.ipBlock.cidr: Invalid value: "10.0.0.1/8": {BITS}'],
+        ),
+        (
+            peers(
+                {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["here", "10.1.0.0/16", "fd00::/64"]}}
+            ),
+            [
+                f'{PEER}.ipBlock.except[0]: Invalid value: "here": {CIDR_TEXT}',
+                (
+                    f'{PEER}.ipBlock.except[2]: Invalid value: "fd00::/64": '
+                    "must be a strict subset of `cidr`"
+                ),
+            ],
+        ),
+        (
+            {"spec": {"policyTypes": ["Ingress", "Sideways"]}},
+            [
+                'spec.policyTypes[1]: Unsupported value: "Sideways": supported values: "Ingress", '
+                '"Egress"'
+            ],
+        ),
+        (
+            {"spec": {"policyTypes": ["Ingress", "Egress", "Ingress"]}},
+            [
+                'spec.policyTypes: Invalid value: ["Ingress","Egress","Ingress"]: '
+                "may not specify more "
+                "than two policyTypes"
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_network_policy_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(POLICY, manifest) == expected
 
@@ -275,38 +329,73 @@ ZONES = [{"name": f"z{number}"} for number in range(9)]
     [
         (endpoint(), []),
         ({}, ["addressType: Required value"]),
-        ({"addressType": "IPX"},
-         ['addressType: Unsupported value: "IPX": supported values: "FQDN", "IPv4", "IPv6"']),
-        (endpoint(addresses=[]),
-         ["endpoints[0].addresses: Required value: must contain at least 1 address"]),
-        (endpoint(addresses=["10.1.2.3"] * 101),
-         ["endpoints[0].addresses: Too many: 101: must have at most 100 items"]),
-        (endpoint(addresses=["fd00::1"]),
-         ['endpoints[0].addresses: Invalid value: "fd00::1": must be an IPv4 address']),
-        (endpoint(addresses=["127.0.0.1"]),
-         ['endpoints[0].addresses[0]: Invalid value: "127.0.0.1": may not be in the loopback range '
-          "(127.0.0.0/8, ::1/128)"]),
-        ({"addressType": "IPv4", "endpoints": [{"addresses": []}] * 1001},
-         ["endpoints: Too many: 1001: must have at most 1000 items"]),
+        (
+            {"addressType": "IPX"},
+            ['addressType: Unsupported value: "IPX": supported values: "FQDN", "IPv4", "IPv6"'],
+        ),
+        (
+            endpoint(addresses=[]),
+            ["endpoints[0].addresses: Required value: must contain at least 1 address"],
+        ),
+        (
+            endpoint(addresses=["10.1.2.3"] * 101),
+            ["endpoints[0].addresses: Too many: 101: must have at most 100 items"],
+        ),
+        (
+            endpoint(addresses=["fd00::1"]),
+            ['endpoints[0].addresses: Invalid value: "fd00::1": must be an IPv4 address'],
+        ),
+        (
+            endpoint(addresses=["127.0.0.1"]),
+            [
+                'endpoints[0].addresses[0]: Invalid value: "127.0.0.1": '
+                "may not be in the loopback range "
+                "(127.0.0.0/8, ::1/128)"
+            ],
+        ),
+        (
+            {"addressType": "IPv4", "endpoints": [{"addresses": []}] * 1001},
+            ["endpoints: Too many: 1001: must have at most 1000 items"],
+        ),
         (named("web.example.com", "web.example.com."), []),
         (named("web"), [f'endpoints[0].addresses[0]: Invalid value: "web": {SEGMENTS}']),
         (named("."), ["endpoints[0].addresses[0]: Required value"]),
         (endpoint(hints={"forZones": ZONES[:8], "forNodes": ZONES[:8]}), []),
-        (endpoint(hints={"forZones": ZONES}),
-         ["endpoints[0].hints.forZones: Too many: 9: must have at most 8 items"]),
-        (endpoint(hints={"forZones": ZONES[:1] * 2}),
-         ['endpoints[0].hints.forZones[1].name: Duplicate value: "z0"']),
-        (endpoint(hints={"forNodes": ZONES[:1] * 2}),
-         ['endpoints[0].hints.forNodes[1].name: Duplicate value: "z0"']),
-        (endpoint() | {"ports": [{"name": "a", "port": 1}, {"name": "a", "port": 2}]},
-         ['ports[1].name: Duplicate value: "a"']),
-        (endpoint() | {"ports": [{"port": 1}, {"port": 2}]}, ['ports[1].name: Duplicate value: ""']),
-        (endpoint() | {"ports": [{"protocol": "ICMP"}]},
-         ['ports[0].protocol: Unsupported value: "ICMP": supported values: "SCTP", "TCP", "UDP"']),
-        (endpoint() | {"ports": [{}] * 20001},
-         ["ports: Too many: 20001: must have at most 20000 items"]),
+        (
+            endpoint(hints={"forZones": ZONES}),
+            ["endpoints[0].hints.forZones: Too many: 9: must have at most 8 items"],
+        ),
+        (
+            endpoint(hints={"forZones": ZONES[:1] * 2}),
+            ['endpoints[0].hints.forZones[1].name: Duplicate value: "z0"'],
+        ),
+        (
+            endpoint(hints={"forNodes": ZONES[:1] * 2}),
+            ['endpoints[0].hints.forNodes[1].name: Duplicate value: "z0"'],
+        ),
+        (
+            endpoint() | {"ports": [{"name": "a", "port": 1}, {"name": "a", "port": 2}]},
+            ['ports[1].name: Duplicate value: "a"'],
+        ),
+        (
+            endpoint() | {"ports": [{"port": 1}, {"port": 2}]},
+            ['ports[1].name: Duplicate value: ""'],
+        ),
+        (
+            endpoint() | {"ports": [{"protocol": "ICMP"}]},
+            [
+                (
+                    'ports[0].protocol: Unsupported value: "ICMP": supported values: '
+                    '"SCTP", "TCP", "UDP"'
+                )
+            ],
+        ),
+        (
+            endpoint() | {"ports": [{}] * 20001},
+            ["ports: Too many: 20001: must have at most 20000 items"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_endpoint_slices_are_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SLICE, manifest) == expected
 

@@ -31,29 +31,55 @@ REQUESTS = "spec.tokenRequests"
     [
         ({}, []),
         ({"tokenRequests": [{"audience": ""}, {"audience": "a", "expirationSeconds": 600}]}, []),
-        ({"fsGroupPolicy": "Some"},
-         ['spec.fsGroupPolicy: Unsupported value: "Some": supported values: "File", "None", '
-          '"ReadWriteOnceWithFSType"']),
-        ({"tokenRequests": [{"audience": "a"}, {"audience": "a", "expirationSeconds": 1}]},
-         [f'{REQUESTS}[1].audience: Duplicate value: "a"']),
-        ({"tokenRequests": [{"expirationSeconds": 599},
-                            {"audience": "a", "expirationSeconds": 4294967297}]},
-         [f"{REQUESTS}[0].expirationSeconds: Invalid value: 599: may not specify a duration less "
-          "than 10 minutes",
-          f"{REQUESTS}[1].expirationSeconds: Invalid value: 4294967297: may not specify a duration "
-          "larger than 2^32 seconds"]),
-        ({"volumeLifecycleModes": ["Persistent", "Short"]},
-         ['spec.volumeLifecycleModes: Unsupported value: "Short": supported values: "Persistent", '
-          '"Ephemeral"']),
-        ({"nodeAllocatableUpdatePeriodSeconds": 9},
-         ["spec.nodeAllocatableUpdatePeriodSeconds: Invalid value: 9: must be greater than or equal "
-          "to 10 seconds"]),
+        (
+            {"fsGroupPolicy": "Some"},
+            [
+                'spec.fsGroupPolicy: Unsupported value: "Some": supported values: "File", "None", '
+                '"ReadWriteOnceWithFSType"'
+            ],
+        ),
+        (
+            {"tokenRequests": [{"audience": "a"}, {"audience": "a", "expirationSeconds": 1}]},
+            [f'{REQUESTS}[1].audience: Duplicate value: "a"'],
+        ),
+        (
+            {
+                "tokenRequests": [
+                    {"expirationSeconds": 599},
+                    {"audience": "a", "expirationSeconds": 4294967297},
+                ]
+            },
+            [
+                f"{REQUESTS}[0].expirationSeconds: Invalid value: 599: "
+                "may not specify a duration less than 10 minutes",
+                f"{REQUESTS}[1].expirationSeconds: Invalid value: 4294967297: "
+                "may not specify a duration larger than 2^32 seconds",
+            ],
+        ),
+        (
+            {"volumeLifecycleModes": ["Persistent", "Short"]},
+            [
+                'spec.volumeLifecycleModes: Unsupported value: "Short": supported values: '
+                '"Persistent", "Ephemeral"'
+            ],
+        ),
+        (
+            {"nodeAllocatableUpdatePeriodSeconds": 9},
+            [
+                "spec.nodeAllocatableUpdatePeriodSeconds: Invalid value: 9: "
+                "must be greater than or equal to 10 seconds"
+            ],
+        ),
         ({"nodeAllocatableUpdatePeriodSeconds": 10}, []),
-        ({"serviceAccountTokenInSecrets": True},
-         ["spec.serviceAccountTokenInSecrets: Invalid value: true: serviceAccountTokenInSecrets is "
-          "set but no tokenRequests are specified"]),
+        (
+            {"serviceAccountTokenInSecrets": True},
+            [
+                "spec.serviceAccountTokenInSecrets: Invalid value: true: "
+                "serviceAccountTokenInSecrets is set but no tokenRequests are specified"
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_csi_driver_spec_is_validated(spec: dict[str, Any], expected: list[str]) -> None:
     assert refused(DRIVER, {"spec": spec}) == expected
 
@@ -137,7 +163,10 @@ def test_volume_attachment_status_is_validated() -> None:
     assert status_refused(ATTACHMENT, created(ATTACHMENT, attached()), status) == [
         "status.attachmentMetadata: Too long: may not be more than 262144 bytes",
         "status.attachError.message: Too long: may not be more than 262144 bytes",
-        "status.detachError.errorCode: Invalid value: -1: must be between 0 and 2147483647, inclusive",
+        (
+            "status.detachError.errorCode: Invalid value: -1: "
+            "must be between 0 and 2147483647, inclusive"
+        ),
     ]
 
 
@@ -204,55 +233,122 @@ def rule(**fields: Any) -> dict[str, Any]:
     [
         (rule(), []),
         (schema(matchingPrecedence=0), []),  # the default
-        (schema(matchingPrecedence=-1),
-         ["spec.matchingPrecedence: Invalid value: -1: must be a positive value"]),
-        (schema(matchingPrecedence=1),
-         ["spec.matchingPrecedence: Invalid value: 1: only the schema named 'exempt' may have "
-          "matchingPrecedence 1"]),
-        (schema(matchingPrecedence=10001),
-         ["spec.matchingPrecedence: Invalid value: 10001: must not be greater than 10000"]),
-        (schema(distinguisherMethod={"type": "ByMoon"}),
-         ['spec.distinguisherMethod.type: Unsupported value: {"type":"ByMoon"}: supported values: '
-          '"ByNamespace", "ByUser"']),
-        (schema(priorityLevelConfiguration={}),
-         ["spec.priorityLevelConfiguration.name: Required value: must reference a priority level"]),
-        (schema(rules=[{}]),
-         [f"{R}.subjects: Required value: subjects must contain at least one value",
-          f"{R}: Required value: at least one of resourceRules and nonResourceRules has to be "
-          "non-empty"]),
-        (rule(subjects=[{"kind": "Dog"}]),
-         [f'{R}.subjects[0].kind: Unsupported value: "Dog": supported values: "Group", '
-          '"ServiceAccount", "User"']),
-        (rule(subjects=[{"kind": "Group", "user": {"name": "a"}}]),
-         [f"{R}.subjects[0].group: Required value: group is required when subject kind is 'Group'",
-          f"{R}.subjects[0].user: Forbidden: user is forbidden when subject kind is not 'User'"]),
-        (rule(subjects=[{"kind": "ServiceAccount", "serviceAccount": {"name": ""}}]),
-         [f"{R}.subjects[0].serviceAccount.name: Required value",
-          f"{R}.subjects[0].serviceAccount.namespace: Required value: must specify namespace for "
-          "service account"]),
-        (rule(resourceRules=[PODS | {"verbs": ["get", "*"]}]),
-         [f'{R}.resourceRules[0].verbs: Invalid value: ["get","*"]: if \'*\' is present, must not '
-          "specify other verbs"]),
-        (rule(resourceRules=[{}]),
-         [f"{R}.resourceRules[0].verbs: Required value: verbs must contain at least one value",
-          f"{R}.resourceRules[0].apiGroups: Required value: resource rules must supply at least one "
-          "api group",
-          f"{R}.resourceRules[0].resources: Required value: resource rules must supply at least one "
-          "resource",
-          f"{R}.resourceRules[0].namespaces: Required value: resource rules that are not cluster "
-          "scoped must supply at least one namespace"]),
+        (
+            schema(matchingPrecedence=-1),
+            ["spec.matchingPrecedence: Invalid value: -1: must be a positive value"],
+        ),
+        (
+            schema(matchingPrecedence=1),
+            [
+                "spec.matchingPrecedence: Invalid value: 1: "
+                "only the schema named 'exempt' may have matchingPrecedence 1"
+            ],
+        ),
+        (
+            schema(matchingPrecedence=10001),
+            ["spec.matchingPrecedence: Invalid value: 10001: must not be greater than 10000"],
+        ),
+        (
+            schema(distinguisherMethod={"type": "ByMoon"}),
+            [
+                'spec.distinguisherMethod.type: Unsupported value: {"type":"ByMoon"}: '
+                'supported values: "ByNamespace", "ByUser"'
+            ],
+        ),
+        (
+            schema(priorityLevelConfiguration={}),
+            [
+                (
+                    "spec.priorityLevelConfiguration.name: Required value: "
+                    "must reference a priority level"
+                )
+            ],
+        ),
+        (
+            schema(rules=[{}]),
+            [
+                f"{R}.subjects: Required value: subjects must contain at least one value",
+                f"{R}: Required value: at least one of resourceRules and nonResourceRules has to "
+                "be non-empty",
+            ],
+        ),
+        (
+            rule(subjects=[{"kind": "Dog"}]),
+            [
+                f'{R}.subjects[0].kind: Unsupported value: "Dog": supported values: "Group", '
+                '"ServiceAccount", "User"'
+            ],
+        ),
+        (
+            rule(subjects=[{"kind": "Group", "user": {"name": "a"}}]),
+            [
+                (
+                    f"{R}.subjects[0].group: Required value: "
+                    "group is required when subject kind is 'Group'"
+                ),
+                (
+                    f"{R}.subjects[0].user: Forbidden: user is forbidden when subject kind is not "
+                    "'User'"
+                ),
+            ],
+        ),
+        (
+            rule(subjects=[{"kind": "ServiceAccount", "serviceAccount": {"name": ""}}]),
+            [
+                f"{R}.subjects[0].serviceAccount.name: Required value",
+                f"{R}.subjects[0].serviceAccount.namespace: Required value: "
+                "must specify namespace for service account",
+            ],
+        ),
+        (
+            rule(resourceRules=[PODS | {"verbs": ["get", "*"]}]),
+            [
+                f'{R}.resourceRules[0].verbs: Invalid value: ["get","*"]: '
+                "if '*' is present, must not "
+                "specify other verbs"
+            ],
+        ),
+        (
+            rule(resourceRules=[{}]),
+            [
+                (
+                    f"{R}.resourceRules[0].verbs: Required value: "
+                    "verbs must contain at least one value"
+                ),
+                f"{R}.resourceRules[0].apiGroups: Required value: "
+                "resource rules must supply at least one api group",
+                f"{R}.resourceRules[0].resources: Required value: "
+                "resource rules must supply at least one resource",
+                f"{R}.resourceRules[0].namespaces: Required value: "
+                "resource rules that are not cluster scoped must supply at least one namespace",
+            ],
+        ),
         (rule(resourceRules=[], nonResourceRules=[URLS]), []),
-        (rule(nonResourceRules=[URLS | {"nonResourceURLs": ["", "a", "/a b", "//", "/*/a", "/a/*"]}]),
-         [f'{R}.nonResourceRules[0].nonResourceURLs[0]: Invalid value: "": must not be empty',
-          f'{R}.nonResourceRules[0].nonResourceURLs[1]: Invalid value: "a": must start with slash',
-          f'{R}.nonResourceRules[0].nonResourceURLs[2]: Invalid value: "/a b": must not contain '
-          "white-space",
-          f'{R}.nonResourceRules[0].nonResourceURLs[3]: Invalid value: "//": must not contain double '
-          "slash",
-          f'{R}.nonResourceRules[0].nonResourceURLs[4]: Invalid value: "/*/a": wildcard can only do '
-          "suffix matching"]),
+        (
+            rule(
+                nonResourceRules=[
+                    URLS | {"nonResourceURLs": ["", "a", "/a b", "//", "/*/a", "/a/*"]}
+                ]
+            ),
+            [
+                f'{R}.nonResourceRules[0].nonResourceURLs[0]: Invalid value: "": must not be empty',
+                (
+                    f'{R}.nonResourceRules[0].nonResourceURLs[1]: Invalid value: "a": '
+                    "must start with slash"
+                ),
+                f'{R}.nonResourceRules[0].nonResourceURLs[2]: Invalid value: "/a b": '
+                "must not contain "
+                "white-space",
+                f'{R}.nonResourceRules[0].nonResourceURLs[3]: Invalid value: "//": '
+                "must not contain double "
+                "slash",
+                f'{R}.nonResourceRules[0].nonResourceURLs[4]: Invalid value: "/*/a": '
+                "wildcard can only do "
+                "suffix matching",
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_flow_schema_spec_is_validated(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(SCHEMA, manifest) == expected
 

@@ -1,4 +1,6 @@
-"""Deployment, ReplicaSet, ReplicationController, DaemonSet, StatefulSet: upstream's rules as cases."""
+"""Deployment, ReplicaSet, ReplicationController, DaemonSet, StatefulSet: upstream's rules as
+cases.
+"""
 
 from typing import Any
 
@@ -79,41 +81,87 @@ def test_base_manifest_of_each_workload_is_valid(address: str) -> None:
         (STS, spec(selector=None), ["spec.selector: Required value", MISMATCH]),
         (DS, spec(selector=None), [MISMATCH]),
         # One that cannot be read is said twice, and then the template is left alone.
-        (D, {"spec": UNREADABLE["spec"] | {"template": {"spec": {"containers": None}}}},
-         unreadable(": invalid label selector")),
+        (
+            D,
+            {"spec": UNREADABLE["spec"] | {"template": {"spec": {"containers": None}}}},
+            unreadable(": invalid label selector"),
+        ),
         (RS, UNREADABLE, unreadable(": invalid label selector")),
         (STS, UNREADABLE, unreadable("")),
         (DS, UNREADABLE, unreadable("")[:1]),
         # An empty one selects everything, which does not mismatch.
-        (D, spec(selector={"matchLabels": None}),
-         ["spec.selector: Invalid value: {}: empty selector is invalid for deployment"]),
-        (RS, spec(selector={"matchLabels": None}),
-         ["spec.selector: Invalid value: {}: empty selector is invalid for deployment"]),
-        (STS, spec(selector={"matchLabels": None}),
-         ["spec.selector: Invalid value: {}: empty selector is invalid for statefulset"]),
+        (
+            D,
+            spec(selector={"matchLabels": None}),
+            ["spec.selector: Invalid value: {}: empty selector is invalid for deployment"],
+        ),
+        (
+            RS,
+            spec(selector={"matchLabels": None}),
+            ["spec.selector: Invalid value: {}: empty selector is invalid for deployment"],
+        ),
+        (
+            STS,
+            spec(selector={"matchLabels": None}),
+            ["spec.selector: Invalid value: {}: empty selector is invalid for statefulset"],
+        ),
         (D, spec(selector={"matchLabels": {"app": "y"}}), [MISMATCH]),
         (RC, spec(selector={"app": "y"}), [MISMATCH]),
         # A template that is missing is an empty one; a ReplicationController's is a pointer.
-        (D, spec(template=None),
-         [MISMATCH.replace('{"app":"x"}', "null"), "spec.template.spec.containers: Required value"]),
+        (
+            D,
+            spec(template=None),
+            [
+                MISMATCH.replace('{"app":"x"}', "null"),
+                "spec.template.spec.containers: Required value",
+            ],
+        ),
         (RC, spec(template=None), ["spec.template: Required value"]),
         (RC, spec(selector=None, template={"metadata": None}), ["spec.selector: Required value"]),
-        (D, spec(template={"spec": {"restartPolicy": "Never"}}),
-         ['spec.template.spec.restartPolicy: Unsupported value: "Never": supported values: "Always"']),
-        (D, spec(template={"spec": {"activeDeadlineSeconds": 5}}),
-         ["spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in ReplicaSet "
-          "is not Supported"]),
-        (RC, spec(template={"spec": {"activeDeadlineSeconds": 5}}),
-         ["spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in "
-          "ReplicationController is not Supported"]),
-        (DS, spec(template={"spec": {"activeDeadlineSeconds": 5}}),
-         ["spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in DaemonSet "
-          "is not Supported"]),
-        (STS, spec(template={"spec": {"activeDeadlineSeconds": 5}}),
-         ["spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in "
-          "StatefulSet is not Supported"]),
+        (
+            D,
+            spec(template={"spec": {"restartPolicy": "Never"}}),
+            [
+                (
+                    'spec.template.spec.restartPolicy: Unsupported value: "Never": '
+                    'supported values: "Always"'
+                )
+            ],
+        ),
+        (
+            D,
+            spec(template={"spec": {"activeDeadlineSeconds": 5}}),
+            [
+                "spec.template.spec.activeDeadlineSeconds: Forbidden: "
+                "activeDeadlineSeconds in ReplicaSet is not Supported"
+            ],
+        ),
+        (
+            RC,
+            spec(template={"spec": {"activeDeadlineSeconds": 5}}),
+            [
+                "spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in "
+                "ReplicationController is not Supported"
+            ],
+        ),
+        (
+            DS,
+            spec(template={"spec": {"activeDeadlineSeconds": 5}}),
+            [
+                "spec.template.spec.activeDeadlineSeconds: Forbidden: "
+                "activeDeadlineSeconds in DaemonSet is not Supported"
+            ],
+        ),
+        (
+            STS,
+            spec(template={"spec": {"activeDeadlineSeconds": 5}}),
+            [
+                "spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in "
+                "StatefulSet is not Supported"
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_workload_selector_and_template_are_validated(
     address: str, change: dict[str, Any], expected: list[str]
 ) -> None:
@@ -123,77 +171,190 @@ def test_workload_selector_and_template_are_validated(
 @pytest.mark.parametrize(
     ("address", "change", "expected"),
     [
-        (D, spec(replicas=-1, minReadySeconds=-1, revisionHistoryLimit=-1),
-         [f"spec.replicas: Invalid value: -1: {LESS}",
-          f"spec.minReadySeconds: Invalid value: -1: {LESS}",
-          f"spec.revisionHistoryLimit: Invalid value: -1: {LESS}"]),
-        (D, spec(progressDeadlineSeconds=-1),
-         [f"spec.progressDeadlineSeconds: Invalid value: -1: {LESS}",
-          "spec.progressDeadlineSeconds: Invalid value: -1: must be greater than minReadySeconds"]),
-        (D, spec(progressDeadlineSeconds=30, minReadySeconds=30),
-         ["spec.progressDeadlineSeconds: Invalid value: 30: must be greater than minReadySeconds"]),
+        (
+            D,
+            spec(replicas=-1, minReadySeconds=-1, revisionHistoryLimit=-1),
+            [
+                f"spec.replicas: Invalid value: -1: {LESS}",
+                f"spec.minReadySeconds: Invalid value: -1: {LESS}",
+                f"spec.revisionHistoryLimit: Invalid value: -1: {LESS}",
+            ],
+        ),
+        (
+            D,
+            spec(progressDeadlineSeconds=-1),
+            [
+                f"spec.progressDeadlineSeconds: Invalid value: -1: {LESS}",
+                (
+                    "spec.progressDeadlineSeconds: Invalid value: -1: "
+                    "must be greater than minReadySeconds"
+                ),
+            ],
+        ),
+        (
+            D,
+            spec(progressDeadlineSeconds=30, minReadySeconds=30),
+            [
+                (
+                    "spec.progressDeadlineSeconds: Invalid value: 30: "
+                    "must be greater than minReadySeconds"
+                )
+            ],
+        ),
         (D, spec(progressDeadlineSeconds=31, minReadySeconds=30), []),
         (D, spec(revisionHistoryLimit=0, replicas=0), []),
-        (D, rolling(maxUnavailable=0, maxSurge=0),
-         ["spec.strategy.rollingUpdate.maxUnavailable: Invalid value: 0: may not be 0 when "
-          "`maxSurge` is 0"]),
+        (
+            D,
+            rolling(maxUnavailable=0, maxSurge=0),
+            [
+                "spec.strategy.rollingUpdate.maxUnavailable: Invalid value: 0: may not be 0 when "
+                "`maxSurge` is 0"
+            ],
+        ),
         (D, rolling(maxUnavailable="0%", maxSurge=1), []),
         (D, rolling(maxSurge="200%"), []),
-        (D, rolling(maxUnavailable="101%"),
-         ['spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "101%": must not be greater '
-          "than 100%"]),
-        (D, rolling(maxUnavailable="2", maxSurge=0),
-         [f'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "2": {PERCENT}']),
-        (D, rolling(maxSurge=-1), [f"spec.strategy.rollingUpdate.maxSurge: Invalid value: -1: {LESS}"]),
+        (
+            D,
+            rolling(maxUnavailable="101%"),
+            [
+                'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "101%": '
+                "must not be greater "
+                "than 100%"
+            ],
+        ),
+        (
+            D,
+            rolling(maxUnavailable="2", maxSurge=0),
+            [f'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "2": {PERCENT}'],
+        ),
+        (
+            D,
+            rolling(maxSurge=-1),
+            [f"spec.strategy.rollingUpdate.maxSurge: Invalid value: -1: {LESS}"],
+        ),
         (D, {"spec": {"strategy": {"type": "Recreate"}}}, []),
-        (D, {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": {"maxSurge": 1}}}},
-         ["spec.strategy.rollingUpdate: Forbidden: may not be specified when strategy `type` is "
-          "'Recreate'"]),
-        (D, {"spec": {"strategy": {"type": "Slowly"}}},
-         ['spec.strategy: Unsupported value: {"type":"Slowly"}: supported values: "Recreate", '
-          '"RollingUpdate"']),
-        (RS, spec(replicas=-1, minReadySeconds=-1),
-         [f"spec.replicas: Invalid value: -1: {LESS}",
-          f"spec.minReadySeconds: Invalid value: -1: {LESS}"]),
-        (RC, spec(replicas=-1, minReadySeconds=-1),
-         [f"spec.minReadySeconds: Invalid value: -1: {LESS}",
-          f"spec.replicas: Invalid value: -1: {LESS}"]),
+        (
+            D,
+            {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": {"maxSurge": 1}}}},
+            [
+                "spec.strategy.rollingUpdate: Forbidden: "
+                "may not be specified when strategy `type` is 'Recreate'"
+            ],
+        ),
+        (
+            D,
+            {"spec": {"strategy": {"type": "Slowly"}}},
+            [
+                'spec.strategy: Unsupported value: {"type":"Slowly"}: supported values: '
+                '"Recreate", "RollingUpdate"'
+            ],
+        ),
+        (
+            RS,
+            spec(replicas=-1, minReadySeconds=-1),
+            [
+                f"spec.replicas: Invalid value: -1: {LESS}",
+                f"spec.minReadySeconds: Invalid value: -1: {LESS}",
+            ],
+        ),
+        (
+            RC,
+            spec(replicas=-1, minReadySeconds=-1),
+            [
+                f"spec.minReadySeconds: Invalid value: -1: {LESS}",
+                f"spec.replicas: Invalid value: -1: {LESS}",
+            ],
+        ),
         (DS, {"spec": {"updateStrategy": {"type": "OnDelete"}}}, []),
-        (DS, daemons(maxUnavailable="150%"),
-         ['spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "150%": must not be '
-          "greater than 100%"]),
-        (DS, daemons(maxUnavailable="150%", maxSurge=1),
-         ['spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "150%": must not be '
-          "greater than 100%",
-          "spec.updateStrategy.rollingUpdate.maxSurge: Invalid value: 1: may not be set when "
-          "maxUnavailable is non-zero"]),
+        (
+            DS,
+            daemons(maxUnavailable="150%"),
+            [
+                'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "150%": '
+                "must not be "
+                "greater than 100%"
+            ],
+        ),
+        (
+            DS,
+            daemons(maxUnavailable="150%", maxSurge=1),
+            [
+                'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "150%": '
+                "must not be "
+                "greater than 100%",
+                "spec.updateStrategy.rollingUpdate.maxSurge: Invalid value: 1: may not be set when "
+                "maxUnavailable is non-zero",
+            ],
+        ),
         (DS, daemons(maxUnavailable="0%", maxSurge="100%"), []),
-        (DS, spec(minReadySeconds=-1, revisionHistoryLimit=-1),
-         [f"spec.minReadySeconds: Invalid value: -1: {LESS}",
-          f"spec.revisionHistoryLimit: Invalid value: -1: {LESS}"]),
-        (STS, {"spec": {"updateStrategy": {"type": "Sometimes"}}},
-         ["spec.updateStrategy: Invalid value: {\"type\":\"Sometimes\"}: must be 'RollingUpdate' or "
-          "'OnDelete'"]),
-        (STS, {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {"partition": 1}}}},
-         ['spec.updateStrategy.rollingUpdate: Invalid value: {"partition":1}: only allowed for '
-          "updateStrategy 'RollingUpdate'"]),
-        (STS, daemons(maxUnavailable=0),
-         ["spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: 0: cannot be 0"]),
+        (
+            DS,
+            spec(minReadySeconds=-1, revisionHistoryLimit=-1),
+            [
+                f"spec.minReadySeconds: Invalid value: -1: {LESS}",
+                f"spec.revisionHistoryLimit: Invalid value: -1: {LESS}",
+            ],
+        ),
+        (
+            STS,
+            {"spec": {"updateStrategy": {"type": "Sometimes"}}},
+            [
+                'spec.updateStrategy: Invalid value: {"type":"Sometimes"}: '
+                "must be 'RollingUpdate' or "
+                "'OnDelete'"
+            ],
+        ),
+        (
+            STS,
+            {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {"partition": 1}}}},
+            [
+                'spec.updateStrategy.rollingUpdate: Invalid value: {"partition":1}: '
+                "only allowed for "
+                "updateStrategy 'RollingUpdate'"
+            ],
+        ),
+        (
+            STS,
+            daemons(maxUnavailable=0),
+            ["spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: 0: cannot be 0"],
+        ),
         (STS, daemons(maxUnavailable="10%"), []),
-        (STS, daemons(maxUnavailable="110%"),
-         ['spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "110%": must not be '
-          "greater than 100%"]),
-        (STS, daemons(maxUnavailable="some"),
-         [f'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "some": {PERCENT}',
-          'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "some": cannot be 0']),
-        (STS, spec(persistentVolumeClaimRetentionPolicy={"whenScaled": "Burn"}),
-         ['spec.persistentVolumeClaimRetentionPolicy.whenScaled: Unsupported value: "Burn": '
-          'supported values: "Retain", "Delete"']),
+        (
+            STS,
+            daemons(maxUnavailable="110%"),
+            [
+                'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "110%": '
+                "must not be "
+                "greater than 100%"
+            ],
+        ),
+        (
+            STS,
+            daemons(maxUnavailable="some"),
+            [
+                (
+                    'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "some": '
+                    f"{PERCENT}"
+                ),
+                (
+                    'spec.updateStrategy.rollingUpdate.maxUnavailable: Invalid value: "some": '
+                    "cannot be 0"
+                ),
+            ],
+        ),
+        (
+            STS,
+            spec(persistentVolumeClaimRetentionPolicy={"whenScaled": "Burn"}),
+            [
+                'spec.persistentVolumeClaimRetentionPolicy.whenScaled: Unsupported value: "Burn": '
+                'supported values: "Retain", "Delete"'
+            ],
+        ),
         (STS, spec(ordinals={"start": -2}), [f"spec.ordinals.start: Invalid value: -2: {LESS}"]),
         (STS, spec(replicas=-3), [f"spec.replicas: Invalid value: -3: {LESS}"]),
         (STS, spec(serviceName="a.b"), [f'spec.serviceName: Invalid value: "a.b": {DOTS}']),
     ],
-)  # fmt: skip
+)
 def test_workload_counts_and_update_strategies_are_validated(
     address: str, change: dict[str, Any], expected: list[str]
 ) -> None:

@@ -74,7 +74,8 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             kinds.DEPLOYMENT,
             workload(strategy={"rollingUpdate": {"maxSurge": 0, "maxUnavailable": "0%"}}),
             [
-                'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "0%": may not be 0 when '
+                'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "0%": '
+                "may not be 0 when "
                 "`maxSurge` is 0"
             ],
         ),
@@ -82,7 +83,8 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             kinds.DEPLOYMENT,
             workload(strategy={"rollingUpdate": {"maxUnavailable": "many"}}),
             [
-                'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "many": a valid percent '
+                'spec.strategy.rollingUpdate.maxUnavailable: Invalid value: "many": '
+                "a valid percent "
                 "string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', "
                 "regex used for validation is '[0-9]+%')"
             ],
@@ -122,7 +124,10 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
                 "spec.ports[0].port: Invalid value: 0: must be between 1 and 65535, inclusive",
                 'spec.ports[0].targetPort: Invalid value: "A": must contain only alpha-numeric '
                 "characters (a-z, 0-9), and hyphens (-)",
-                'spec.ports[0].targetPort: Invalid value: "A": must contain at least one letter (a-z)',
+                (
+                    'spec.ports[0].targetPort: Invalid value: "A": '
+                    "must contain at least one letter (a-z)"
+                ),
             ],
         ),
         (
@@ -192,15 +197,16 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             kinds.NODE,
             {"spec": {"taints": [{"key": "a", "effect": "Never"}]}},
             [
-                'metadata.taints[0].effect: Unsupported value: "Never": supported values: "NoSchedule", '
-                '"PreferNoSchedule", "NoExecute"'
+                'metadata.taints[0].effect: Unsupported value: "Never": supported values: '
+                '"NoSchedule", "PreferNoSchedule", "NoExecute"'
             ],
         ),
         (
             kinds.NODE,
             {"spec": {"taints": [{"key": "a", "effect": "NoExecute"}] * 2}},
             [
-                'metadata.taints[1]: Duplicate value: {"key":"a","effect":"NoExecute"}: taints must '
+                'metadata.taints[1]: Duplicate value: {"key":"a","effect":"NoExecute"}: '
+                "taints must "
                 "be unique by key and effect pair"
             ],
         ),
@@ -208,7 +214,8 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             kinds.ENDPOINTS,
             {"subsets": [{"addresses": [{"ip": "127.0.0.1"}], "ports": [{"port": 1}]}]},
             [
-                'subsets[0].addresses[0].ip: Invalid value: "127.0.0.1": may not be in the loopback '
+                'subsets[0].addresses[0].ip: Invalid value: "127.0.0.1": '
+                "may not be in the loopback "
                 "range (127.0.0.0/8, ::1/128)"
             ],
         ),
@@ -234,7 +241,10 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             {"BackendType": "udp"},
             [
                 "PublicIP: Required value",
-                'BackendType: Unsupported value: "udp": supported values: "host-gw", "vxlan", "wireguard"',
+                (
+                    'BackendType: Unsupported value: "udp": supported values: '
+                    '"host-gw", "vxlan", "wireguard"'
+                ),
             ],
         ),
         (kinds.NETWORK_CONFIG, {"Network": "10.244.0.0/16"}, []),

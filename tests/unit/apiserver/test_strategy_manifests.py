@@ -1,4 +1,6 @@
-"""The manifests from which the tests of refusals begin: they are taken, and their defaults are final."""
+"""The manifests from which the tests of refusals begin: they are taken, and their defaults are
+final.
+"""
 
 import pytest
 

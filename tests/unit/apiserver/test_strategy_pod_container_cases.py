@@ -1,4 +1,5 @@
-"""Containers, case by case: what upstream takes and what it refuses, with the beginning of each cause.
+"""Containers, case by case: what upstream takes and what it refuses, with the beginning of each
+cause.
 
 A row is a change to a good container; the volumes `v` (an empty directory), `c` (a claim) and `i`
 (an image) can be mounted.
@@ -88,8 +89,8 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     (
         value_from(fieldRef={"fieldPath": "metadata.name['a']"}),
         [
-            f"{C}.env[0].valueFrom.fieldRef.fieldPath: Invalid value: \"metadata.name['a']\": error "
-            "converting fieldPath: field label does not support subscript: metadata.name['a']"
+            f"{C}.env[0].valueFrom.fieldRef.fieldPath: Invalid value: \"metadata.name['a']\": "
+            "error converting fieldPath: field label does not support subscript: metadata.name['a']"
         ],
     ),
     (
@@ -133,8 +134,8 @@ CONTAINER: list[tuple[Object, list[str]]] = [
         value_from(resourceFieldRef={"resource": "limits.memory", "divisor": "2"}),
         [
             f'{C}.env[0].valueFrom.resourceFieldRef.divisor: Invalid value: "limits.memory": only '
-            "divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are supported "
-            "with the memory resource"
+            "divisor's values 1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei are "
+            "supported with the memory resource"
         ],
     ),
     (
@@ -146,10 +147,18 @@ CONTAINER: list[tuple[Object, list[str]]] = [
         ],
     ),
     (
-        {"envFrom": [{"prefix": "a.", "configMapRef": {"name": "a-"}}, {"secretRef": {"name": "s"}}]},
+        {
+            "envFrom": [
+                {"prefix": "a.", "configMapRef": {"name": "a-"}},
+                {"secretRef": {"name": "s"}},
+            ]
+        },
         [],
     ),
-    ({"envFrom": [{"prefix": "A="}]}, [f'{C}.envFrom[0].prefix: Inv', f'{C}.envFrom: Invalid value: ""']),
+    (
+        {"envFrom": [{"prefix": "A="}]},
+        [f"{C}.envFrom[0].prefix: Inv", f'{C}.envFrom: Invalid value: ""'],
+    ),
     ({"envFrom": [{"configMapRef": {}}]}, [f"{C}.envFrom[0].configMapRef.name: Required value"]),
     (
         {"envFrom": [{"configMapRef": {"name": "a"}, "secretRef": {"name": "$"}}]},
@@ -166,25 +175,45 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     (mount(readOnly=True, recursiveReadOnly="Enabled"), []),
     (mount("x"), [f'{C}.volumeMounts[0].name: Not found: "x"']),
     (mount(path=""), [f"{C}.volumeMounts[0].mountPath: Required value"]),
-    (mount(subPath="/a"), [f'{C}.volumeMounts.subPath: Invalid value: "/a": must be a relative path']),
+    (
+        mount(subPath="/a"),
+        [f'{C}.volumeMounts.subPath: Invalid value: "/a": must be a relative path'],
+    ),
     (
         mount(subPath="a", subPathExpr="$(A)"),
-        [f'{C}.volumeMounts[0].subPathExpr: Invalid value: "$(A)": subPathExpr and subPath are mut'],
+        [
+            (
+                f'{C}.volumeMounts[0].subPathExpr: Invalid value: "$(A)": '
+                "subPathExpr and subPath are mut"
+            )
+        ],
     ),
-    (mount(subPathExpr="a/.."), [f"{C}.volumeMounts.subPathExpr: Invalid value: \"a/..\": must not"]),
-    (mount(mountPropagation="Both"), [f'{C}.volumeMounts.mountPropagation: Unsupported value: "Both"']),
+    (mount(subPathExpr="a/.."), [f'{C}.volumeMounts.subPathExpr: Invalid value: "a/..": must not']),
+    (
+        mount(mountPropagation="Both"),
+        [f'{C}.volumeMounts.mountPropagation: Unsupported value: "Both"'],
+    ),
     (
         mount(recursiveReadOnly="Enabled", mountPropagation="HostToContainer"),
         [
-            f"{C}.volumeMounts.recursiveReadOnly: Forbidden: may only be specified when readOnly is",
-            f"{C}.volumeMounts.recursiveReadOnly: Forbidden: may only be specified when mountPropaga",
+            (
+                f"{C}.volumeMounts.recursiveReadOnly: Forbidden: "
+                "may only be specified when readOnly is"
+            ),
+            (
+                f"{C}.volumeMounts.recursiveReadOnly: Forbidden: "
+                "may only be specified when mountPropaga"
+            ),
         ],
     ),
     ({"volumeDevices": [{"name": "c", "devicePath": "/dev/x"}]}, []),
     (
         {"volumeDevices": [{"name": "c", "devicePath": "/dev/../x"}, {"name": "c"}]},
         [
-            f'{C}.volumeDevices[0].devicePath: Invalid value: "/dev/../x": can not contain backsteps',
+            (
+                f'{C}.volumeDevices[0].devicePath: Invalid value: "/dev/../x": '
+                "can not contain backsteps"
+            ),
             f'{C}.volumeDevices[1].name: Invalid value: "c": must be unique',
             f"{C}.volumeDevices[1].devicePath: Required value",
         ],
@@ -192,7 +221,10 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     (
         {"volumeDevices": [{"name": "v", "devicePath": "/x"}, {"name": "n", "devicePath": "/x"}]},
         [
-            f'{C}.volumeDevices[0].name: Invalid value: "v": can only use volume source type of Per',
+            (
+                f'{C}.volumeDevices[0].name: Invalid value: "v": '
+                "can only use volume source type of Per"
+            ),
             f'{C}.volumeDevices[1].name: Not found: "n"',
             f'{C}.volumeDevices[1].devicePath: Invalid value: "/x": must be unique',
         ],
@@ -210,19 +242,51 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     ),
     (
         {"resources": {"requests": {"a.b/c": "1"}}},
-        [f"{C}.resources.limits: Required value: Limit must be set for non overcommitable resources"],
+        [
+            (
+                f"{C}.resources.limits: Required value: Limit must be set for non overcommitable "
+                "resources"
+            )
+        ],
     ),
     (
         {"resources": {"limits": {"hugepages-2Mi": "3Mi", "cpu": "1"}}},
-        [f'{C}.resources.limits[hugepages-2Mi]: Invalid value: "3Mi": 3Mi is not positive integer mu', f'{C}.resources.requests[hugepages-2Mi]: Invalid value: "3Mi": 3Mi is not positive integ'],
+        [
+            (
+                f'{C}.resources.limits[hugepages-2Mi]: Invalid value: "3Mi": '
+                "3Mi is not positive integer mu"
+            ),
+            (
+                f'{C}.resources.requests[hugepages-2Mi]: Invalid value: "3Mi": '
+                "3Mi is not positive integ"
+            ),
+        ],
     ),
     (
         {"resources": {"limits": {"requests.a.b/c": "1"}}},
-        [f'{C}.resources.limits[requests.a.b/c]: Invalid value: "requests.a.b/c": doesn\'t follow ext', f'{C}.resources.requests[requests.a.b/c]: Invalid value: "requests.a.b/c": doesn\'t follow'],
+        [
+            (
+                f'{C}.resources.limits[requests.a.b/c]: Invalid value: "requests.a.b/c": '
+                "doesn't follow ext"
+            ),
+            (
+                f'{C}.resources.requests[requests.a.b/c]: Invalid value: "requests.a.b/c": '
+                "doesn't follow"
+            ),
+        ],
     ),
     (
         {"resources": {"limits": {"storage": "1"}}},
-        [f'{C}.resources.limits[storage]: Invalid value: "storage": must be a standard resource for c', f'{C}.resources.requests[storage]: Invalid value: "storage": must be a standard resource f'],
+        [
+            (
+                f'{C}.resources.limits[storage]: Invalid value: "storage": '
+                "must be a standard resource for c"
+            ),
+            (
+                f'{C}.resources.requests[storage]: Invalid value: "storage": '
+                "must be a standard resource f"
+            ),
+        ],
     ),
     (
         {"resources": {"claims": [{"name": "a"}, {"name": ""}]}},
@@ -234,10 +298,18 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     ),
     ({"resizePolicy": [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]}, []),
     (
-        {"resizePolicy": [{"resourceName": "gpu", "restartPolicy": "Maybe"}, {"resourceName": "gpu"}]},
+        {
+            "resizePolicy": [
+                {"resourceName": "gpu", "restartPolicy": "Maybe"},
+                {"resourceName": "gpu"},
+            ]
+        },
         [
             f'{C}.resizePolicy: Unsupported value: "gpu": supported values: "cpu", "memory"',
-            f'{C}.resizePolicy: Unsupported value: "Maybe": supported values: "NotRequired", "Restart',
+            (
+                f'{C}.resizePolicy: Unsupported value: "Maybe": supported values: '
+                '"NotRequired", "Restart'
+            ),
             f'{C}.resizePolicy[1]: Duplicate value: "gpu"',
             f'{C}.resizePolicy: Unsupported value: "gpu"',
             f"{C}.resizePolicy: Required value",
@@ -250,7 +322,10 @@ CONTAINER: list[tuple[Object, list[str]]] = [
             "restartPolicy": "Never",
             "restartPolicyRules": [
                 {"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}},
-                {"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}},
+                {
+                    "action": "RestartAllContainers",
+                    "exitCodes": {"operator": "NotIn", "values": [0]},
+                },
             ],
         },
         [],
@@ -258,45 +333,183 @@ CONTAINER: list[tuple[Object, list[str]]] = [
     (
         {"restartPolicyRules": [{"action": "Stop", "exitCodes": {"operator": "Equals"}}, {}]},
         [
-            f"{C}.restartPolicy: Required value: must specify restartPolicy when restart rules are u",
-            f'{C}.restartPolicyRules[0].action: Unsupported value: "Stop": supported values: "Restart',
+            (
+                f"{C}.restartPolicy: Required value: must specify restartPolicy when restart rules "
+                "are u"
+            ),
+            (
+                f'{C}.restartPolicyRules[0].action: Unsupported value: "Stop": supported values: '
+                '"Restart'
+            ),
             f'{C}.restartPolicyRules[0].exitCodes.operator: Unsupported value: "Equals": supported',
             f'{C}.restartPolicyRules[1].action: Unsupported value: ""',
             f"{C}.restartPolicyRules[1].exitCodes: Required value: must be specified",
         ],
     ),
     (
-        {"restartPolicy": "Never", "restartPolicyRules": [{"action": "Restart", "exitCodes": {"operator": "In", "values": list(range(256))}}]},
+        {
+            "restartPolicy": "Never",
+            "restartPolicyRules": [
+                {"action": "Restart", "exitCodes": {"operator": "In", "values": list(range(256))}}
+            ],
+        },
         [f"{C}.restartPolicyRules[0].exitCodes.values: Too many: 256: must have at most 255 items"],
     ),
-    ({"restartPolicy": "Never", "restartPolicyRules": [{"action": "Restart", "exitCodes": {"operator": "In", "values": [1]}}] * 21}, [f"{C}.restartPolicyRules: Too many: 21: must have at most 20 items"]),
+    (
+        {
+            "restartPolicy": "Never",
+            "restartPolicyRules": [
+                {"action": "Restart", "exitCodes": {"operator": "In", "values": [1]}}
+            ]
+            * 21,
+        },
+        [f"{C}.restartPolicyRules: Too many: 21: must have at most 20 items"],
+    ),
     # probes and hooks
     ({"livenessProbe": {"exec": {"command": ["x"]}, "terminationGracePeriodSeconds": 1}}, []),
     ({"readinessProbe": {"grpc": {"port": 1}, "successThreshold": 3}}, []),
-    ({"startupProbe": {"tcpSocket": {"port": "web"}, "periodSeconds": -1}}, [f"{C}.startupProbe.periodSeconds: Invalid value: -1"]),
+    (
+        {"startupProbe": {"tcpSocket": {"port": "web"}, "periodSeconds": -1}},
+        [f"{C}.startupProbe.periodSeconds: Invalid value: -1"],
+    ),
     ({"livenessProbe": {"exec": {}}}, [f"{C}.livenessProbe.exec.command: Required value"]),
-    ({"livenessProbe": {"grpc": {"port": 70000}}}, [f"{C}.livenessProbe.grpc.port: Invalid value: 70000"]),
-    ({"livenessProbe": {"httpGet": {"port": "a_b"}}}, [f'{C}.livenessProbe.httpGet.port: Invalid value: "a_b": must contain only']),
-    ({"livenessProbe": {"httpGet": {"port": 1, "scheme": "FTP"}}}, [f'{C}.livenessProbe.httpGet.scheme: Unsupported value: "FTP": supported values: "HTTP", "HTTPS"']),
-    ({"livenessProbe": {"tcpSocket": {"port": 1}, "terminationGracePeriodSeconds": 0}}, [f"{C}.livenessProbe.terminationGracePeriodSeconds: Invalid value: 0: must be greater than 0"]),
-    ({"startupProbe": {"tcpSocket": {"port": 1}, "successThreshold": 2}}, [f"{C}.startupProbe.successThreshold: Invalid value: 2: must be 1"]),
+    (
+        {"livenessProbe": {"grpc": {"port": 70000}}},
+        [f"{C}.livenessProbe.grpc.port: Invalid value: 70000"],
+    ),
+    (
+        {"livenessProbe": {"httpGet": {"port": "a_b"}}},
+        [f'{C}.livenessProbe.httpGet.port: Invalid value: "a_b": must contain only'],
+    ),
+    (
+        {"livenessProbe": {"httpGet": {"port": 1, "scheme": "FTP"}}},
+        [
+            (
+                f'{C}.livenessProbe.httpGet.scheme: Unsupported value: "FTP": supported values: '
+                '"HTTP", "HTTPS"'
+            )
+        ],
+    ),
+    (
+        {"livenessProbe": {"tcpSocket": {"port": 1}, "terminationGracePeriodSeconds": 0}},
+        [
+            (
+                f"{C}.livenessProbe.terminationGracePeriodSeconds: Invalid value: 0: "
+                "must be greater than 0"
+            )
+        ],
+    ),
+    (
+        {"startupProbe": {"tcpSocket": {"port": 1}, "successThreshold": 2}},
+        [f"{C}.startupProbe.successThreshold: Invalid value: 2: must be 1"],
+    ),
     ({"lifecycle": {"preStop": {"sleep": {"seconds": 0}}}}, []),
-    ({"lifecycle": {"preStop": {}}}, [f"{C}.lifecycle.preStop: Required value: must specify a handler type"]),
-    ({"lifecycle": {"postStart": {"sleep": {"seconds": -1}}}}, [f"{C}.lifecycle.postStart.sleep: Invalid value: -1: must be non-negative"]),
+    (
+        {"lifecycle": {"preStop": {}}},
+        [f"{C}.lifecycle.preStop: Required value: must specify a handler type"],
+    ),
+    (
+        {"lifecycle": {"postStart": {"sleep": {"seconds": -1}}}},
+        [f"{C}.lifecycle.postStart.sleep: Invalid value: -1: must be non-negative"],
+    ),
     # security
     ({"securityContext": {"runAsUser": 0, "privileged": True}}, []),
-    ({"securityContext": {"runAsGroup": 1 << 31}}, [f"{C}.securityContext.runAsGroup: Invalid value: 2147483648: must be between 0 and 2147483647, inclusive"]),
-    ({"securityContext": {"procMount": "Unmasked"}}, [f'{C}.securityContext.procMount: Invalid value: "Unmasked": `hostUsers` must be false']),
-    ({"securityContext": {"procMount": "Other"}}, [f'{C}.securityContext.procMount: Unsupported value: "Other": supported values: "Default", "Unmasked"']),
-    ({"securityContext": {"seccompProfile": {}}}, [f"{C}.securityContext.seccompProfile.type: Required value: type is required when seccompProfile is set"]),
-    ({"securityContext": {"seccompProfile": {"type": "Localhost", "localhostProfile": "/a"}}}, [f'{C}.securityContext.seccompProfile.localhostProfile: Invalid value: "/a": must be a relative path']),
-    ({"securityContext": {"seccompProfile": {"type": "Other", "localhostProfile": "a"}}}, [f'{C}.securityContext.seccompProfile.type: Unsupported value: "Other"', f"{C}.securityContext.seccompProfile.localhostProfile: Invalid value: {{"]),
-    ({"securityContext": {"appArmorProfile": {"type": "Localhost", "localhostProfile": "/a/../b"}}}, []),
-    ({"securityContext": {"appArmorProfile": {"type": "Localhost", "localhostProfile": " a"}}}, [f'{C}.securityContext.appArmorProfile.localhostProfile: Invalid value: " a": must not be padded']),
-    ({"securityContext": {"appArmorProfile": {"type": "Localhost"}}}, [f"{C}.securityContext.appArmorProfile.localhostProfile: Required value: must be set when AppArmor"]),
-    ({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault", "localhostProfile": "a"}}}, [f'{C}.securityContext.appArmorProfile.localhostProfile: Invalid value: "a": can only be set']),
-    ({"securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"add": ["CAP_SYS_ADMIN"]}}}, [f"{C}.securityContext: Invalid value: {{"]),
-]  # fmt: skip
+    (
+        {"securityContext": {"runAsGroup": 1 << 31}},
+        [
+            (
+                f"{C}.securityContext.runAsGroup: Invalid value: 2147483648: "
+                "must be between 0 and 2147483647, inclusive"
+            )
+        ],
+    ),
+    (
+        {"securityContext": {"procMount": "Unmasked"}},
+        [f'{C}.securityContext.procMount: Invalid value: "Unmasked": `hostUsers` must be false'],
+    ),
+    (
+        {"securityContext": {"procMount": "Other"}},
+        [
+            (
+                f'{C}.securityContext.procMount: Unsupported value: "Other": supported values: '
+                '"Default", "Unmasked"'
+            )
+        ],
+    ),
+    (
+        {"securityContext": {"seccompProfile": {}}},
+        [
+            (
+                f"{C}.securityContext.seccompProfile.type: Required value: "
+                "type is required when seccompProfile is set"
+            )
+        ],
+    ),
+    (
+        {"securityContext": {"seccompProfile": {"type": "Localhost", "localhostProfile": "/a"}}},
+        [
+            (
+                f'{C}.securityContext.seccompProfile.localhostProfile: Invalid value: "/a": '
+                "must be a relative path"
+            )
+        ],
+    ),
+    (
+        {"securityContext": {"seccompProfile": {"type": "Other", "localhostProfile": "a"}}},
+        [
+            f'{C}.securityContext.seccompProfile.type: Unsupported value: "Other"',
+            f"{C}.securityContext.seccompProfile.localhostProfile: Invalid value: {{",
+        ],
+    ),
+    (
+        {
+            "securityContext": {
+                "appArmorProfile": {"type": "Localhost", "localhostProfile": "/a/../b"}
+            }
+        },
+        [],
+    ),
+    (
+        {"securityContext": {"appArmorProfile": {"type": "Localhost", "localhostProfile": " a"}}},
+        [
+            (
+                f'{C}.securityContext.appArmorProfile.localhostProfile: Invalid value: " a": '
+                "must not be padded"
+            )
+        ],
+    ),
+    (
+        {"securityContext": {"appArmorProfile": {"type": "Localhost"}}},
+        [
+            (
+                f"{C}.securityContext.appArmorProfile.localhostProfile: Required value: "
+                "must be set when AppArmor"
+            )
+        ],
+    ),
+    (
+        {
+            "securityContext": {
+                "appArmorProfile": {"type": "RuntimeDefault", "localhostProfile": "a"}
+            }
+        },
+        [
+            (
+                f'{C}.securityContext.appArmorProfile.localhostProfile: Invalid value: "a": '
+                "can only be set"
+            )
+        ],
+    ),
+    (
+        {
+            "securityContext": {
+                "allowPrivilegeEscalation": False,
+                "capabilities": {"add": ["CAP_SYS_ADMIN"]},
+            }
+        },
+        [f"{C}.securityContext: Invalid value: {{"],
+    ),
+]
 
 
 @pytest.mark.parametrize(("change", "expected"), CONTAINER)

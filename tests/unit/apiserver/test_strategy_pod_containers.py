@@ -25,7 +25,10 @@ from support.objects.strategy_pods import C, one, pod, refused
         (
             one(ports=[{"containerPort": 80}, {"containerPort": 70000}]),
             [
-                f"{C}.ports[1].containerPort: Invalid value: 70000: must be between 1 and 65535, inclusive"
+                (
+                    f"{C}.ports[1].containerPort: Invalid value: 70000: "
+                    "must be between 1 and 65535, inclusive"
+                )
             ],
         ),
         (
@@ -62,7 +65,10 @@ from support.objects.strategy_pods import C, one, pod, refused
                 ]
             ),
             [
-                f'{C}.env[0].valueFrom: Invalid value: "": may not be specified when `value` is not empty'
+                (
+                    f'{C}.env[0].valueFrom: Invalid value: "": '
+                    "may not be specified when `value` is not empty"
+                )
             ],
         ),
         (
@@ -123,13 +129,19 @@ from support.objects.strategy_pods import C, one, pod, refused
         (
             one(resources={"limits": {"cpu": "1"}, "requests": {"cpu": "2"}}),
             [
-                f'{C}.resources.requests: Invalid value: "2": must be less than or equal to cpu limit of 1'
+                (
+                    f'{C}.resources.requests: Invalid value: "2": '
+                    "must be less than or equal to cpu limit of 1"
+                )
             ],
         ),
         (
             one(resources={"requests": {"memory": "-1"}}),
             [
-                f'{C}.resources.requests[memory]: Invalid value: "-1": must be greater than or equal to 0'
+                (
+                    f'{C}.resources.requests[memory]: Invalid value: "-1": '
+                    "must be greater than or equal to 0"
+                )
             ],
         ),
         (
@@ -203,8 +215,8 @@ from support.objects.strategy_pods import C, one, pod, refused
                 f"{C}.livenessProbe.httpGet.port: Invalid value: 0: must be between 1 and 65535, "
                 "inclusive",
                 f'{C}.livenessProbe.httpGet.httpHeaders: Invalid value: "A B": a valid HTTP '
-                "header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex "
-                "used for validation is '[-A-Za-z0-9]+')",
+                "header must consist of alphanumeric characters or '-' (e.g. "
+                "'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+')",
             ],
         ),
         (
@@ -259,11 +271,13 @@ from support.objects.strategy_pods import C, one, pod, refused
                 "path in volumeDevices",
                 f"{C}.volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation "
                 "is available only to privileged containers",
-                f'{C}.volumeDevices[0].name: Invalid value: "v": can only use volume source type of '
+                f'{C}.volumeDevices[0].name: Invalid value: "v": '
+                "can only use volume source type of "
                 "PersistentVolumeClaim or Ephemeral for block mode",
                 f'{C}.volumeDevices[0].name: Invalid value: "v": must not already exist in '
                 "volumeMounts",
-                f'{C}.volumeDevices[0].devicePath: Invalid value: "/x": must not already exist as a '
+                f'{C}.volumeDevices[0].devicePath: Invalid value: "/x": '
+                "must not already exist as a "
                 "path in volumeMounts",
             ],
         ),

@@ -125,13 +125,41 @@ def asks(**requests: str) -> Object:
 # resources of the pod, its containers, its init containers, what the pod requests then
 POD_LEVEL: list[tuple[Object, list[Object], list[Object], Object]] = [
     ({"limits": {"cpu": "2"}}, [requesting("a")], [], {"cpu": "2"}),
-    ({"limits": {"cpu": "2"}}, [requesting("a", **asks(cpu="500m")), requesting("b", **asks(cpu="250m"))], [], {"cpu": "750m"}),
-    ({"limits": {"cpu": "2"}}, [requesting("a", **asks(cpu="500m", memory="64Mi"))], [], {"cpu": "500m", "memory": "64Mi"}),
-    ({"limits": {"cpu": "2"}, "requests": {"cpu": "1"}}, [requesting("a", **asks(cpu="500m"))], [], {"cpu": "1"}),
-    ({"limits": {"memory": "1Gi"}}, [requesting("a", **asks(memory="64Mi"))], [requesting("i", **asks(memory="128Mi"))], {"memory": "128Mi"}),
-    ({"limits": {"memory": "1Gi"}}, [requesting("a", **asks(memory="64Mi"))], [requesting("s", restartPolicy="Always", **asks(memory="64Mi")), requesting("i", **asks(memory="96Mi"))], {"memory": "160Mi"}),
+    (
+        {"limits": {"cpu": "2"}},
+        [requesting("a", **asks(cpu="500m")), requesting("b", **asks(cpu="250m"))],
+        [],
+        {"cpu": "750m"},
+    ),
+    (
+        {"limits": {"cpu": "2"}},
+        [requesting("a", **asks(cpu="500m", memory="64Mi"))],
+        [],
+        {"cpu": "500m", "memory": "64Mi"},
+    ),
+    (
+        {"limits": {"cpu": "2"}, "requests": {"cpu": "1"}},
+        [requesting("a", **asks(cpu="500m"))],
+        [],
+        {"cpu": "1"},
+    ),
+    (
+        {"limits": {"memory": "1Gi"}},
+        [requesting("a", **asks(memory="64Mi"))],
+        [requesting("i", **asks(memory="128Mi"))],
+        {"memory": "128Mi"},
+    ),
+    (
+        {"limits": {"memory": "1Gi"}},
+        [requesting("a", **asks(memory="64Mi"))],
+        [
+            requesting("s", restartPolicy="Always", **asks(memory="64Mi")),
+            requesting("i", **asks(memory="96Mi")),
+        ],
+        {"memory": "160Mi"},
+    ),
     ({"requests": {"cpu": "1"}}, [requesting("a", **asks(memory="64Mi"))], [], {"cpu": "1"}),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("resources", "containers", "inits", "expected"), POD_LEVEL)

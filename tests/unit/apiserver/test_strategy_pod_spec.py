@@ -30,7 +30,10 @@ from support.objects.strategy_pods import pod, refused
             pod(volumes=[{"name": "a", "configMap": {"items": [{"key": "k", "path": "/x"}]}}]),
             [
                 "spec.volumes[0].configMap.name: Required value",
-                'spec.volumes[0].configMap.items[0].path: Invalid value: "/x": must be a relative path',
+                (
+                    'spec.volumes[0].configMap.items[0].path: Invalid value: "/x": '
+                    "must be a relative path"
+                ),
             ],
         ),
         (
@@ -61,8 +64,8 @@ from support.objects.strategy_pods import pod, refused
             ),
             [
                 "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution."
-                "nodeSelectorTerms[0].matchExpressions[0].values: Required value: must be specified "
-                "when `operator` is 'In' or 'NotIn'"
+                "nodeSelectorTerms[0].matchExpressions[0].values: Required value: "
+                "must be specified when `operator` is 'In' or 'NotIn'"
             ],
         ),
         (
@@ -102,7 +105,8 @@ from support.objects.strategy_pods import pod, refused
                 }
             ),
             [
-                'spec.dnsConfig.nameservers: Invalid value: ["1.1.1.1","here","::1","8.8.8.8"]: must '
+                'spec.dnsConfig.nameservers: Invalid value: ["1.1.1.1","here","::1","8.8.8.8"]: '
+                "must "
                 "not have more than 3 nameservers",
                 'spec.dnsConfig.nameservers[1]: Invalid value: "here": must be a valid IP address, '
                 "(e.g. 10.9.8.7 or 2001:db8::ffff)",
@@ -143,7 +147,10 @@ from support.objects.strategy_pods import pod, refused
                 '"FileOrCreate", "Socket"',
                 'spec.volumes[2].iscsi.iqn: Invalid value: "x": must be valid format starting with '
                 "iqn, eui, or naa",
-                "spec.volumes[2].iscsi.lun: Invalid value: 300: must be between 0 and 255, inclusive",
+                (
+                    "spec.volumes[2].iscsi.lun: Invalid value: 300: "
+                    "must be between 0 and 255, inclusive"
+                ),
                 "spec.volumes[3].ephemeral.volumeClaimTemplate: Required value",
                 "spec.volumes[4].csi.driver: Required value",
                 f'spec.volumes[4].csi.driver: Invalid value: "": {SUBDOMAIN}',
@@ -167,8 +174,8 @@ from support.objects.strategy_pods import pod, refused
                 serviceAccountName="a",
             ),
             [
-                "spec.volumes[0].projected.sources[2].serviceAccountToken.expirationSeconds: Invalid "
-                "value: 5: may not specify a duration less than 10 minutes",
+                "spec.volumes[0].projected.sources[2].serviceAccountToken.expirationSeconds: "
+                "Invalid value: 5: may not specify a duration less than 10 minutes",
                 'spec.volumes[0].projected: Invalid value: "b": conflicting duplicate paths',
             ],
         ),
@@ -196,7 +203,10 @@ from support.objects.strategy_pods import pod, refused
         (
             pod(hostAliases=[{"ip": "x", "hostnames": ["a_b"]}], readinessGates=[{}]),
             [
-                'spec.readinessGates[0].conditionType: Invalid value: "": name part must be non-empty',
+                (
+                    'spec.readinessGates[0].conditionType: Invalid value: "": '
+                    "name part must be non-empty"
+                ),
                 f'spec.readinessGates[0].conditionType: Invalid value: "": {NAME_PART}',
                 'spec.hostAliases[0].ip: Invalid value: "x": must be a valid IP address, (e.g. '
                 "10.9.8.7 or 2001:db8::ffff)",
@@ -216,7 +226,10 @@ from support.objects.strategy_pods import pod, refused
             pod(nodeName="n", schedulingGates=[{"name": "a.b/c"}, {"name": "a.b/c"}]),
             [
                 'spec.schedulingGates[1]: Duplicate value: "a.b/c"',
-                "spec.nodeName: Forbidden: cannot be set until all schedulingGates have been cleared",
+                (
+                    "spec.nodeName: Forbidden: cannot be set until all schedulingGates have been "
+                    "cleared"
+                ),
             ],
         ),
     ],

@@ -13,9 +13,9 @@ ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 IMMUTABLE = (
     "spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`,"
-    "`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions "
-    "to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it "
-    "was previously negative)"
+    "`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only "
+    "additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set "
+    "to 1 if it was previously negative)"
 )
 TOLERATED = (
     "spec.tolerations: Forbidden: existing toleration can not be modified except its "
@@ -60,12 +60,13 @@ def test_gated_pod_may_narrow_its_node_selector_and_remove_gates() -> None:
 
     assert said_of(nodeSelector={"c": "d"}, schedulingGates=gates[:1]) == []
     assert said_of(nodeSelector={"a": "c"}) == [
-        'spec.nodeSelector: Invalid value: {"a":"c"}: only additions to spec.nodeSelector are allowed '
+        'spec.nodeSelector: Invalid value: {"a":"c"}: '
+        "only additions to spec.nodeSelector are allowed "
         "(no mutations or deletions)"
     ]
     assert said_of(schedulingGates=[{"name": "a/d"}]) == [
-        "spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate "
-        "'a/d'"
+        "spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new "
+        "scheduling gate 'a/d'"
     ]
 
 
@@ -89,32 +90,108 @@ NEAR = {"podAntiAffinity": {REQUIRED: [{"topologyKey": "z", "labelSelector": {}}
 UPDATES: list[tuple[Object, Object, list[str]]] = [
     (pod(), {"spec": {"activeDeadlineSeconds": 5}}, []),
     (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": 4}}, []),
-    (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": 6}}, ["spec.activeDeadlineSeconds: Invalid value: 6: must be less than or equal to previous value"]),
-    (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": None}}, ["spec.activeDeadlineSeconds: Invalid value: null: must not update from a positive integer to nil value"]),
-    (pod(), {"spec": {"activeDeadlineSeconds": -1}}, ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"]),
-    (pod(activeDeadlineSeconds=5), {"spec": {"activeDeadlineSeconds": -1, "nodeName": "n"}}, ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"]),
+    (
+        pod(activeDeadlineSeconds=5),
+        {"spec": {"activeDeadlineSeconds": 6}},
+        [
+            (
+                "spec.activeDeadlineSeconds: Invalid value: 6: "
+                "must be less than or equal to previous value"
+            )
+        ],
+    ),
+    (
+        pod(activeDeadlineSeconds=5),
+        {"spec": {"activeDeadlineSeconds": None}},
+        [
+            (
+                "spec.activeDeadlineSeconds: Invalid value: null: "
+                "must not update from a positive integer to nil value"
+            )
+        ],
+    ),
+    (
+        pod(),
+        {"spec": {"activeDeadlineSeconds": -1}},
+        ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"],
+    ),
+    (
+        pod(activeDeadlineSeconds=5),
+        {"spec": {"activeDeadlineSeconds": -1, "nodeName": "n"}},
+        ["spec.activeDeadlineSeconds: Invalid value: -1: must be between 0 and 2147483647"],
+    ),
     (pod(terminationGracePeriodSeconds=-1), {"spec": {"terminationGracePeriodSeconds": 1}}, []),
-    (pod(terminationGracePeriodSeconds=-1), {"spec": {"terminationGracePeriodSeconds": 2}}, [IMMUTABLE]),
+    (
+        pod(terminationGracePeriodSeconds=-1),
+        {"spec": {"terminationGracePeriodSeconds": 2}},
+        [IMMUTABLE],
+    ),
     (pod(), {"spec": {"hostname": "h"}}, [IMMUTABLE]),
     (pod(), {"spec": {"tolerations": [{"key": "a", "operator": "Exists"}]}}, []),
-    (pod(), {"spec": GATED}, ["spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate 'a/b'"]),
-    (pod(), {"spec": {"schedulingGates": [{"name": "a"}] * 2}}, ["spec.schedulingGates[1].name: Forbidden"]),
+    (
+        pod(),
+        {"spec": GATED},
+        [
+            (
+                "spec.schedulingGates[0].name: Forbidden: "
+                "only deletion is allowed, but found new scheduling gate 'a/b'"
+            )
+        ],
+    ),
+    (
+        pod(),
+        {"spec": {"schedulingGates": [{"name": "a"}] * 2}},
+        ["spec.schedulingGates[1].name: Forbidden"],
+    ),
     (pod(**GATED), {"spec": {"schedulingGates": None}}, []),
     (pod(**GATED), {"spec": {"nodeSelector": {"a": "b"}}}, []),
     (pod(), {"spec": {"nodeSelector": {"a": "b"}}}, [IMMUTABLE]),
     (pod(**GATED), {"spec": {"affinity": terms(zones("a"))}}, []),
     (pod(**GATED, affinity=terms(zones("a"))), {"spec": {"affinity": terms(zones("a", "b"))}}, []),
-    (pod(**GATED, affinity=terms(zones("a"))), {"spec": {"affinity": terms(zones("b"))}}, [f"{TERMS}[0]: Invalid value: {{"]),
-    (pod(**GATED, affinity=terms(zones("a"))), {"spec": {"affinity": terms(zones("a"), zones("b"))}}, [f"{TERMS}: Invalid value: ["]),
-    (pod(**GATED, affinity=terms(zones("a"))), {"spec": {"affinity": None}}, [f"{TERMS}: Invalid value: []: no additions/deletions to non-empty NodeSelectorTerms"]),
+    (
+        pod(**GATED, affinity=terms(zones("a"))),
+        {"spec": {"affinity": terms(zones("b"))}},
+        [f"{TERMS}[0]: Invalid value: {{"],
+    ),
+    (
+        pod(**GATED, affinity=terms(zones("a"))),
+        {"spec": {"affinity": terms(zones("a"), zones("b"))}},
+        [f"{TERMS}: Invalid value: ["],
+    ),
+    (
+        pod(**GATED, affinity=terms(zones("a"))),
+        {"spec": {"affinity": None}},
+        [f"{TERMS}: Invalid value: []: no additions/deletions to non-empty NodeSelectorTerms"],
+    ),
     (pod(**GATED), {"spec": {"affinity": NEAR}}, [IMMUTABLE]),
     (pod(), {"spec": {"affinity": terms(zones("a"))}}, [IMMUTABLE]),
-    (pod(annotated(**{MIRROR: "x"}), nodeName="n"), {"metadata": annotated(**{MIRROR: "y"})}, [f"metadata.annotations[{MIRROR}]: Forbidden: may not remove or update mirror pod annotation"]),
-    (pod(nodeName="n"), {"metadata": annotated(**{MIRROR: "y"})}, [f"metadata.annotations[{MIRROR}]: Forbidden: may not add mirror pod annotation"]),
-    (pod(), {"metadata": annotated(**{ARMOR: "unconfined"})}, [f"metadata.annotations[{ARMOR}]: Forbidden: may not add AppArmor annotations"]),
-    (pod(annotated(**{ARMOR: "unconfined"})), {"metadata": {"annotations": None}}, [f"metadata.annotations[{ARMOR}]: Forbidden: may not remove or update AppArmor"]),
+    (
+        pod(annotated(**{MIRROR: "x"}), nodeName="n"),
+        {"metadata": annotated(**{MIRROR: "y"})},
+        [
+            (
+                f"metadata.annotations[{MIRROR}]: Forbidden: "
+                "may not remove or update mirror pod annotation"
+            )
+        ],
+    ),
+    (
+        pod(nodeName="n"),
+        {"metadata": annotated(**{MIRROR: "y"})},
+        [f"metadata.annotations[{MIRROR}]: Forbidden: may not add mirror pod annotation"],
+    ),
+    (
+        pod(),
+        {"metadata": annotated(**{ARMOR: "unconfined"})},
+        [f"metadata.annotations[{ARMOR}]: Forbidden: may not add AppArmor annotations"],
+    ),
+    (
+        pod(annotated(**{ARMOR: "unconfined"})),
+        {"metadata": {"annotations": None}},
+        [f"metadata.annotations[{ARMOR}]: Forbidden: may not remove or update AppArmor"],
+    ),
     (pod(annotated(a="b")), {"metadata": annotated(a="c")}, []),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("old", "change", "expected"), UPDATES)
@@ -148,13 +225,30 @@ def test_terminated_container_may_run_again_only_if_restart_policy_allows(
 # the status that is reported, what is wrong with it
 REPORTS: list[tuple[Object, list[str]]] = [
     ({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}, []),
-    ({"podIPs": [{"ip": "x"}]}, ['status.podIPs[0]: Invalid value: "x": must be a valid IP address']),
+    (
+        {"podIPs": [{"ip": "x"}]},
+        ['status.podIPs[0]: Invalid value: "x": must be a valid IP address'],
+    ),
     ({"podIPs": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.1"}]}, ["status.podIPs: Invalid value: ["]),
-    ({"hostIP": "10.0.0.1", "hostIPs": [{"ip": "10.0.0.2"}]}, ['status.hostIPs[0].ip: Invalid value: "10.0.0.2": must be equal to `hostIP`']),
+    (
+        {"hostIP": "10.0.0.1", "hostIPs": [{"ip": "10.0.0.2"}]},
+        ['status.hostIPs[0].ip: Invalid value: "10.0.0.2": must be equal to `hostIP`'],
+    ),
     ({"nominatedNodeName": "N"}, ['status.nominatedNodeName: Invalid value: "N"']),
-    ({"conditions": [{"type": "Ready"}, {"type": "a b"}]}, ['status.conditions[1].Type: Invalid value: "a b"']),
-    ({"resourceClaimStatuses": [{"name": "x"}]}, ["status.resourceClaimStatuses[0].name: Invalid value: \"x\": must match the name of an entry"]),
-]  # fmt: skip
+    (
+        {"conditions": [{"type": "Ready"}, {"type": "a b"}]},
+        ['status.conditions[1].Type: Invalid value: "a b"'],
+    ),
+    (
+        {"resourceClaimStatuses": [{"name": "x"}]},
+        [
+            (
+                'status.resourceClaimStatuses[0].name: Invalid value: "x": '
+                "must match the name of an entry"
+            )
+        ],
+    ),
+]
 
 
 @pytest.mark.parametrize(("reported", "expected"), REPORTS)

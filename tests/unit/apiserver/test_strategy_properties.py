@@ -1,4 +1,6 @@
-"""Any object that the schema lets through: rules never raise, defaults settle, valid stays valid."""
+"""Any object that the schema lets through: rules never raise, defaults settle, valid stays
+valid.
+"""
 
 import copy
 import random

@@ -1,4 +1,6 @@
-"""Storage, access, quotas, nodes and what else belongs to the cluster: a good manifest, one change to it, and what kube-apiserver says of it."""
+"""Storage, access, quotas, nodes and what else belongs to the cluster: a good manifest, one change
+to it, and what kube-apiserver says of it.
+"""
 
 import pytest
 
@@ -15,7 +17,8 @@ RBAC = "rbac.authorization.k8s.io/v1"
             f"{RBAC}/ClusterRole",
             {"rules": [{"verbs": ["get"], "nonResourceURLs": ["/x"], "apiGroups": [""]}]},
             [
-                'rules[0].nonResourceURLs: Invalid value: ["/x"]: rules cannot apply to both regular '
+                'rules[0].nonResourceURLs: Invalid value: ["/x"]: '
+                "rules cannot apply to both regular "
                 "resources and non-resource URLs"
             ],
         ),
@@ -24,7 +27,10 @@ RBAC = "rbac.authorization.k8s.io/v1"
             {"rules": [{"resources": ["pods"]}]},
             [
                 "rules[0].verbs: Required value: verbs must contain at least one value",
-                "rules[0].apiGroups: Required value: resource rules must supply at least one api group",
+                (
+                    "rules[0].apiGroups: Required value: resource rules must supply at least one "
+                    "api group"
+                ),
             ],
         ),
         (
@@ -78,10 +84,15 @@ RBAC = "rbac.authorization.k8s.io/v1"
             "v1/LimitRange",
             spec(limits=[{"type": "Container", "min": {"cpu": "2"}, "max": {"cpu": "1"}}]),
             [
-                'spec.limits[0].min[cpu]: Invalid value: "2": min value 2 is greater than max value 1',
-                'spec.limits[0].defaultRequest[cpu]: Invalid value: "1": min value 2 is greater than '
+                (
+                    'spec.limits[0].min[cpu]: Invalid value: "2": '
+                    "min value 2 is greater than max value 1"
+                ),
+                'spec.limits[0].defaultRequest[cpu]: Invalid value: "1": '
+                "min value 2 is greater than "
                 "default request value 1",
-                'spec.limits[0].default[cpu]: Invalid value: "2": min value 2 is greater than default '
+                'spec.limits[0].default[cpu]: Invalid value: "2": '
+                "min value 2 is greater than default "
                 "value 1",
             ],
         ),
@@ -130,8 +141,14 @@ RBAC = "rbac.authorization.k8s.io/v1"
                 'webhooks[0].name: Invalid value: "a.b": should be a domain with at least three '
                 "segments separated by dots",
                 "webhooks[0].sideEffects: Required value: must specify one of None, NoneOnDryRun",
-                "webhooks[0].clientConfig: Required value: exactly one of url or service is required",
-                "webhooks[0].admissionReviewVersions: Required value: must specify one of v1, v1beta1",
+                (
+                    "webhooks[0].clientConfig: Required value: "
+                    "exactly one of url or service is required"
+                ),
+                (
+                    "webhooks[0].admissionReviewVersions: Required value: "
+                    "must specify one of v1, v1beta1"
+                ),
             ],
         ),
         (
@@ -188,7 +205,10 @@ def test_invalid_cluster_objects_are_rejected_on_create(
             "v1/Node",
             {"spec": {"podCIDR": "10.244.2.0/24", "podCIDRs": ["10.244.2.0/24"]}},
             [
-                'spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid'
+                (
+                    'spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" '
+                    "to valid"
+                )
             ],
         ),
         (
@@ -215,7 +235,10 @@ def test_updates_to_immutable_fields_are_rejected(
             "1Gi",
             "512Mi",
             [
-                "spec.resources.requests.storage: Forbidden: field can not be less than status.capacity"
+                (
+                    "spec.resources.requests.storage: Forbidden: "
+                    "field can not be less than status.capacity"
+                )
             ],
         ),
         ("Pending", "0", "2Gi", ["spec: Forbidden: spec is immutable after creation except"]),

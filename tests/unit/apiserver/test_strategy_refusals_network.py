@@ -1,4 +1,6 @@
-"""Services and what leads to them: a good manifest, one change to it, and what kube-apiserver says of it."""
+"""Services and what leads to them: a good manifest, one change to it, and what kube-apiserver says
+of it.
+"""
 
 import pytest
 
@@ -31,7 +33,8 @@ SLICE = "discovery.k8s.io/v1/EndpointSlice"
             [
                 'spec.rules[0].http.paths[0].path: Invalid value: "x//": must be an absolute path',
                 "spec.rules[0].http.paths[0].path: Invalid value: \"x//\": must not contain '//'",
-                'spec.rules[0].http.paths[0].backend: Invalid value: "": resource or service backend '
+                'spec.rules[0].http.paths[0].backend: Invalid value: "": '
+                "resource or service backend "
                 "is required",
             ],
         ),

@@ -1,4 +1,6 @@
-"""Workloads, their autoscalers and budgets: a good manifest, one change to it, and what kube-apiserver says of it."""
+"""Workloads, their autoscalers and budgets: a good manifest, one change to it, and what
+kube-apiserver says of it.
+"""
 
 import pytest
 
@@ -20,8 +22,8 @@ PDB = "policy/v1/PodDisruptionBudget"
             DS,
             spec(updateStrategy={"rollingUpdate": {"maxUnavailable": 0}}),
             [
-                "spec.updateStrategy.rollingUpdate.maxUnavailable: Required value: cannot be 0 when "
-                "maxSurge is 0"
+                "spec.updateStrategy.rollingUpdate.maxUnavailable: Required value: "
+                "cannot be 0 when maxSurge is 0"
             ],
         ),
         (
@@ -63,7 +65,10 @@ PDB = "policy/v1/PodDisruptionBudget"
             spec(maxReplicas=0),
             [
                 "spec.maxReplicas: Invalid value: 0: must be greater than 0",
-                "spec.maxReplicas: Invalid value: 0: must be greater than or equal to `minReplicas`",
+                (
+                    "spec.maxReplicas: Invalid value: 0: must be greater than or equal to "
+                    "`minReplicas`"
+                ),
             ],
         ),
         (
@@ -91,17 +96,20 @@ PDB = "policy/v1/PodDisruptionBudget"
             JOB,
             spec(template={"spec": {"restartPolicy": "Always"}}),
             [
-                'spec.template.spec.restartPolicy: Required value: valid values: "OnFailure", "Never"'
+                (
+                    "spec.template.spec.restartPolicy: Required value: valid values: "
+                    '"OnFailure", "Never"'
+                )
             ],
         ),
         (
             JOB,
             spec(template={"spec": {"restartPolicy": "Sometimes"}}),
             [
-                'spec.template.spec.restartPolicy: Unsupported value: "Sometimes": supported values: '
-                '"Always", "OnFailure", "Never"',
-                'spec.template.spec.restartPolicy: Unsupported value: "Sometimes": supported values: '
-                '"OnFailure", "Never"',
+                'spec.template.spec.restartPolicy: Unsupported value: "Sometimes": '
+                'supported values: "Always", "OnFailure", "Never"',
+                'spec.template.spec.restartPolicy: Unsupported value: "Sometimes": '
+                'supported values: "OnFailure", "Never"',
             ],
         ),
         (
@@ -118,14 +126,20 @@ PDB = "policy/v1/PodDisruptionBudget"
             CRON,
             spec(schedule="61 * * * *"),
             [
-                'spec.schedule: Invalid value: "61 * * * *": end of range (61) above maximum (59): 61'
+                (
+                    'spec.schedule: Invalid value: "61 * * * *": '
+                    "end of range (61) above maximum (59): 61"
+                )
             ],
         ),
         (
             CRON,
             spec(schedule="* * *"),
             [
-                'spec.schedule: Invalid value: "* * *": expected exactly 5 fields, found 3: [* * *]',
+                (
+                    'spec.schedule: Invalid value: "* * *": expected exactly 5 fields, found 3: '
+                    "[* * *]"
+                ),
             ],
         ),
         (CRON, spec(schedule=""), ["spec.schedule: Required value"]),

@@ -72,7 +72,8 @@ def test_token_request_response_shows_the_granted_spec_and_expiry() -> None:
         claims = claims_of(answer)
         assert claims["exp"] - claims["iat"] == 3600
         assert claims["kubernetes.io"].keys() == {"namespace", "serviceaccount"}
-        # There is no longest time but what fits: upstream's --service-account-max-token-expiration is 0.
+        # There is no longest time but what fits: upstream's --service-account-max-token-expiration
+        # is 0.
         ten_years = 10 * 365 * 86_400
         claims = claims_of(await ask(w, {"spec": {"expirationSeconds": ten_years}}))
         assert claims["exp"] - claims["iat"] == ten_years
@@ -147,13 +148,15 @@ def test_token_request_response_shows_the_granted_spec_and_expiry() -> None:
         (
             {"spec": {"boundObjectRef": {"kind": "Pod", "name": "p", "uid": "1"}}},
             409,
-            'Operation cannot be fulfilled on Pod "p": the UID in the bound object reference (1) does '
+            'Operation cannot be fulfilled on Pod "p": '
+            "the UID in the bound object reference (1) does "
             "not match the UID in record. The object might have been deleted and then recreated",
         ),
         (
             {"spec": {"expirationSeconds": "long"}},
             400,
-            'TokenRequest in version "v1" cannot be handled as a TokenRequest: json: cannot unmarshal '
+            'TokenRequest in version "v1" cannot be handled as a TokenRequest: json: '
+            "cannot unmarshal "
             "string into Go struct field TokenRequestSpec.spec.expirationSeconds of type int64",
         ),
     ],
@@ -221,8 +224,8 @@ def test_pod_bound_token_names_its_node_and_gets_extended_expiration() -> None:
         ({"uid": ""}, "node requested token with a pod binding without a uid"),
         (
             {"uid": "1"},
-            "the UID in the bound object reference (1) does not match the UID in record. The object "
-            "might have been deleted and then recreated",
+            "the UID in the bound object reference (1) does not match the UID in record. "
+            "The object might have been deleted and then recreated",
         ),
         (
             {"name": "elsewhere"},
@@ -264,8 +267,8 @@ def test_token_review_returns_the_user_and_matching_audiences() -> None:
         with pytest.raises(UnauthorizedError) as refused:
             await who(w).review_token(token, ["a", "b"])
         assert refused.value.message == (
-            f'[invalid bearer token, token audiences ["vault" "{DEFAULT_ISSUER}"] is invalid for the '
-            'target audiences ["a" "b"]]'
+            f'[invalid bearer token, token audiences ["vault" "{DEFAULT_ISSUER}"] is invalid for '
+            'the target audiences ["a" "b"]]'
         )
         only = (await ask(w, {"spec": {"audiences": ["vault"]}}))["status"]["token"]
         with pytest.raises(UnauthorizedError, match="invalid for the target audiences"):

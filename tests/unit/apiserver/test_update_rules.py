@@ -1,4 +1,6 @@
-"""What a PUT may do to which kind, and what counts as a generation: upstream's answers, kind by kind."""
+"""What a PUT may do to which kind, and what counts as a generation: upstream's answers, kind by
+kind.
+"""
 
 from typing import Any
 

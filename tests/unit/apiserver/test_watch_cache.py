@@ -320,7 +320,9 @@ def put(cache: WatchCache, name: str, revision: int, **more: object) -> None:
 def test_pod_event_is_dispatched_only_to_watchers_of_its_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A hundred agents watch their pods: a change concerns the old node, the new one, nobody else."""
+    """A hundred agents watch their pods: a change concerns the old node, the new one, nobody
+    else.
+    """
     cache = WatchCache(POD)
     cache.replace([], 1)
 

@@ -1,4 +1,7 @@
-"""The tables of the controller manager and the scheduler forget what was deleted. Time is virtual."""
+"""The tables of the controller manager and the scheduler forget what was deleted.
+
+Time is virtual.
+"""
 
 import asyncio
 import gc
@@ -24,7 +27,9 @@ _MODULES = (
 
 
 def table_sizes() -> Counter[str]:
-    """Count the entries of every collection that an object of these processes has as an attribute."""
+    """Count the entries of every collection that an object of these processes has as an
+    attribute.
+    """
     gc.collect()
     sizes: Counter[str] = Counter()
     for obj in gc.get_objects():

@@ -1,4 +1,6 @@
-"""A hold on a claim and the switch of its volume, with scheduler and controllers in virtual time."""
+"""A hold on a claim and the switch of its volume, with scheduler and controllers in virtual
+time.
+"""
 
 import asyncio
 import contextlib

@@ -363,7 +363,9 @@ def test_already_exists_is_ignored_with_exists_ok() -> None:
 
 @pytest.mark.parametrize(("answer_s", "made"), [(1.0, 2), (60.0, 0)])
 def test_stopping_leader_waits_for_in_flight_writes(answer_s: float, made: int) -> None:
-    """Once it has ended the next leader lists, and must find the pods; a dead server delays nobody."""
+    """Once it has ended the next leader lists, and must find the pods; a dead server delays
+    nobody.
+    """
 
     class Slow(Refusing):
         async def create(self, kind: Kind, body: bytes, *args: Any, **named: Any) -> bytes:

@@ -178,8 +178,8 @@ CASES = [
             "FailedGetResourceMetric: failed to get cpu usage: unable to get metrics for resource "
             "cpu: no metrics returned from resource metrics API",
             "FailedComputeMetricsReplicas: invalid metrics (1 invalid out of 1), first error is: "
-            "failed to get cpu resource metric value: failed to get cpu usage: unable to get metrics "
-            "for resource cpu: no metrics returned from resource metrics API",
+            "failed to get cpu resource metric value: failed to get cpu usage: unable to get "
+            "metrics for resource cpu: no metrics returned from resource metrics API",
         ],
         ["+SucceededGetScale", "-FailedGetResourceMetric"],
     ),
@@ -211,8 +211,8 @@ CASES = [
         "what is unknown does not stop scaling up",
         target(3, 1000),
         [
-            "FailedGetPodsMetric: unable to get metric packets: unable to fetch metrics from custom "
-            "metrics API: no custom metrics API (custom.metrics.k8s.io) registered",
+            "FailedGetPodsMetric: unable to get metric packets: unable to fetch metrics from "
+            "custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered",
             to(6),
         ],
         ["+SucceededRescale", VALID, "-DesiredWithinRange"],
@@ -223,13 +223,14 @@ CASES = [
         "but down",
         target(4, 250),
         [
-            "FailedGetObjectMetric: unable to get metric requests: Ingress on default main/unable to "
-            "fetch metrics from custom metrics API: no custom metrics API (custom.metrics.k8s.io) "
-            "registered",
+            "FailedGetObjectMetric: unable to get metric requests: Ingress on default main/unable "
+            "to fetch metrics from custom metrics API: "
+            "no custom metrics API (custom.metrics.k8s.io) registered",
             "FailedGetExternalMetric: unable to get external metric default/queue/&LabelSelector{"
-            "MatchLabels:map[string]string{of: jobs,},MatchExpressions:[]LabelSelectorRequirement{},}: "
-            "unable to fetch metrics from external metrics API: the server could not find the "
-            "requested resource (get queue.external.metrics.k8s.io)",
+            "MatchLabels:map[string]string{of: "
+            "jobs,},MatchExpressions:[]LabelSelectorRequirement{},}: unable to fetch metrics from "
+            "external metrics API: the server could not find the requested resource (get "
+            "queue.external.metrics.k8s.io)",
             "FailedComputeMetricsReplicas: invalid metrics (2 invalid out of 3), first error is: "
             "failed to get object metric value: unable to get metric requests: Ingress on default "
             "main/unable to fetch metrics from custom metrics API: no custom metrics API "

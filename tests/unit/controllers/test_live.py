@@ -1,4 +1,7 @@
-"""Controllers and scheduler delete nothing on the word of a cache that is behind. Time is virtual."""
+"""Controllers and scheduler delete nothing on the word of a cache that is behind.
+
+Time is virtual.
+"""
 
 import asyncio
 import base64
@@ -37,7 +40,9 @@ def owned_by(owner: Any) -> dict[str, Any]:
 
 
 async def finalize(w: World, name: str) -> None:
-    """Let a terminating namespace go, as a former leader's last request or an administrator does."""
+    """Let a terminating namespace go, as a former leader's last request or an administrator
+    does.
+    """
     namespace = await w.get(kinds.NAMESPACE, name) | {"spec": {"finalizers": []}}
     await w.api.update(kinds.NAMESPACE, name, orjson.dumps(namespace), subresource="finalize")
 

@@ -80,7 +80,10 @@ def test_manifest_files_are_parsed_in_common_formats_and_encodings(
         (TWO + "---\napiVersion: v1\nkind: Pod\n", "line 13: Pod: metadata.name is required"),
         (
             TWO + "---\napiVersion: v1\nkind: Pod\nmetadata: {name: 2, namespace: no}\n",
-            "line 13: Pod: metadata.name and metadata.namespace must be strings: put them in quotes",
+            (
+                "line 13: Pod: metadata.name and metadata.namespace must be strings: "
+                "put them in quotes"
+            ),
         ),
         ('{"kind": ' + "[" * 300 + "]" * 300 + "}", "line 1: exceeded max depth of 128"),
         ('{"kind": "\\ud83d"}', "line 1: found invalid Unicode character escape code"),

@@ -32,17 +32,23 @@ def node(name: str, cidrs: str = "") -> Json:
         pytest.param([IPV4], [], ["10.0.0.0/24", "10.0.1.0/24"], id="the lowest"),
         pytest.param([IPV4], ["10.0.1.0/24"], ["10.0.0.0/24", "10.0.2.0/24"], id="a gap"),
         pytest.param(
-            [IPV4], ["10.0.0.0/23", "10.0.0.0/24", "10.0.2.130/25"], ["10.0.3.0/24", "CIDRNotAvailable"],
+            [IPV4],
+            ["10.0.0.0/23", "10.0.0.0/24", "10.0.2.130/25"],
+            ["10.0.3.0/24", "CIDRNotAvailable"],
             id="subnets of other sizes",
         ),
-        pytest.param([IPV4], ["9.0.0.0/24", "11.0.0.0/24"], ["10.0.0.0/24", "10.0.1.0/24"], id="outside"),
+        pytest.param(
+            [IPV4], ["9.0.0.0/24", "11.0.0.0/24"], ["10.0.0.0/24", "10.0.1.0/24"], id="outside"
+        ),
         pytest.param([IPV4], ["10.0.0.0/8"], ["CIDRNotAvailable"] * 2, id="all taken"),
         pytest.param(
-            [IPV4, IPV6], ["10.0.0.0/24 fd00:0:0:1::/64"], ["10.0.1.0/24 fd00::/64", "10.0.2.0/24 fd00:0:0:2::/64"],
+            [IPV4, IPV6],
+            ["10.0.0.0/24 fd00:0:0:1::/64"],
+            ["10.0.1.0/24 fd00::/64", "10.0.2.0/24 fd00:0:0:2::/64"],
             id="dual stack",
         ),
     ],
-)  # fmt: skip
+)
 def test_free_pod_cidrs_are_allocated_to_nodes(
     ranges: list[PodRange], taken: list[str], given: list[str]
 ) -> None:

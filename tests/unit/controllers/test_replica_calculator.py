@@ -1,4 +1,7 @@
-"""How many replicas usage asks for. The cases are those of upstream's replica_calculator_test.go."""
+"""How many replicas usage asks for.
+
+The cases are those of upstream's replica_calculator_test.go.
+"""
 
 from dataclasses import dataclass
 from typing import Any

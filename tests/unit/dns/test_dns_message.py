@@ -109,9 +109,21 @@ def header(flags: int, questions: int = 1) -> bytes:
         (packed("a", version=1).replace(b"\x01a", b"\x01a" * 200), 1),
         (header(0)[:-1] + b"\x09" + packed()[12:] + packed(udp_len=512)[-11:] * 9, 1),
     ],
-    ids=["nothing", "short", "a response", "UPDATE", "no question", "none asked", "two",
-         "a pointer to itself", "cut off", "class CHAOS", "a long name with EDNS 1", "many records"],
-)  # fmt: skip
+    ids=[
+        "nothing",
+        "short",
+        "a response",
+        "UPDATE",
+        "no question",
+        "none asked",
+        "two",
+        "a pointer to itself",
+        "cut off",
+        "class CHAOS",
+        "a long name with EDNS 1",
+        "many records",
+    ],
+)
 def test_malformed_or_unsupported_queries_are_dropped_or_rejected(
     message: bytes, rcode: int | None
 ) -> None:
@@ -191,7 +203,10 @@ def test_upstream_servers_follow_the_current_resolv_conf() -> None:
     servers = UpstreamServers([], lambda: text, [("10.96.0.10", 53)], said.append)
     assert servers() == servers() == []
     assert said == ["no upstream server: only names of the cluster can be answered"]
-    text = "# c\nsearch x\nnameserver 192.0.2.1 # one\nnameserver fd00::1\nnameserver\nnameserver 192.0.2.1\n"
+    text = (
+        "# c\nsearch x\nnameserver 192.0.2.1 # one\nnameserver fd00::1\nnameserver\n"
+        "nameserver 192.0.2.1\n"
+    )
     assert servers() == [("192.0.2.1", 53), ("fd00::1", 53)]
     assert len(said) == 1
 

@@ -157,19 +157,28 @@ RUNNING = {"running": {"startedAt": AGO}}
         ),
         pytest.param(
             [pod(on="a", status=crashed(1)), node("a")],
-            "is not ready on node a: container c exits with code 1 each time it starts (3 restarts)",
+            (
+                "is not ready on node a: container c exits with code 1 each time it starts (3 "
+                "restarts)"
+            ),
             "check its output: kubectl logs -n default p -c c --previous",
             id="crash",
         ),
         pytest.param(
             [pod(on="a", status=crashed(0, "Completed")), node("a")],
-            "is not ready on node a: container c exits with code 0 each time it starts (3 restarts)",
+            (
+                "is not ready on node a: container c exits with code 0 each time it starts (3 "
+                "restarts)"
+            ),
             "keep the command running in the foreground",
             id="ends with success",
         ),
         pytest.param(
             [pod(on="a", status=crashed(137, "OOMKilled")), node("a")],
-            "is not ready on node a: container c is OOMKilled for using more than the node had available",
+            (
+                "is not ready on node a: container c is OOMKilled for using more than the node had "
+                "available"
+            ),
             "raise resources.limits.memory",
             id="out of memory",
         ),
@@ -179,7 +188,10 @@ RUNNING = {"running": {"startedAt": AGO}}
                 node("a"),
                 event("Unhealthy", "Liveness probe failed: 404"),
             ],
-            "is not ready on node a: container c is killed each time it starts (3 restarts), because it fails its liveness probe",
+            (
+                "is not ready on node a: container c is killed each time it starts (3 restarts), "
+                "because it fails its liveness probe"
+            ),
             "fix what livenessProbe.httpGet checks",
             id="liveness probe",
         ),
@@ -208,7 +220,8 @@ RUNNING = {"running": {"startedAt": AGO}}
                 node("a"),
                 event("FailedMount", 'configmap "x" not found'),
             ],
-            "is not ready on node a: container c cannot be created, because a volume cannot be mounted: "
+            "is not ready on node a: container c cannot be created, because a volume cannot be "
+            "mounted: "
             'configmap "x" not found',
             "create what is missing",
             id="no volume",

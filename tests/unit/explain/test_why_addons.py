@@ -35,10 +35,16 @@ def link(*, connected=True, node="b"):
         "report": {"node": node, "address": "10.244.2.0", "connected": connected},
         "peer": {"offers": [{"namespace": "shop", "service": "web", "port": 80}]},
         "imports": [
-            {"service": "shop/web", "protocol": "TCP", "port": 80, "linkPort": 62000, "gatewayPort": 63001}
+            {
+                "service": "shop/web",
+                "protocol": "TCP",
+                "port": 80,
+                "linkPort": 62000,
+                "gatewayPort": 63001,
+            }
         ],
         "conditions": [{"type": "Connected", "status": str(connected), "message": "no answer"}],
-    }  # fmt: skip
+    }
     body = made("ClusterLink", "east", {"id": "0" * 16}, status=status)
     return body | {"apiVersion": "multicluster.wherry.io/v1alpha1"}
 
@@ -46,8 +52,11 @@ def link(*, connected=True, node="b"):
 def egress(*blocks):
     rules = [
         {"ports": [{"port": 53, "protocol": "UDP"}]},
-        {"to": [{"ipBlock": {"cidr": e}} for e in blocks], "ports": [{"port": 61000, "endPort": 65535}]},
-    ]  # fmt: skip
+        {
+            "to": [{"ipBlock": {"cidr": e}} for e in blocks],
+            "ports": [{"port": 61000, "endPort": 65535}],
+        },
+    ]
     return policy("p", podSelector={}, policyTypes=["Egress"], egress=rules)
 
 
@@ -64,18 +73,30 @@ FAR = imported(peer=True)
     [
         ([WEB, *imported(WEB)], "Delivered", "pod/web gets"),
         ([*FAR, link()], "OtherCluster", "node b sends it through clusterlink/east"),
-        ([*FAR, link(), egress("198.18.0.0/15")], "NetworkPolicyDenies", "10.244.2.0 on TCP port 63001"),
+        (
+            [*FAR, link(), egress("198.18.0.0/15")],
+            "NetworkPolicyDenies",
+            "10.244.2.0 on TCP port 63001",
+        ),
         ([*FAR, link(), egress("10.244.2.0/32")], "OtherCluster", ""),
-        ([*FAR, link(node="a"), egress("10.244.2.0/32")], "NetworkPolicyDenies", "198.18.0.1 on TCP port 62000"),
+        (
+            [*FAR, link(node="a"), egress("10.244.2.0/32")],
+            "NetworkPolicyDenies",
+            "198.18.0.1 on TCP port 62000",
+        ),
         ([*FAR, link(node="a"), egress("198.18.0.0/15")], "OtherCluster", ""),
         ([*FAR, link(connected=False)], "NotConnected", "no answer"),
-        ([*imported(), link(connected=False)], "NoEndpoints", "clusterlink/east is not connected: no answer"),
+        (
+            [*imported(), link(connected=False)],
+            "NoEndpoints",
+            "clusterlink/east is not connected: no answer",
+        ),
         ([], "NotImported", "multicluster is off"),
         ([ON], "NotImported", "has no ServiceImport web"),
         ([ON, INVALID], "NotImported", "serviceexport/web is not valid: it is headless"),
         ([ON, link()], "NotImported", "east exports it"),
     ],
-)  # fmt: skip
+)
 def test_path_to_an_imported_service_ends_with_the_expected_reason(objects, reason, words):
     reader = o.reader(*o.NETWORK, CLIENT, *objects)
     last = connection_trace.trace_connection(reader, Ref(POD, "client", "shop"), NAME, 80).steps[-1]

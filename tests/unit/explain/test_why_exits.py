@@ -85,7 +85,10 @@ def test_a_request_counts_if_its_client_left_only_after_the_status(flags, counts
 
 def test_the_first_line_does_not_end_inside_a_connection_error():
     error = "dial tcp 10.244.1.25:9090: connect: connection refused"
-    text = f'pod/{"a" * 34}: container app fails its readiness probe: Get "http://10.244.1.25:9090/": {error}'
+    text = (
+        f'pod/{"a" * 34}: container app fails its readiness probe: Get "http://10.244.1.25:9090/": '
+        f"{error}"
+    )
     assert any(error in part for part in split_first_line(text))
 
 

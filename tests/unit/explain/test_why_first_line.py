@@ -18,17 +18,26 @@ WEB = Ref(POD, "web-757f8ddf78-x4npv", "shop")
     ("cause", "first", "second"),
     [
         (
-            "is not ready on node node-1: container main is OOMKilled for using more than its memory limit of 64Mi",
+            (
+                "is not ready on node node-1: container main is OOMKilled for using more than its "
+                "memory limit of 64Mi"
+            ),
             ": container main is OOMKilled for using more than its memory limit of 64Mi.",
             "The pod is not ready on node node-1.",
         ),
         (
-            "is Pending, because it does not fit on the only node: node label disk=ssd is missing (nodes have disk=hdd)",
+            (
+                "is Pending, because it does not fit on the only node: "
+                "node label disk=ssd is missing (nodes have disk=hdd)"
+            ),
             " is Pending: node label disk=ssd is missing (nodes have disk=hdd).",
             "It does not fit on the only node.",
         ),
         (
-            'has a message that is quoted, "which is long. It has sentences; they stay whole". The rest is less important',
+            (
+                'has a message that is quoted, "which is long. It has sentences; they stay whole". '
+                "The rest is less important"
+            ),
             ' has a message that is quoted, "which is long. It has sentences; they stay whole".',
             "The rest is less important.",
         ),

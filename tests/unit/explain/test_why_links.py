@@ -73,7 +73,10 @@ TASK = made("Job", "task", job())
 QUEUED = made(
     "Job", "task", job() | {"suspend": True}, {"labels": {"kueue.x-k8s.io/queue-name": "team"}}
 )
-UNTRUSTED = 'failed calling webhook "check.test": failed to call webhook: x509: certificate signed by unknown authority'
+UNTRUSTED = (
+    'failed calling webhook "check.test": failed to call webhook: x509: '
+    "certificate signed by unknown authority"
+)
 
 
 def login(host: str) -> Json:
@@ -133,40 +136,252 @@ def api(group: str, backend: str) -> Json:
 
 # The first object is asked about. Then come the state, and words of the answer's first line.
 CASES: dict[str, tuple[list[Json], str, str]] = {
-    "a source that fails": ([m.failing("Release", "shop", "no artifact", {"chart": {"sourceRef": {"kind": "Repository", "name": "charts"}}}), m.failing("Repository", "charts", "authentication required")], "broken", "repository/charts is not ready: Ready is False: authentication required"),
-    "a reference whose kind is in its field": ([m.failing("Export", "shop", "no store", {"storeRef": {"name": "vault"}}), m.failing("Store", "vault", "sealed")], "broken", "store/vault"),
-    "a dependency": ([m.failing("Release", "shop", "waits", {"dependsOn": [{"name": "db"}]}), m.failing("Release", "db", "timeout")], "broken", "release/db"),
-    "two that depend on each other": ([m.failing("Release", "shop", "waits", {"dependsOn": [{"name": "db"}]}), m.failing("Release", "db", "waits", {"dependsOn": [{"name": "shop"}]})], "broken", "release/db"),
-    "a Secret that the status misses": ([m.failing("Repository", "charts", "secret 'git' not found", {"secretRef": {"name": "git"}})], "broken", "secret/git does not exist"),
-    "a Secret that may be an output": ([m.failing("Bucket", "files", "quota exceeded", {"writeToSecretRef": {"name": "keys"}})], "broken", "quota exceeded"),
-    "a deployer's unhealthy workload": ([m.custom("Application", "shop", health={"status": "Degraded"}, resources=[{"group": "apps", "kind": "Deployment", "name": "web", "namespace": "shop"}]), workload("web", serviceAccountName="gone")], "broken", "serviceaccount/gone"),
-    "a Secret's maker": ([USES_SECRET, m.node("a"), m.failing("ExternalSecret", "sync", "no such key", {"target": {"name": "login"}})], "broken", "externalsecret/sync"),
-    "a maker of the Secret's name": ([USES_SECRET, m.node("a"), m.failing("SealedSecret", "login", "no key could decrypt")], "broken", "no key could decrypt"),
-    "from an Ingress to a Challenge": ([*SECURE, CERTIFICATE, REQUEST, ORDER, CHALLENGE], "broken", "challenge/site-1 has state pending: wrong status code '404'"),
+    "a source that fails": (
+        [
+            m.failing(
+                "Release",
+                "shop",
+                "no artifact",
+                {"chart": {"sourceRef": {"kind": "Repository", "name": "charts"}}},
+            ),
+            m.failing("Repository", "charts", "authentication required"),
+        ],
+        "broken",
+        "repository/charts is not ready: Ready is False: authentication required",
+    ),
+    "a reference whose kind is in its field": (
+        [
+            m.failing("Export", "shop", "no store", {"storeRef": {"name": "vault"}}),
+            m.failing("Store", "vault", "sealed"),
+        ],
+        "broken",
+        "store/vault",
+    ),
+    "a dependency": (
+        [
+            m.failing("Release", "shop", "waits", {"dependsOn": [{"name": "db"}]}),
+            m.failing("Release", "db", "timeout"),
+        ],
+        "broken",
+        "release/db",
+    ),
+    "two that depend on each other": (
+        [
+            m.failing("Release", "shop", "waits", {"dependsOn": [{"name": "db"}]}),
+            m.failing("Release", "db", "waits", {"dependsOn": [{"name": "shop"}]}),
+        ],
+        "broken",
+        "release/db",
+    ),
+    "a Secret that the status misses": (
+        [
+            m.failing(
+                "Repository", "charts", "secret 'git' not found", {"secretRef": {"name": "git"}}
+            )
+        ],
+        "broken",
+        "secret/git does not exist",
+    ),
+    "a Secret that may be an output": (
+        [m.failing("Bucket", "files", "quota exceeded", {"writeToSecretRef": {"name": "keys"}})],
+        "broken",
+        "quota exceeded",
+    ),
+    "a deployer's unhealthy workload": (
+        [
+            m.custom(
+                "Application",
+                "shop",
+                health={"status": "Degraded"},
+                resources=[
+                    {"group": "apps", "kind": "Deployment", "name": "web", "namespace": "shop"}
+                ],
+            ),
+            workload("web", serviceAccountName="gone"),
+        ],
+        "broken",
+        "serviceaccount/gone",
+    ),
+    "a Secret's maker": (
+        [
+            USES_SECRET,
+            m.node("a"),
+            m.failing("ExternalSecret", "sync", "no such key", {"target": {"name": "login"}}),
+        ],
+        "broken",
+        "externalsecret/sync",
+    ),
+    "a maker of the Secret's name": (
+        [USES_SECRET, m.node("a"), m.failing("SealedSecret", "login", "no key could decrypt")],
+        "broken",
+        "no key could decrypt",
+    ),
+    "from an Ingress to a Challenge": (
+        [*SECURE, CERTIFICATE, REQUEST, ORDER, CHALLENGE],
+        "broken",
+        "challenge/site-1 has state pending: wrong status code '404'",
+    ),
     "a certificate that is being issued": ([*SECURE, CERTIFICATE], "waiting", "certificate/site"),
-    "an autoscaler's metrics server": ([NO_METRICS, workload("web"), METRICS, service("web", 80, 8080), CRASHING, m.node("a")], "broken", "pod/web is not ready"),
-    "an error field": ([m.custom("Snapshot", "nightly", readyToUse=False, error={"message": "not a CSI volume"})], "broken", "not a CSI volume"),
-    "a snapshot under way": ([m.custom("Snapshot", "nightly", readyToUse=False)], "waiting", "readyToUse is false"),
-    "a state word": ([m.custom("Backup", "nightly", phase="PartiallyFailed")], "broken", "PartiallyFailed"),
-    "no traffic": ([m.custom("Scaler", "web", conditions=[m.condition("Ready", "False", "NoTraffic"), m.condition("Active", "False", "NoTraffic")])], "fine", "is idle"),
-    "an inactive queue": ([m.custom("Queue", "team", conditions=[m.condition("Active", "False", "FlavorNotFound")])], "broken", "FlavorNotFound"),
-    "a suspended object": ([m.custom("Release", "shop", {"suspend": True})], "fine", "spec.suspend is true"),
-    "a status of any shape": ([m.custom("Odd", "one", {"aRef": [1, {"name": 2}], "dependsOn": "x"}, phase="Failed", health=[1], resources=[None], error=3)], "broken", "Failed"),
-    "a part that has failed": ([m.custom("Certificate", "site", certificateStatus="Provisioning", domains=[{"domain": "a.test", "status": "FailedNotVisible"}])], "broken", "FailedNotVisible"),
-    "a Job's place in a queue": ([QUEUED, m.owned(m.custom("Workload", "job-task", conditions=[m.condition("QuotaReserved", "False", "Inadmissible", "LocalQueue team doesn't exist")]), QUEUED)], "broken", "LocalQueue team doesn't exist"),
-    "a refused login": ([PULLING, m.node("a"), login("https://registry.test/v1/")], "broken", "cannot pull"),
-    "a budget that never gives way": ([CORDONED, WEB, budget()], "broken", "poddisruptionbudget/keep allows no eviction"),
-    "a budget that waits for a pod": ([CORDONED, WEB, budget(expectedPods=2)], "waiting", "poddisruptionbudget/keep"),
-    "two budgets of a pod": ([CORDONED, WEB, budget(disruptionsAllowed=1), budget("other", disruptionsAllowed=1)], "broken", "keep and other"),
-    "a budget far from the drain": ([budget(), WEB, m.node("a"), m.node("b", unschedulable=True)], "hint", "allows no eviction"),
+    "an autoscaler's metrics server": (
+        [NO_METRICS, workload("web"), METRICS, service("web", 80, 8080), CRASHING, m.node("a")],
+        "broken",
+        "pod/web is not ready",
+    ),
+    "an error field": (
+        [m.custom("Snapshot", "nightly", readyToUse=False, error={"message": "not a CSI volume"})],
+        "broken",
+        "not a CSI volume",
+    ),
+    "a snapshot under way": (
+        [m.custom("Snapshot", "nightly", readyToUse=False)],
+        "waiting",
+        "readyToUse is false",
+    ),
+    "a state word": (
+        [m.custom("Backup", "nightly", phase="PartiallyFailed")],
+        "broken",
+        "PartiallyFailed",
+    ),
+    "no traffic": (
+        [
+            m.custom(
+                "Scaler",
+                "web",
+                conditions=[
+                    m.condition("Ready", "False", "NoTraffic"),
+                    m.condition("Active", "False", "NoTraffic"),
+                ],
+            )
+        ],
+        "fine",
+        "is idle",
+    ),
+    "an inactive queue": (
+        [m.custom("Queue", "team", conditions=[m.condition("Active", "False", "FlavorNotFound")])],
+        "broken",
+        "FlavorNotFound",
+    ),
+    "a suspended object": (
+        [m.custom("Release", "shop", {"suspend": True})],
+        "fine",
+        "spec.suspend is true",
+    ),
+    "a status of any shape": (
+        [
+            m.custom(
+                "Odd",
+                "one",
+                {"aRef": [1, {"name": 2}], "dependsOn": "x"},
+                phase="Failed",
+                health=[1],
+                resources=[None],
+                error=3,
+            )
+        ],
+        "broken",
+        "Failed",
+    ),
+    "a part that has failed": (
+        [
+            m.custom(
+                "Certificate",
+                "site",
+                certificateStatus="Provisioning",
+                domains=[{"domain": "a.test", "status": "FailedNotVisible"}],
+            )
+        ],
+        "broken",
+        "FailedNotVisible",
+    ),
+    "a Job's place in a queue": (
+        [
+            QUEUED,
+            m.owned(
+                m.custom(
+                    "Workload",
+                    "job-task",
+                    conditions=[
+                        m.condition(
+                            "QuotaReserved",
+                            "False",
+                            "Inadmissible",
+                            "LocalQueue team doesn't exist",
+                        )
+                    ],
+                ),
+                QUEUED,
+            ),
+        ],
+        "broken",
+        "LocalQueue team doesn't exist",
+    ),
+    "a refused login": (
+        [PULLING, m.node("a"), login("https://registry.test/v1/")],
+        "broken",
+        "cannot pull",
+    ),
+    "a budget that never gives way": (
+        [CORDONED, WEB, budget()],
+        "broken",
+        "poddisruptionbudget/keep allows no eviction",
+    ),
+    "a budget that waits for a pod": (
+        [CORDONED, WEB, budget(expectedPods=2)],
+        "waiting",
+        "poddisruptionbudget/keep",
+    ),
+    "two budgets of a pod": (
+        [CORDONED, WEB, budget(disruptionsAllowed=1), budget("other", disruptionsAllowed=1)],
+        "broken",
+        "keep and other",
+    ),
+    "a budget far from the drain": (
+        [budget(), WEB, m.node("a"), m.node("b", unschedulable=True)],
+        "hint",
+        "allows no eviction",
+    ),
     "a webhook's spare port": ([webhook(), *with_spare_port()], "fine", "exists"),
-    "a webhook that is not trusted": ([webhook(), *o.served("web", WEB), WEB, TASK, m.event(TASK, "FailedCreate", UNTRUSTED)], "broken", "does not trust its server's certificate"),
-    "a webhook that is trusted again": ([webhook(), *o.served("web", WEB), WEB, TASK, m.event(TASK, "FailedCreate", UNTRUSTED), m.event(TASK, "SuccessfulCreate", "", normal=True, age_s=5)], "fine", "exists"),
-    "a leftover webhook that is ignored": ([webhook(failurePolicy="Ignore")], "hint", "service/web does not exist"),
-    "a Job whose writes a webhook refuses": ([TASK, webhook(), made("Namespace", "shop"), service("web", 80, 8080), CRASHING, m.node("a")], "broken", "pod/web is not ready"),
-    "a request that nobody signs": ([request(m.condition("Approved", "True"))], "broken", "example.test/ca has not signed it"),
+    "a webhook that is not trusted": (
+        [webhook(), *o.served("web", WEB), WEB, TASK, m.event(TASK, "FailedCreate", UNTRUSTED)],
+        "broken",
+        "does not trust its server's certificate",
+    ),
+    "a webhook that is trusted again": (
+        [
+            webhook(),
+            *o.served("web", WEB),
+            WEB,
+            TASK,
+            m.event(TASK, "FailedCreate", UNTRUSTED),
+            m.event(TASK, "SuccessfulCreate", "", normal=True, age_s=5),
+        ],
+        "fine",
+        "exists",
+    ),
+    "a leftover webhook that is ignored": (
+        [webhook(failurePolicy="Ignore")],
+        "hint",
+        "service/web does not exist",
+    ),
+    "a Job whose writes a webhook refuses": (
+        [
+            TASK,
+            webhook(),
+            made("Namespace", "shop"),
+            service("web", 80, 8080),
+            CRASHING,
+            m.node("a"),
+        ],
+        "broken",
+        "pod/web is not ready",
+    ),
+    "a request that nobody signs": (
+        [request(m.condition("Approved", "True"))],
+        "broken",
+        "example.test/ca has not signed it",
+    ),
     "a request that nobody approves": ([request()], "hint", "waits for approval"),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(("objects", "state", "says"), CASES.values(), ids=CASES)

@@ -375,7 +375,10 @@ FATAL = "FATAL: the index is corrupt"
 @pytest.mark.parametrize(
     ("lines", "error"),
     [
-        ([FATAL, "Stopping the engine", "Flushing events", "a", "b", "Telemetry is enabled"], FATAL),
+        (
+            [FATAL, "Stopping the engine", "Flushing events", "a", "b", "Telemetry is enabled"],
+            FATAL,
+        ),
         ([FATAL, "flush failed", "cannot close", "lock is missing", "unknown state", "bye"], FATAL),
         (["CRITICAL the index is corrupt", *"abcde"], "CRITICAL the index is corrupt"),
         (["ERROR no cache", "panic: no index", "cleanup failed"], "panic: no index"),
@@ -385,7 +388,7 @@ FATAL = "FATAL: the index is corrupt"
         (["context deadline exceeded", "Exiting"], "context deadline exceeded"),
         (['The default text search configuration will be set to "english"'], ""),
     ],
-)  # fmt: skip
+)
 def test_the_quoted_error_is_the_line_that_the_program_marks(lines: list[str], error: str) -> None:
     answer = why(POD, "app", o.stuck(app(), CRASHED), log="\n".join(lines))
     assert answer.error == error
@@ -435,7 +438,8 @@ def test_termination_message_is_shown_as_container_output() -> None:
         ),
         (
             app(),
-            "OCI runtime create failed: unable to retrieve OCI runtime error (open log.json: no such "
+            "OCI runtime create failed: unable to retrieve OCI runtime error (open log.json: "
+            "no such "
             'file or directory): exec: "runc": executable file not found in $PATH',
             "install or repair runc",
         ),

@@ -1,4 +1,6 @@
-"""Operators' objects: what their statuses mean, where their links lead, and which advice is withheld."""
+"""Operators' objects: what their statuses mean, where their links lead, and which advice is
+withheld.
+"""
 
 import re
 import sys
@@ -64,11 +66,32 @@ BUDGET = made(
     status={"currentHealthy": 1, "desiredHealthy": 1, "expectedPods": 1},
 )
 RIGHTS = [
-    made("ClusterRole", "things", rules=[{"apiGroups": ["example.test"], "resources": ["things/status"], "verbs": ["patch"]}]),
-    made("ClusterRoleBinding", "things", roleRef={"kind": "ClusterRole", "name": "things"}, subjects=[{"kind": "ServiceAccount", "name": "default", "namespace": "shop"}]),
+    made(
+        "ClusterRole",
+        "things",
+        rules=[{"apiGroups": ["example.test"], "resources": ["things/status"], "verbs": ["patch"]}],
+    ),
+    made(
+        "ClusterRoleBinding",
+        "things",
+        roleRef={"kind": "ClusterRole", "name": "things"},
+        subjects=[{"kind": "ServiceAccount", "name": "default", "namespace": "shop"}],
+    ),
     made("ServiceAccount", "default"),
-]  # fmt: skip
-HOOK = made("ValidatingWebhookConfiguration", "check", webhooks=[{"name": "check.test", "clientConfig": {"service": {"namespace": "shop", "name": "hook", "port": 80}}, "rules": [{"apiGroups": ["example.test"], "operations": ["CREATE"], "resources": ["*/*"]}]}])  # fmt: skip
+]
+HOOK = made(
+    "ValidatingWebhookConfiguration",
+    "check",
+    webhooks=[
+        {
+            "name": "check.test",
+            "clientConfig": {"service": {"namespace": "shop", "name": "hook", "port": 80}},
+            "rules": [
+                {"apiGroups": ["example.test"], "operations": ["CREATE"], "resources": ["*/*"]}
+            ],
+        }
+    ],
+)
 SECURE = m.with_meta(
     ingress("web", tls=[{"secretName": "tls"}]), annotations={"example.test/issuer": "a"}
 )
@@ -85,40 +108,171 @@ VPN = BALANCER | {
 
 # An object, its state, and words of both its answer and the list; "" if it is not listed.
 STATUSES: dict[str, tuple[Json, str, str]] = {
-    "a location without a bucket": (m.custom("BackupStorageLocation", "a", None, "velero.io", phase="Unavailable", message="NoSuchBucket"), "broken", "NoSuchBucket"),
-    "a ready database that archives nothing": (postgres(READY, c("ContinuousArchiving", "False", "", "exit status 4")), "broken", "exit status 4"),
-    "a backup that has begun": (postgres(READY, c("LastBackupSucceeded", "False", "BackupStarted")), "fine", ""),
-    "an unused backup target": (m.custom("BackupTarget", "a", None, "longhorn.io", conditions=[c("Unavailable", "True", "", "backup target URL is empty")]), "fine", ""),
-    "a lost backup target": (m.custom("BackupTarget", "a", None, "longhorn.io", conditions=[c("Unavailable", "True", "", "no route")]), "broken", "no route"),
+    "a location without a bucket": (
+        m.custom(
+            "BackupStorageLocation",
+            "a",
+            None,
+            "velero.io",
+            phase="Unavailable",
+            message="NoSuchBucket",
+        ),
+        "broken",
+        "NoSuchBucket",
+    ),
+    "a ready database that archives nothing": (
+        postgres(READY, c("ContinuousArchiving", "False", "", "exit status 4")),
+        "broken",
+        "exit status 4",
+    ),
+    "a backup that has begun": (
+        postgres(READY, c("LastBackupSucceeded", "False", "BackupStarted")),
+        "fine",
+        "",
+    ),
+    "an unused backup target": (
+        m.custom(
+            "BackupTarget",
+            "a",
+            None,
+            "longhorn.io",
+            conditions=[c("Unavailable", "True", "", "backup target URL is empty")],
+        ),
+        "fine",
+        "",
+    ),
+    "a lost backup target": (
+        m.custom(
+            "BackupTarget",
+            "a",
+            None,
+            "longhorn.io",
+            conditions=[c("Unavailable", "True", "", "no route")],
+        ),
+        "broken",
+        "no route",
+    ),
     "an unknown phase": (thing(phase="Becalmed", message="no wind"), "hint", "Becalmed: no wind"),
     "unknown fields": (thing(knots=3), "hint", ""),
-    "a new failure": (thing(c("Ready", "False", "PullFailed", "no route", 60)), "waiting", "no route"),
-    "a lasting failure": (thing(c("Ready", "False", "PullFailed", "no route", 400)), "broken", "no route"),
-    "a new failure that no retry mends": (thing(c("Ready", "False", "InvalidSpec", age_s=1)), "broken", "InvalidSpec"),
-    "a short wait": (thing(c("Ready", "False", "DependencyNotReady", age_s=400)), "waiting", "Dependency"),
+    "a new failure": (
+        thing(c("Ready", "False", "PullFailed", "no route", 60)),
+        "waiting",
+        "no route",
+    ),
+    "a lasting failure": (
+        thing(c("Ready", "False", "PullFailed", "no route", 400)),
+        "broken",
+        "no route",
+    ),
+    "a new failure that no retry mends": (
+        thing(c("Ready", "False", "InvalidSpec", age_s=1)),
+        "broken",
+        "InvalidSpec",
+    ),
+    "a short wait": (
+        thing(c("Ready", "False", "DependencyNotReady", age_s=400)),
+        "waiting",
+        "Dependency",
+    ),
     "a long wait": (thing(c("Ready", "False", "DependencyNotReady")), "broken", "Dependency"),
-    "long work": (thing(c("Ready", "False"), phase="ImportInProgress"), "waiting", "ImportInProgress"),
-    "degraded by an update": (thing(c("Degraded", "True"), c("Progressing", "True", "RollingUpdate")), "waiting", "Degraded"),
-    "degraded without one": (thing(c("Degraded", "True"), c("Progressing", "False")), "broken", "Degraded"),
-    "a feature that is off": (thing(READY, c("IngressAvailable", "False", "NoIngress")), "fine", ""),
-    "good news in bad words": (thing(c("NoErrors", "True"), c("ConflictsResolved", "True"), phase="Running", message="0 failed"), "fine", ""),
-    "a stopped machine": (thing(c("Ready", "False", "NotExists"), printableStatus="Stopped"), "fine", ""),
+    "long work": (
+        thing(c("Ready", "False"), phase="ImportInProgress"),
+        "waiting",
+        "ImportInProgress",
+    ),
+    "degraded by an update": (
+        thing(c("Degraded", "True"), c("Progressing", "True", "RollingUpdate")),
+        "waiting",
+        "Degraded",
+    ),
+    "degraded without one": (
+        thing(c("Degraded", "True"), c("Progressing", "False")),
+        "broken",
+        "Degraded",
+    ),
+    "a feature that is off": (
+        thing(READY, c("IngressAvailable", "False", "NoIngress")),
+        "fine",
+        "",
+    ),
+    "good news in bad words": (
+        thing(
+            c("NoErrors", "True"),
+            c("ConflictsResolved", "True"),
+            phase="Running",
+            message="0 failed",
+        ),
+        "fine",
+        "",
+    ),
+    "a stopped machine": (
+        thing(c("Ready", "False", "NotExists"), printableStatus="Stopped"),
+        "fine",
+        "",
+    ),
     "work that is over": (thing(c("Ready", "False"), phase="Succeeded"), "fine", ""),
-    "a failure from before it was ready": (thing(c("Failed", "True", "PullFailed"), c("Ready", "True", age_s=9)), "hint", "PullFailed"),
-    "a failed part": (thing(READY, tasks=[{"state": "FAILED", "trace": "no table"}]), "hint", "no table"),
-    "a volume that waits for its first use": (thing(c("Ready", "False", "Pending"), phase="WaitForFirstConsumer"), "hint", "FirstConsumer"),
-    "an optional part that is not installed": (thing(c("Installed", "True"), c("Monitoring", "False", "CRDNotFound")), "hint", "CRDNotFound"),
-    "the details of a bad part": (thing(READY, disks={"health": "HEALTH_ERR", "checks": [{"message": "1 is full"}]}), "hint", "1 is full"),
-    "a state with a name of its own": (thing(databaseStatus="CreateFailed"), "broken", "CreateFailed"),
+    "a failure from before it was ready": (
+        thing(c("Failed", "True", "PullFailed"), c("Ready", "True", age_s=9)),
+        "hint",
+        "PullFailed",
+    ),
+    "a failed part": (
+        thing(READY, tasks=[{"state": "FAILED", "trace": "no table"}]),
+        "hint",
+        "no table",
+    ),
+    "a volume that waits for its first use": (
+        thing(c("Ready", "False", "Pending"), phase="WaitForFirstConsumer"),
+        "hint",
+        "FirstConsumer",
+    ),
+    "an optional part that is not installed": (
+        thing(c("Installed", "True"), c("Monitoring", "False", "CRDNotFound")),
+        "hint",
+        "CRDNotFound",
+    ),
+    "the details of a bad part": (
+        thing(READY, disks={"health": "HEALTH_ERR", "checks": [{"message": "1 is full"}]}),
+        "hint",
+        "1 is full",
+    ),
+    "a state with a name of its own": (
+        thing(databaseStatus="CreateFailed"),
+        "broken",
+        "CreateFailed",
+    ),
     "a flag that tells of a lack": (thing(NoMatchingInstances=True), "hint", "NoMatchingInstances"),
     "a steady state with a busy name": (thing(phase="reconciling", message="success"), "fine", ""),
-    "an end with a failure as its reason": (thing(c("Succeeded", "True", "ImportFailed")), "broken", "ImportFailed"),
-    "an error before the same step's success": (thing(c("ReconcileError", "True", "CycleFailed"), c("ReconcileSuccess", "True", age_s=900)), "hint", "CycleFailed"),
-    "an error after the same step's success": (thing(c("ReconcileError", "True", "CycleFailed", age_s=900), c("ReconcileSuccess", "True")), "broken", "CycleFailed"),
-    "a failure of an earlier generation": (thing(c("Synced", "False", "SyncFailed") | {"observedGeneration": 1}, READY | {"observedGeneration": 2}), "hint", "SyncFailed"),
-    "a fallback that may be over": (m.custom("ScaledObject", "a", None, "keda.sh", conditions=[READY, c("Fallback", "True")]), "hint", "Fallback"),
+    "an end with a failure as its reason": (
+        thing(c("Succeeded", "True", "ImportFailed")),
+        "broken",
+        "ImportFailed",
+    ),
+    "an error before the same step's success": (
+        thing(c("ReconcileError", "True", "CycleFailed"), c("ReconcileSuccess", "True", age_s=900)),
+        "hint",
+        "CycleFailed",
+    ),
+    "an error after the same step's success": (
+        thing(c("ReconcileError", "True", "CycleFailed", age_s=900), c("ReconcileSuccess", "True")),
+        "broken",
+        "CycleFailed",
+    ),
+    "a failure of an earlier generation": (
+        thing(
+            c("Synced", "False", "SyncFailed") | {"observedGeneration": 1},
+            READY | {"observedGeneration": 2},
+        ),
+        "hint",
+        "SyncFailed",
+    ),
+    "a fallback that may be over": (
+        m.custom("ScaledObject", "a", None, "keda.sh", conditions=[READY, c("Fallback", "True")]),
+        "hint",
+        "Fallback",
+    ),
     "too few replicas": (thing(replicas=3, readyReplicas=1), "waiting", "1 of 3"),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(("obj", "state", "says"), STATUSES.values(), ids=STATUSES)
@@ -130,48 +284,290 @@ def test_status_is_ranked_and_quoted(obj: Json, state: str, says: str) -> None:
     assert [each.answer.cause for each in listed] == ([answer.cause] if says else [])
 
 
-# The first object is asked about. Then come the state, words of the answer, and words that it lacks.
+# The first object is asked about. Then come the state, words of the answer, and words that it
+# lacks.
 CASES: dict[str, tuple[list[Json], str, str, str]] = {
     "a retry": ([RETRY, *TRIES], "broken", "no answer", "kubectl"),
-    "lasting Warnings beside a silent status": ([thing(), *LASTING], "broken", "no answer", "kubectl"),
-    "lasting Warnings beside a running phase": ([thing(phase="Running"), *LASTING], "hint", "no answer", "kubectl"),
-    "a load balancer of a VPN": ([VPN, ENDPOINTS, WEB, NODE], "broken", "tags refused", "node port"),
-    "a Secret from a template": ([WITH_TLS, *o.served("web", WEB), WEB, m.custom("SopsSecret", "all", {"secretTemplates": [{"name": "tls"}]}, message="Decryption error")], "broken", "Decryption error", "create"),
-    "a Secret that is named after a custom object": ([WITH_TLS, *o.served("web", WEB), WEB, m.custom("Item", "tls")], "broken", "item/tls may be meant", "Command"),
+    "lasting Warnings beside a silent status": (
+        [thing(), *LASTING],
+        "broken",
+        "no answer",
+        "kubectl",
+    ),
+    "lasting Warnings beside a running phase": (
+        [thing(phase="Running"), *LASTING],
+        "hint",
+        "no answer",
+        "kubectl",
+    ),
+    "a load balancer of a VPN": (
+        [VPN, ENDPOINTS, WEB, NODE],
+        "broken",
+        "tags refused",
+        "node port",
+    ),
+    "a Secret from a template": (
+        [
+            WITH_TLS,
+            *o.served("web", WEB),
+            WEB,
+            m.custom(
+                "SopsSecret",
+                "all",
+                {"secretTemplates": [{"name": "tls"}]},
+                message="Decryption error",
+            ),
+        ],
+        "broken",
+        "Decryption error",
+        "create",
+    ),
+    "a Secret that is named after a custom object": (
+        [WITH_TLS, *o.served("web", WEB), WEB, m.custom("Item", "tls")],
+        "broken",
+        "item/tls may be meant",
+        "Command",
+    ),
     "a first retry": ([RETRY, TRIES[0]], "waiting", "no answer", "kubectl"),
-    "two failures around a success": ([RETRY, *TRIES, m.event(RETRY, "Succeeded", "", normal=True, age_s=900)], "waiting", "no answer", "kubectl"),
-    "a maker's label": ([RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop"})], "broken", "serviceaccount/gone", "guess"),
-    "the label of a namesake": ([RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop", "example.test/namespace": "far"})], "broken", "deadline", "gone"),
-    "a name in the status": ([m.failing("Release", "a", "waits", chart="shop/b"), m.failing("Chart", "b", "401")], "broken", "401", "guess"),
-    "a name in a message": ([m.failing("Stack", "a", "timeout: [Cluster/shop/db status: 'Failed']"), FULL], "broken", "enlarge it", "guess"),
-    "a bare name": ([m.custom("Thing", "a", {"via": "b"}, phase="Pending"), m.failing("Chart", "b", "401")], "waiting", "(a guess by name): chart/b", "Affects"),
-    "a bare name backwards": ([thing(phase="Pending"), m.failing("Chart", "b", "401", {"for": "one"})], "waiting", "(a guess by name): chart/b", "Affects"),
-    "a selector": ([m.custom("Thing", "a", {"selector": {"app": "web"}}, phase="Pending"), CRASHING, NODE], "waiting", "Related: pod/web", "guess"),
-    "an owner's diagnosis": ([m.owned(CRASHING, FULL), FULL, NODE], "broken", "Related: cluster/db is in phase Not enough", "guess"),
-    "a diagnosis above a failing pod": ([FULL, m.owned(CRASHING, FULL), NODE], "broken", "enlarge it", "Affects"),
-    "a name in an Event": ([BALANCER, ENDPOINTS, WEB, NODE, m.with_meta(LACKING, name="lb"), m.event(BALANCER, "Applied", "Applied Deployment shop/lb", normal=True, age_s=2000)], "broken", "serviceaccount/gone", "MetalLB"),
-    "a load balancer that serves others": ([BALANCER, ENDPOINTS, WEB, NODE, service("other") | {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}}], "broken", "free addresses", "MetalLB"),
-    "an operator of the table": ([postgres(READY), m.idle_deployment("cnpg-controller-manager")], "waiting", "may be out of date", "no problem"),
-    "an operator by its rights": ([thing(READY), m.idle_deployment(), *RIGHTS], "waiting", "is the operator", "no problem"),
-    "an operator by its name": ([thing(READY), m.idle_deployment("example-operator")], "hint", "by its name", "no problem"),
-    "a stopped twin of an operator": ([thing(READY), m.idle_deployment(), workload("new") | {"status": {"readyReplicas": 1}}, *RIGHTS], "fine", "no problem", "operator"),
-    "the webhook of a Secret's maker": ([SECURE, *o.served("web", WEB), WEB, m.custom("Certificate", "other"), HOOK], "broken", "service/hook", "create secret"),
-    "a part of a superseded run": ([m.owned(thing(phase="Failed"), OLD_RUN), OLD_RUN, NEW_RUN], "hint", "has succeeded since", "kubectl"),
-    "a Job with a like name": ([run("backup-s3", "Failed", 99), run("backup-k8s", "Complete", 9)], "broken", "backup-s3", "since"),
-    "a Job with another number": ([run("shard-1", "Failed", 99), run("shard-2", "Complete", 9)], "broken", "shard-1", "since"),
-    "a failed Job of an owner that is not ready": ([m.owned(run("a", "Failed", 99), RELEASE), RELEASE], "broken", "release/shop manages", "again"),
-    "a failed Job below a stale Ready": ([m.owned(run("a", "Failed", 99), thing()), thing(READY), m.idle_deployment(), *RIGHTS], "broken", "job/a", "is Ready"),
-    "an old node that is not ready": ([m.node("a", "False", providerID="aws:///i-1")], "broken", "node/a", "joined"),
-    "a lost node with a user's taint": ([m.node("a", "Unknown", taints=[{"key": "gpu", "effect": "NoSchedule"}])], "broken", "node/a", "out of service"),
-    "a budget that an operator wrote": ([CORDONED, WEB, m.managed(BUDGET, "disk-manager", "selector")], "waiting", "disk-manager", "minAvailable"),
-    "a budget of an operator's pod": ([CORDONED, m.owned(WEB, thing()), thing(READY), BUDGET, m.custom("Replica", "last", host="one")], "waiting", "replica/last", "minAvailable"),
-    "a budget of pods with data": ([CORDONED, o.running("web", "10.244.2.7", "a", volumes=MOUNTS), BUDGET], "broken", "quorum", "minAvailable"),
-    "a budget that a deployer applied": ([CORDONED, WEB, m.managed(BUDGET, "helm-controller", "selector")], "broken", "minAvailable", "guard"),
-    "a finalizer that guards data": ([deleted(thing(), "example.test/last-backup")], "broken", "may guard data", "remove the finalizer"),
-    "a finalizer of a stopped operator": ([deleted(thing(), "example.test/x"), m.idle_deployment(), *RIGHTS], "broken", "deployment/web", "remove the finalizer"),
-    "a sentence about a controller's workload": ([m.managed(workload("agent", kind="ReplicaSet") | {"kind": "DaemonSet"}, "k3s", "template"), o.owned(o.stuck(WEB, {"waiting": {"reason": "ErrImagePull", "message": "not found"}}), "DaemonSet", "agent"), NODE], "broken", "k3s manages daemonset/agent", "kubectl"),
-    "a scale-down": ([made("StatefulSet", "db", {"replicas": 1}), *(o.owned(o.running(f"db-{n}", "10.244.2.7", "a"), "StatefulSet", "db") for n in (0, 1)), NODE], "waiting", "2 instead of 1", "2 of 1"),
-}  # fmt: skip
+    "two failures around a success": (
+        [RETRY, *TRIES, m.event(RETRY, "Succeeded", "", normal=True, age_s=900)],
+        "waiting",
+        "no answer",
+        "kubectl",
+    ),
+    "a maker's label": (
+        [RELEASE, m.with_meta(LACKING, labels={"example.test/name": "shop"})],
+        "broken",
+        "serviceaccount/gone",
+        "guess",
+    ),
+    "the label of a namesake": (
+        [
+            RELEASE,
+            m.with_meta(
+                LACKING, labels={"example.test/name": "shop", "example.test/namespace": "far"}
+            ),
+        ],
+        "broken",
+        "deadline",
+        "gone",
+    ),
+    "a name in the status": (
+        [m.failing("Release", "a", "waits", chart="shop/b"), m.failing("Chart", "b", "401")],
+        "broken",
+        "401",
+        "guess",
+    ),
+    "a name in a message": (
+        [m.failing("Stack", "a", "timeout: [Cluster/shop/db status: 'Failed']"), FULL],
+        "broken",
+        "enlarge it",
+        "guess",
+    ),
+    "a bare name": (
+        [m.custom("Thing", "a", {"via": "b"}, phase="Pending"), m.failing("Chart", "b", "401")],
+        "waiting",
+        "(a guess by name): chart/b",
+        "Affects",
+    ),
+    "a bare name backwards": (
+        [thing(phase="Pending"), m.failing("Chart", "b", "401", {"for": "one"})],
+        "waiting",
+        "(a guess by name): chart/b",
+        "Affects",
+    ),
+    "a selector": (
+        [m.custom("Thing", "a", {"selector": {"app": "web"}}, phase="Pending"), CRASHING, NODE],
+        "waiting",
+        "Related: pod/web",
+        "guess",
+    ),
+    "an owner's diagnosis": (
+        [m.owned(CRASHING, FULL), FULL, NODE],
+        "broken",
+        "Related: cluster/db is in phase Not enough",
+        "guess",
+    ),
+    "a diagnosis above a failing pod": (
+        [FULL, m.owned(CRASHING, FULL), NODE],
+        "broken",
+        "enlarge it",
+        "Affects",
+    ),
+    "a name in an Event": (
+        [
+            BALANCER,
+            ENDPOINTS,
+            WEB,
+            NODE,
+            m.with_meta(LACKING, name="lb"),
+            m.event(BALANCER, "Applied", "Applied Deployment shop/lb", normal=True, age_s=2000),
+        ],
+        "broken",
+        "serviceaccount/gone",
+        "MetalLB",
+    ),
+    "a load balancer that serves others": (
+        [
+            BALANCER,
+            ENDPOINTS,
+            WEB,
+            NODE,
+            service("other") | {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}},
+        ],
+        "broken",
+        "free addresses",
+        "MetalLB",
+    ),
+    "an operator of the table": (
+        [postgres(READY), m.idle_deployment("cnpg-controller-manager")],
+        "waiting",
+        "may be out of date",
+        "no problem",
+    ),
+    "an operator by its rights": (
+        [thing(READY), m.idle_deployment(), *RIGHTS],
+        "waiting",
+        "is the operator",
+        "no problem",
+    ),
+    "an operator by its name": (
+        [thing(READY), m.idle_deployment("example-operator")],
+        "hint",
+        "by its name",
+        "no problem",
+    ),
+    "a stopped twin of an operator": (
+        [
+            thing(READY),
+            m.idle_deployment(),
+            workload("new") | {"status": {"readyReplicas": 1}},
+            *RIGHTS,
+        ],
+        "fine",
+        "no problem",
+        "operator",
+    ),
+    "the webhook of a Secret's maker": (
+        [SECURE, *o.served("web", WEB), WEB, m.custom("Certificate", "other"), HOOK],
+        "broken",
+        "service/hook",
+        "create secret",
+    ),
+    "a part of a superseded run": (
+        [m.owned(thing(phase="Failed"), OLD_RUN), OLD_RUN, NEW_RUN],
+        "hint",
+        "has succeeded since",
+        "kubectl",
+    ),
+    "a Job with a like name": (
+        [run("backup-s3", "Failed", 99), run("backup-k8s", "Complete", 9)],
+        "broken",
+        "backup-s3",
+        "since",
+    ),
+    "a Job with another number": (
+        [run("shard-1", "Failed", 99), run("shard-2", "Complete", 9)],
+        "broken",
+        "shard-1",
+        "since",
+    ),
+    "a failed Job of an owner that is not ready": (
+        [m.owned(run("a", "Failed", 99), RELEASE), RELEASE],
+        "broken",
+        "release/shop manages",
+        "again",
+    ),
+    "a failed Job below a stale Ready": (
+        [m.owned(run("a", "Failed", 99), thing()), thing(READY), m.idle_deployment(), *RIGHTS],
+        "broken",
+        "job/a",
+        "is Ready",
+    ),
+    "an old node that is not ready": (
+        [m.node("a", "False", providerID="aws:///i-1")],
+        "broken",
+        "node/a",
+        "joined",
+    ),
+    "a lost node with a user's taint": (
+        [m.node("a", "Unknown", taints=[{"key": "gpu", "effect": "NoSchedule"}])],
+        "broken",
+        "node/a",
+        "out of service",
+    ),
+    "a budget that an operator wrote": (
+        [CORDONED, WEB, m.managed(BUDGET, "disk-manager", "selector")],
+        "waiting",
+        "disk-manager",
+        "minAvailable",
+    ),
+    "a budget of an operator's pod": (
+        [
+            CORDONED,
+            m.owned(WEB, thing()),
+            thing(READY),
+            BUDGET,
+            m.custom("Replica", "last", host="one"),
+        ],
+        "waiting",
+        "replica/last",
+        "minAvailable",
+    ),
+    "a budget of pods with data": (
+        [CORDONED, o.running("web", "10.244.2.7", "a", volumes=MOUNTS), BUDGET],
+        "broken",
+        "quorum",
+        "minAvailable",
+    ),
+    "a budget that a deployer applied": (
+        [CORDONED, WEB, m.managed(BUDGET, "helm-controller", "selector")],
+        "broken",
+        "minAvailable",
+        "guard",
+    ),
+    "a finalizer that guards data": (
+        [deleted(thing(), "example.test/last-backup")],
+        "broken",
+        "may guard data",
+        "remove the finalizer",
+    ),
+    "a finalizer of a stopped operator": (
+        [deleted(thing(), "example.test/x"), m.idle_deployment(), *RIGHTS],
+        "broken",
+        "deployment/web",
+        "remove the finalizer",
+    ),
+    "a sentence about a controller's workload": (
+        [
+            m.managed(
+                workload("agent", kind="ReplicaSet") | {"kind": "DaemonSet"}, "k3s", "template"
+            ),
+            o.owned(
+                o.stuck(WEB, {"waiting": {"reason": "ErrImagePull", "message": "not found"}}),
+                "DaemonSet",
+                "agent",
+            ),
+            NODE,
+        ],
+        "broken",
+        "k3s manages daemonset/agent",
+        "kubectl",
+    ),
+    "a scale-down": (
+        [
+            made("StatefulSet", "db", {"replicas": 1}),
+            *(
+                o.owned(o.running(f"db-{n}", "10.244.2.7", "a"), "StatefulSet", "db")
+                for n in (0, 1)
+            ),
+            NODE,
+        ],
+        "waiting",
+        "2 instead of 1",
+        "2 of 1",
+    ),
+}
 
 
 @pytest.mark.parametrize(("objects", "state", "says", "never"), CASES.values(), ids=CASES)

@@ -41,7 +41,10 @@ def test_working_connection_lists_every_step() -> None:
         "  ok     dns      web.shop.svc.cluster.local is 10.96.0.80.",
         "  ok     service  node a translates 10.96.0.80:80 to 10.244.2.7:8080.",
         "  ok     egress   no NetworkPolicy limits the egress of pod/client.",
-        "  ok     overlay  node a sends 10.244.2.0/24 to node b at 192.0.2.2 (vxlan, UDP port 8472).",
+        (
+            "  ok     overlay  node a sends 10.244.2.0/24 to node b at 192.0.2.2 (vxlan, UDP port "
+            "8472)."
+        ),
         "  ok     ingress  networkpolicy/clients allows ingress from pod/client on TCP port 8080.",
         "  ok     port     pod/web gets the connection on 8080/TCP, if its program listens there.",
     ]

@@ -53,12 +53,18 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
         ),
         (
             "StatefulSet",
-            "spec: {serviceName: web, volumeClaimTemplates: [{spec: {storageClassName: longhorn}}]}",
+            (
+                "spec: {serviceName: web, volumeClaimTemplates: [{spec: {storageClassName: "
+                "longhorn}}]}"
+            ),
             ["storageclass/longhorn does not exist"],
         ),
         (
             "RoleBinding",
-            "{roleRef: {kind: Role, name: r}, subjects: [{kind: User, name: u}, {kind: ServiceAccount, name: s, namespace: b}]}",
+            (
+                "{roleRef: {kind: Role, name: r}, subjects: [{kind: User, name: u}, {kind: "
+                "ServiceAccount, name: s, namespace: b}]}"
+            ),
             [
                 "role/r does not exist in namespace a",
                 "serviceaccount/s does not exist in namespace b",
@@ -86,7 +92,10 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
         ),
         (
             "HTTPRoute",
-            "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}, {name: web, port: 81}]}]}",
+            (
+                "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: "
+                "80}, {name: web, port: 81}]}]}"
+            ),
             ["gateway/g does not exist in namespace a", "service/web has no port 81"],
         ),
         ("HTTPRoute", "spec: {parentRefs: [1, {name: 2}], rules: {backendRefs: 3}}", []),
@@ -115,11 +124,17 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
         "service/webb does not exist in namespace a: requests for it fail.",
         "The field spec.rules[0].http.paths[0].backend.service.name refers to it.",
         "What helps: create it, or use service/web.",
-        "service/web has no port https, but spec.rules[0].http.paths[1].backend.service.port refers to it: requests for it fail.",
+        (
+            "service/web has no port https, but spec.rules[0].http.paths[1].backend.service.port "
+            "refers to it: requests for it fail."
+        ),
         "What helps: use the Service's port, 80.",
         "secret/wildcard does not exist in namespace a: HTTPS uses the default certificate.",
         "The field spec.tls[0].secretName refers to it.",
-        "What helps: create it here: there is one in namespace b, which cannot be used from another.",
+        (
+            "What helps: create it here: there is one in namespace b, which cannot be used from "
+            "another."
+        ),
     ]
     assert "issuer/acme does not exist" in text
     blind = CachedReader(MemoryReader(objects, forbidden=("Secret",)))

@@ -25,14 +25,15 @@ APP = o.running("app", "10.244.2.7", "b", 8080)
 def haproxy(status, path="/", *, answered=1, route="Ingress_shop_app_0", ago_s=10, state="----"):
     return (
         f"{format_time(NOW - ago_s)} 192.0.2.9:4000 [29/Dec/2026:19:44:41.000] port_80 {route}/s0 "
-        f'0/0/1/{answered}/2 {status} 99 - - {state} 1/1/0/0/0 0/0 {{shop.example}} "GET {path} HTTP/1.1"'
+        f'0/0/1/{answered}/2 {status} 99 - - {state} 1/1/0/0/0 0/0 {{shop.example}} "GET {path} '
+        'HTTP/1.1"'
     )
 
 
 def nginx(status, upstream):
     return (
-        f'{format_time(NOW - 10)} 192.0.2.9 - - [29/Dec/2026:19:44:41 +0000] "GET /a?key=1 HTTP/1.1" '
-        f'{status} 150 "-" "curl/8" 80 0.001 [shop-app-80] [] {upstream} 5f1c'
+        f'{format_time(NOW - 10)} 192.0.2.9 - - [29/Dec/2026:19:44:41 +0000] "GET /a?key=1 '
+        f'HTTP/1.1" {status} 150 "-" "curl/8" 80 0.001 [shop-app-80] [] {upstream} 5f1c'
     )
 
 

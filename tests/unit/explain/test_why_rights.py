@@ -1,4 +1,6 @@
-"""`wherry why` on a refusal in a pod's output, beside a ClusterRoleBinding that misses its account."""
+"""`wherry why` on a refusal in a pod's output, beside a ClusterRoleBinding that misses its
+account.
+"""
 
 import pytest
 
@@ -8,7 +10,10 @@ from wherry.api.objects import ObjectMeta
 from wherry.explain.observe.rbac_denial import explain_rbac_denial
 from wherry.explain.pods.container_spec_lookup import ContainerManifest
 
-LINE = 'User "system:serviceaccount:shop:dns" cannot list resource "services" in API group "" at the cluster scope'
+LINE = (
+    'User "system:serviceaccount:shop:dns" cannot list resource "services" in API group "" at the '
+    "cluster scope"
+)
 
 
 @pytest.mark.parametrize("subject_exists", [False, True])

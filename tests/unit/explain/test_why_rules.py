@@ -76,62 +76,433 @@ def added_node(age_s: float = 30) -> Json:
     )
 
 
-# The first object is asked about. Then come the state, words of the answer, and words that it lacks.
+# The first object is asked about. Then come the state, words of the answer, and words that it
+# lacks.
 CASES: dict[str, tuple[list[Json], str, str, str]] = {
-    "a cloud refuses a load balancer": ([BALANCER, *BALANCED, m.event(BALANCER, "SyncFailed", "no rights")], "broken", "cloud reports SyncFailed: no rights", "MetalLB"),
-    "a cloud makes a load balancer": ([BALANCER, *BALANCED, m.event(BALANCER, "Ensuring", "at work", normal=True)], "waiting", "at work", "MetalLB"),
-    "a cloud has been silent for long": ([BALANCER, ENDPOINTS, WEB, m.node("a", providerID="aws:///i-1")], "broken", "controller for load balancers", "MetalLB"),
+    "a cloud refuses a load balancer": (
+        [BALANCER, *BALANCED, m.event(BALANCER, "SyncFailed", "no rights")],
+        "broken",
+        "cloud reports SyncFailed: no rights",
+        "MetalLB",
+    ),
+    "a cloud makes a load balancer": (
+        [BALANCER, *BALANCED, m.event(BALANCER, "Ensuring", "at work", normal=True)],
+        "waiting",
+        "at work",
+        "MetalLB",
+    ),
+    "a cloud has been silent for long": (
+        [BALANCER, ENDPOINTS, WEB, m.node("a", providerID="aws:///i-1")],
+        "broken",
+        "controller for load balancers",
+        "MetalLB",
+    ),
     "nothing makes load balancers": ([BALANCER, *BALANCED], "broken", "MetalLB", "reports"),
-    "a bystander's Warning": ([BALANCER, *BALANCED, m.event(BALANCER, "PolicyViolation", "no team label", age_s=2000)], "broken", "MetalLB", "team label"),
-    "a load balancer that fails later": ([BALANCER | ADDRESS, *BALANCED, m.event(BALANCER, "SyncFailed", "no certificate")], "hint", "no certificate", "MetalLB"),
-    "a load balancer that has recovered": ([BALANCER | ADDRESS, *BALANCED, m.event(BALANCER, "SyncFailed", "no rights"), m.event(BALANCER, "EnsuredLoadBalancer", "done", normal=True, age_s=5)], "fine", "1 ready endpoint", "no rights"),
-    "an Ingress that its controller refuses": ([ENTRY, ALB, *BACKEND, m.event(ENTRY, "FailedBuildModel", "no subnets")], "broken", "no subnets", "check that"),
-    "a controller that needs no IngressClass": ([ENTRY | ADDRESS, *BACKEND], "hint", "has the address", "kubectl"),
+    "a bystander's Warning": (
+        [BALANCER, *BALANCED, m.event(BALANCER, "PolicyViolation", "no team label", age_s=2000)],
+        "broken",
+        "MetalLB",
+        "team label",
+    ),
+    "a load balancer that fails later": (
+        [BALANCER | ADDRESS, *BALANCED, m.event(BALANCER, "SyncFailed", "no certificate")],
+        "hint",
+        "no certificate",
+        "MetalLB",
+    ),
+    "a load balancer that has recovered": (
+        [
+            BALANCER | ADDRESS,
+            *BALANCED,
+            m.event(BALANCER, "SyncFailed", "no rights"),
+            m.event(BALANCER, "EnsuredLoadBalancer", "done", normal=True, age_s=5),
+        ],
+        "fine",
+        "1 ready endpoint",
+        "no rights",
+    ),
+    "an Ingress that its controller refuses": (
+        [ENTRY, ALB, *BACKEND, m.event(ENTRY, "FailedBuildModel", "no subnets")],
+        "broken",
+        "no subnets",
+        "check that",
+    ),
+    "a controller that needs no IngressClass": (
+        [ENTRY | ADDRESS, *BACKEND],
+        "hint",
+        "has the address",
+        "kubectl",
+    ),
     "a backend that is an annotation": ([redirect(), ALB], "fine", "has the address", "to-new"),
-    "a certificate that a cloud may hold": ([ingress("web", ingressClassName="alb", tls=[{"secretName": "tls"}]) | ADDRESS, ALB, *BACKEND], "hint", "secret/tls", "kubectl"),
-    "an autoscaler adds a node": ([PENDING, m.node("a"), added_node()], "waiting", "autoscaler reports TriggeredScaleUp", "kubectl"),
-    "an autoscaler's node never came": ([PENDING, m.node("a"), added_node(2000)], "broken", "a node like a with the label pool=batch", "kubectl"),
-    "an autoscaler at its limit": ([PENDING, m.node("a"), added_node(300), m.event(PENDING, "NotTriggerScaleUp", "max node group size reached", normal=True)], "broken", "raise the limit", "kubectl"),
-    "a placeholder pod": ([pod("spare", priority=-10, nodeSelector={"pool": "batch"}), m.node("a")], "waiting", "may be meant to wait", "kubectl"),
-    "a node that is not initialized": ([pod("web"), m.node("a", taints=[{"key": "node.cloudprovider.kubernetes.io/uninitialized", "effect": "NoSchedule"}])], "broken", "cloud controller manager", "toleration"),
-    "a node that joins": ([m.with_meta(m.node("a", "False", providerID="aws:///i-1"), creationTimestamp=m.ago(40))], "waiting", "joined only 40 s ago", "kubectl"),
-    "a node that an autoscaler removes": ([m.node("a", "Unknown", taints=[{"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}])], "waiting", "out of service", "kubectl"),
-    "a node that a controller has cordoned": ([m.managed(m.node("a", unschedulable=True), "upgrade-controller", "unschedulable")], "waiting", "upgrade-controller", "uncordon"),
-    "a node that a person has cordoned": ([m.managed(m.node("a", unschedulable=True), "kubectl", "unschedulable")], "waiting", "kubectl uncordon", "out of service"),
-    "a policy of another kind": ([*BACKEND, policy("deny"), m.custom("MeshNetworkPolicy", "allow")], "hint", "meshnetworkpolicy/allow may allow it", "no pod can reach"),
-    "a workload that an autoscaler keeps at 0": ([m.idle_deployment(), SCALER], "fine", "scaledobject/scaler", "scale it up"),
-    "its HorizontalPodAutoscaler": ([m.owned(AT_ZERO, SCALER), m.idle_deployment(), SCALER], "fine", "is idle", "kubectl"),
-    "a workload whose autoscaler fails": ([m.idle_deployment(), m.failing("ScaledObject", "scaler", "no access to the queue", SCALER["spec"])], "broken", "no access to the queue", "kubectl"),
-    "a failed run before one that succeeded": ([m.custom("Backup", "daily-1", phase="Failed"), m.with_meta(m.custom("Backup", "daily-2", phase="Completed"), creationTimestamp=m.ago(60))], "hint", "backup/daily-2 has succeeded since", "kubectl"),
-    "a failed run after one that succeeded": ([m.with_meta(m.custom("Backup", "daily-2", phase="Failed"), creationTimestamp=m.ago(60)), m.custom("Backup", "daily-1", phase="Completed")], "broken", "Failed", "daily-1"),
-    "a Service for a role that no pod has now": ([service("web", 80, 8080, selector={"app": "web", "role": "replica"}), WEB, m.node("a")], "hint", "role=replica", "kubectl"),
-    "an attempt below an owner's owner": ([m.owned(m.custom("Order", "a", state="errored"), ATTEMPT), ATTEMPT, DATABASE], "hint", "database/db, which owns it, is Ready", "kubectl"),
-    "a deployer's old failure": ([m.custom("Application", "shop", health={"status": "Healthy"}, sync={"status": "Synced"}, operationState={"phase": "Failed"})], "hint", "Failed", "kubectl"),
-    "a node that reboots after a drain": ([m.node("a", "Unknown", unschedulable=True)], "waiting", "whoever has cordoned it", "kubectl"),
-    "a node that an autoscaler keeps": ([m.node("a"), m.event(m.node("a"), "DisruptionBlocked", "pdb prevents evictions", normal=True)], "fine", "pdb prevents evictions", "kubectl"),
-    "only the selected nodes count": ([pod("web", nodeSelector={"pool": "general"}), m.node("a", taints=[{"key": "node.cloudprovider.kubernetes.io/uninitialized", "effect": "NoSchedule"}]), m.with_meta(m.node("b"), labels={"pool": "other"})], "broken", "the only node that it selects", "pool=general"),
-    "a workload that a canary tool keeps at 0": ([m.idle_deployment(), m.custom("Rollout", "demo", {"workloadRef": {"kind": "Deployment", "name": "web"}})], "fine", "rollout/demo", "kubectl"),
-    "a kubelet without a serving certificate": ([m.node("a"), made("CertificateSigningRequest", "csr-1", {"signerName": "kubernetes.io/kubelet-serving", "username": "system:node:a"}) | {"apiVersion": "certificates.k8s.io/v1"}], "hint", "csr-1, is not approved", "schedulable"),
-    "a critical priority without a quota": ([TASK, m.event(TASK, "FailedCreate", "insufficient quota to match these scopes")], "broken", "create a ResourceQuota", "pod template"),
-    "a name that is too long": ([TASK, m.event(TASK, "FailedCreate", 'metadata.labels: Invalid value: "x": must be no more than 63 characters')], "broken", "shorter name", "pod template"),
-    "a CNI plugin that crashes": ([STARTING, m.node("a"), m.event(STARTING, "FailedCreatePodSandBox", 'plugin type="agent" failed'), daemon_set(), o.owned(o.stuck(WEB, {"waiting": {"reason": "CrashLoopBackOff"}}), "DaemonSet", "agent")], "broken", "pod/web is not ready", "containerd"),
-    "a CSI driver that leaves out the node": ([STARTING, m.node("a"), m.event(STARTING, "FailedMount", "driver name agent.csi.test not found in the list"), daemon_set(), o.owned(o.running("far", "10.244.3.1", "b"), "DaemonSet", "agent")], "broken", "make daemonset/agent", "install"),
-    "a claim that nothing uses yet": ([claim("disk"), DISK | {"volumeBindingMode": "WaitForFirstConsumer"}], "hint", "at its first use", "kubectl"),
-    "its Service": ([service("web", 80, 8080), m.idle_deployment(), SCALER], "fine", "is idle", "kubectl"),
-    "its Service while the last pod ends": ([service("web", 80, 8080), m.with_meta(WEB, deletionTimestamp=m.ago(-200), deletionGracePeriodSeconds=300), m.node("a")], "waiting", "is being deleted", "controller adds them"),
-    "its Ingress": ([ENTRY | ADDRESS, ALB, service("web", 80, 8080), m.idle_deployment(), SCALER], "fine", "has the address", "kubectl"),
-    "an Ingress of a workload that a person has stopped": ([ENTRY | ADDRESS, ALB, service("web", 80, 8080), m.idle_deployment()], "waiting", "kubectl scale", "idle"),
-    "a DaemonSet for Windows": ([daemon_set(**{"kubernetes.io/os": "windows"})], "fine", "no node matches", "What helps"),
-    "a DaemonSet for a label that no node has": ([daemon_set(gpu="yes")], "hint", "gpu=yes", "kubectl"),
-    "a Job in a queue": ([m.with_meta(SUSPENDED, labels={"kueue.x-k8s.io/queue-name": "team"})], "waiting", "the queue team", "kubectl"),
-    "an operator's Service without pods": ([m.owned(MISSPELT[0], DATABASE), WEB, m.node("a"), DATABASE], "hint", "database/db manages it", "kubectl"),
-    "an operator's failed attempt": ([m.owned(FAILED_JOB, DATABASE), DATABASE], "hint", "which owns it, is Ready", "create the Job again"),
-    "a field that a deployer manages": ([m.managed(MISSPELT[0], "kustomize-controller", "selector"), WEB], "broken", "kustomize-controller manages that part", "kubectl"),
-    "another field than it manages": ([m.managed(MISSPELT[0], "kustomize-controller", "ports"), WEB], "broken", "kubectl patch", "manages that part"),
-    "a finalizer whose controller fails": ([HELD, m.event(HELD, "DeleteFailed", "bucket is not empty")], "broken", "bucket is not empty", "kubectl"),
-    "a finalizer whose controller works": ([HELD, m.event(HELD, "Deleting", "emptying the bucket", normal=True)], "waiting", "emptying the bucket", "kubectl"),
-    "a binding for a controller of Kubernetes": ([made("ClusterRoleBinding", "metrics", roleRef={"kind": "ClusterRole", "name": "view"}, subjects=[{"kind": "ServiceAccount", "name": "horizontal-pod-autoscaler", "namespace": "kube-system"}]), made("ClusterRole", "view")], "fine", "exists", "serviceaccount"),
-}  # fmt: skip
+    "a certificate that a cloud may hold": (
+        [
+            ingress("web", ingressClassName="alb", tls=[{"secretName": "tls"}]) | ADDRESS,
+            ALB,
+            *BACKEND,
+        ],
+        "hint",
+        "secret/tls",
+        "kubectl",
+    ),
+    "an autoscaler adds a node": (
+        [PENDING, m.node("a"), added_node()],
+        "waiting",
+        "autoscaler reports TriggeredScaleUp",
+        "kubectl",
+    ),
+    "an autoscaler's node never came": (
+        [PENDING, m.node("a"), added_node(2000)],
+        "broken",
+        "a node like a with the label pool=batch",
+        "kubectl",
+    ),
+    "an autoscaler at its limit": (
+        [
+            PENDING,
+            m.node("a"),
+            added_node(300),
+            m.event(PENDING, "NotTriggerScaleUp", "max node group size reached", normal=True),
+        ],
+        "broken",
+        "raise the limit",
+        "kubectl",
+    ),
+    "a placeholder pod": (
+        [pod("spare", priority=-10, nodeSelector={"pool": "batch"}), m.node("a")],
+        "waiting",
+        "may be meant to wait",
+        "kubectl",
+    ),
+    "a node that is not initialized": (
+        [
+            pod("web"),
+            m.node(
+                "a",
+                taints=[
+                    {
+                        "key": "node.cloudprovider.kubernetes.io/uninitialized",
+                        "effect": "NoSchedule",
+                    }
+                ],
+            ),
+        ],
+        "broken",
+        "cloud controller manager",
+        "toleration",
+    ),
+    "a node that joins": (
+        [m.with_meta(m.node("a", "False", providerID="aws:///i-1"), creationTimestamp=m.ago(40))],
+        "waiting",
+        "joined only 40 s ago",
+        "kubectl",
+    ),
+    "a node that an autoscaler removes": (
+        [
+            m.node(
+                "a",
+                "Unknown",
+                taints=[{"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}],
+            )
+        ],
+        "waiting",
+        "out of service",
+        "kubectl",
+    ),
+    "a node that a controller has cordoned": (
+        [m.managed(m.node("a", unschedulable=True), "upgrade-controller", "unschedulable")],
+        "waiting",
+        "upgrade-controller",
+        "uncordon",
+    ),
+    "a node that a person has cordoned": (
+        [m.managed(m.node("a", unschedulable=True), "kubectl", "unschedulable")],
+        "waiting",
+        "kubectl uncordon",
+        "out of service",
+    ),
+    "a policy of another kind": (
+        [*BACKEND, policy("deny"), m.custom("MeshNetworkPolicy", "allow")],
+        "hint",
+        "meshnetworkpolicy/allow may allow it",
+        "no pod can reach",
+    ),
+    "a workload that an autoscaler keeps at 0": (
+        [m.idle_deployment(), SCALER],
+        "fine",
+        "scaledobject/scaler",
+        "scale it up",
+    ),
+    "its HorizontalPodAutoscaler": (
+        [m.owned(AT_ZERO, SCALER), m.idle_deployment(), SCALER],
+        "fine",
+        "is idle",
+        "kubectl",
+    ),
+    "a workload whose autoscaler fails": (
+        [
+            m.idle_deployment(),
+            m.failing("ScaledObject", "scaler", "no access to the queue", SCALER["spec"]),
+        ],
+        "broken",
+        "no access to the queue",
+        "kubectl",
+    ),
+    "a failed run before one that succeeded": (
+        [
+            m.custom("Backup", "daily-1", phase="Failed"),
+            m.with_meta(
+                m.custom("Backup", "daily-2", phase="Completed"), creationTimestamp=m.ago(60)
+            ),
+        ],
+        "hint",
+        "backup/daily-2 has succeeded since",
+        "kubectl",
+    ),
+    "a failed run after one that succeeded": (
+        [
+            m.with_meta(m.custom("Backup", "daily-2", phase="Failed"), creationTimestamp=m.ago(60)),
+            m.custom("Backup", "daily-1", phase="Completed"),
+        ],
+        "broken",
+        "Failed",
+        "daily-1",
+    ),
+    "a Service for a role that no pod has now": (
+        [service("web", 80, 8080, selector={"app": "web", "role": "replica"}), WEB, m.node("a")],
+        "hint",
+        "role=replica",
+        "kubectl",
+    ),
+    "an attempt below an owner's owner": (
+        [m.owned(m.custom("Order", "a", state="errored"), ATTEMPT), ATTEMPT, DATABASE],
+        "hint",
+        "database/db, which owns it, is Ready",
+        "kubectl",
+    ),
+    "a deployer's old failure": (
+        [
+            m.custom(
+                "Application",
+                "shop",
+                health={"status": "Healthy"},
+                sync={"status": "Synced"},
+                operationState={"phase": "Failed"},
+            )
+        ],
+        "hint",
+        "Failed",
+        "kubectl",
+    ),
+    "a node that reboots after a drain": (
+        [m.node("a", "Unknown", unschedulable=True)],
+        "waiting",
+        "whoever has cordoned it",
+        "kubectl",
+    ),
+    "a node that an autoscaler keeps": (
+        [
+            m.node("a"),
+            m.event(m.node("a"), "DisruptionBlocked", "pdb prevents evictions", normal=True),
+        ],
+        "fine",
+        "pdb prevents evictions",
+        "kubectl",
+    ),
+    "only the selected nodes count": (
+        [
+            pod("web", nodeSelector={"pool": "general"}),
+            m.node(
+                "a",
+                taints=[
+                    {
+                        "key": "node.cloudprovider.kubernetes.io/uninitialized",
+                        "effect": "NoSchedule",
+                    }
+                ],
+            ),
+            m.with_meta(m.node("b"), labels={"pool": "other"}),
+        ],
+        "broken",
+        "the only node that it selects",
+        "pool=general",
+    ),
+    "a workload that a canary tool keeps at 0": (
+        [
+            m.idle_deployment(),
+            m.custom("Rollout", "demo", {"workloadRef": {"kind": "Deployment", "name": "web"}}),
+        ],
+        "fine",
+        "rollout/demo",
+        "kubectl",
+    ),
+    "a kubelet without a serving certificate": (
+        [
+            m.node("a"),
+            made(
+                "CertificateSigningRequest",
+                "csr-1",
+                {"signerName": "kubernetes.io/kubelet-serving", "username": "system:node:a"},
+            )
+            | {"apiVersion": "certificates.k8s.io/v1"},
+        ],
+        "hint",
+        "csr-1, is not approved",
+        "schedulable",
+    ),
+    "a critical priority without a quota": (
+        [TASK, m.event(TASK, "FailedCreate", "insufficient quota to match these scopes")],
+        "broken",
+        "create a ResourceQuota",
+        "pod template",
+    ),
+    "a name that is too long": (
+        [
+            TASK,
+            m.event(
+                TASK,
+                "FailedCreate",
+                'metadata.labels: Invalid value: "x": must be no more than 63 characters',
+            ),
+        ],
+        "broken",
+        "shorter name",
+        "pod template",
+    ),
+    "a CNI plugin that crashes": (
+        [
+            STARTING,
+            m.node("a"),
+            m.event(STARTING, "FailedCreatePodSandBox", 'plugin type="agent" failed'),
+            daemon_set(),
+            o.owned(
+                o.stuck(WEB, {"waiting": {"reason": "CrashLoopBackOff"}}), "DaemonSet", "agent"
+            ),
+        ],
+        "broken",
+        "pod/web is not ready",
+        "containerd",
+    ),
+    "a CSI driver that leaves out the node": (
+        [
+            STARTING,
+            m.node("a"),
+            m.event(STARTING, "FailedMount", "driver name agent.csi.test not found in the list"),
+            daemon_set(),
+            o.owned(o.running("far", "10.244.3.1", "b"), "DaemonSet", "agent"),
+        ],
+        "broken",
+        "make daemonset/agent",
+        "install",
+    ),
+    "a claim that nothing uses yet": (
+        [claim("disk"), DISK | {"volumeBindingMode": "WaitForFirstConsumer"}],
+        "hint",
+        "at its first use",
+        "kubectl",
+    ),
+    "its Service": (
+        [service("web", 80, 8080), m.idle_deployment(), SCALER],
+        "fine",
+        "is idle",
+        "kubectl",
+    ),
+    "its Service while the last pod ends": (
+        [
+            service("web", 80, 8080),
+            m.with_meta(WEB, deletionTimestamp=m.ago(-200), deletionGracePeriodSeconds=300),
+            m.node("a"),
+        ],
+        "waiting",
+        "is being deleted",
+        "controller adds them",
+    ),
+    "its Ingress": (
+        [ENTRY | ADDRESS, ALB, service("web", 80, 8080), m.idle_deployment(), SCALER],
+        "fine",
+        "has the address",
+        "kubectl",
+    ),
+    "an Ingress of a workload that a person has stopped": (
+        [ENTRY | ADDRESS, ALB, service("web", 80, 8080), m.idle_deployment()],
+        "waiting",
+        "kubectl scale",
+        "idle",
+    ),
+    "a DaemonSet for Windows": (
+        [daemon_set(**{"kubernetes.io/os": "windows"})],
+        "fine",
+        "no node matches",
+        "What helps",
+    ),
+    "a DaemonSet for a label that no node has": (
+        [daemon_set(gpu="yes")],
+        "hint",
+        "gpu=yes",
+        "kubectl",
+    ),
+    "a Job in a queue": (
+        [m.with_meta(SUSPENDED, labels={"kueue.x-k8s.io/queue-name": "team"})],
+        "waiting",
+        "the queue team",
+        "kubectl",
+    ),
+    "an operator's Service without pods": (
+        [m.owned(MISSPELT[0], DATABASE), WEB, m.node("a"), DATABASE],
+        "hint",
+        "database/db manages it",
+        "kubectl",
+    ),
+    "an operator's failed attempt": (
+        [m.owned(FAILED_JOB, DATABASE), DATABASE],
+        "hint",
+        "which owns it, is Ready",
+        "create the Job again",
+    ),
+    "a field that a deployer manages": (
+        [m.managed(MISSPELT[0], "kustomize-controller", "selector"), WEB],
+        "broken",
+        "kustomize-controller manages that part",
+        "kubectl",
+    ),
+    "another field than it manages": (
+        [m.managed(MISSPELT[0], "kustomize-controller", "ports"), WEB],
+        "broken",
+        "kubectl patch",
+        "manages that part",
+    ),
+    "a finalizer whose controller fails": (
+        [HELD, m.event(HELD, "DeleteFailed", "bucket is not empty")],
+        "broken",
+        "bucket is not empty",
+        "kubectl",
+    ),
+    "a finalizer whose controller works": (
+        [HELD, m.event(HELD, "Deleting", "emptying the bucket", normal=True)],
+        "waiting",
+        "emptying the bucket",
+        "kubectl",
+    ),
+    "a binding for a controller of Kubernetes": (
+        [
+            made(
+                "ClusterRoleBinding",
+                "metrics",
+                roleRef={"kind": "ClusterRole", "name": "view"},
+                subjects=[
+                    {
+                        "kind": "ServiceAccount",
+                        "name": "horizontal-pod-autoscaler",
+                        "namespace": "kube-system",
+                    }
+                ],
+            ),
+            made("ClusterRole", "view"),
+        ],
+        "fine",
+        "exists",
+        "serviceaccount",
+    ),
+}
 
 
 @pytest.mark.parametrize(("objects", "state", "says", "never"), CASES.values(), ids=CASES)

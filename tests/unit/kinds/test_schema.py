@@ -126,8 +126,8 @@ def container(**fields: Any) -> dict[str, Any]:
             kinds.SERVICE,
             {"spec": {"sessionAffinityConfig": {"clientIP": "a"}}},
             'Service in version "v1" cannot be handled as a Service: json: cannot unmarshal string '
-            "into Go struct field SessionAffinityConfig.spec.sessionAffinityConfig.clientIP of type "
-            "v1.ClientIPConfig",
+            "into Go struct field SessionAffinityConfig.spec.sessionAffinityConfig.clientIP of "
+            "type v1.ClientIPConfig",
         ),
         (
             kinds.LEASE,
@@ -304,8 +304,15 @@ def test_any_json_is_rejected_or_normalized_idempotently(value: Any) -> None:
 
 @pytest.mark.parametrize(
     ("sent", "stored"),
-    [("100u", "1m"), ("1500u", "2m"), ("-1n", "-1m"), ("1e-4", "1e-3"), ("0.9999", "1"), ("1Ki", "1Ki")],
-)  # fmt: skip
+    [
+        ("100u", "1m"),
+        ("1500u", "2m"),
+        ("-1n", "-1m"),
+        ("1e-4", "1e-3"),
+        ("0.9999", "1"),
+        ("1Ki", "1Ki"),
+    ],
+)
 def test_resource_quantity_is_rounded_up_to_milli_units(sent: str, stored: str) -> None:
     out, _ = normalize(kinds.RESOURCE_QUOTA, {"spec": {"hard": {"cpu": sent}}})
     assert out["spec"]["hard"] == {"cpu": stored}

@@ -89,9 +89,16 @@ def with_cpu(amount):
 
 @pytest.mark.parametrize(
     "kind",
-    [kinds.DEPLOYMENT, kinds.REPLICA_SET, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.JOB, kinds.POD],
+    [
+        kinds.DEPLOYMENT,
+        kinds.REPLICA_SET,
+        kinds.STATEFUL_SET,
+        kinds.DAEMON_SET,
+        kinds.JOB,
+        kinds.POD,
+    ],
     ids=lambda k: k.kind,
-)  # fmt: skip
+)
 def test_unrounded_quantity_from_an_earlier_release_is_not_a_change(kind):
     async def story(w):
         spec = {"selector": SELECTOR, "template": with_cpu("100u")}

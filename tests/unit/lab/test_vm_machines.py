@@ -1,4 +1,6 @@
-"""How virtual machines are planned: what decides an image, who can be accelerated, the command line."""
+"""How virtual machines are planned: what decides an image, who can be accelerated, the command
+line.
+"""
 
 import re
 from pathlib import Path
@@ -62,7 +64,10 @@ def test_every_machine_has_its_own_devices_ports_and_files() -> None:
         ("[ 0.0] Command line: panic=1\r\nmaster login: ", None),
         ("[33.1] Kernel panic - not syncing: Fatal exc", None),
         (
-            "[33.1] RIP: 0010:__run_timers\r\n[33.2] Kernel panic - not syncing: Fatal exception\r\n",
+            (
+                "[33.1] RIP: 0010:__run_timers\r\n"
+                "[33.2] Kernel panic - not syncing: Fatal exception\r\n"
+            ),
             "Fatal exception",
         ),
     ],

@@ -1,4 +1,6 @@
-"""How flags and a file become a local cluster's settings, and which containers a change replaces."""
+"""How flags and a file become a local cluster's settings, and which containers a change
+replaces.
+"""
 
 from dataclasses import replace
 from pathlib import Path

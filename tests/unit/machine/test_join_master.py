@@ -1,4 +1,6 @@
-"""`wherry join --role master` against a cluster in memory: what it writes and refuses, and every crash."""
+"""`wherry join --role master` against a cluster in memory: what it writes and refuses, and every
+crash.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,4 +1,6 @@
-"""Which kubectl `wherry install` provides, when it restarts containerd, and what it tells the owner."""
+"""Which kubectl `wherry install` provides, when it restarts containerd, and what it tells the
+owner.
+"""
 
 import os
 import subprocess

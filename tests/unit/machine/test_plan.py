@@ -134,14 +134,19 @@ def test_user_flags_for_a_process_come_after_the_generated_ones(name: str) -> No
 @pytest.mark.parametrize(
     ("part", "process", "gained", "lost"),
     [
-        ("overlay", "controller-manager", {"--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16"}, set()),
+        (
+            "overlay",
+            "controller-manager",
+            {"--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16"},
+            set(),
+        ),
         ("proxy", "agent", set(), {"--proxy-state-dir", "/d/proxy", "--metrics-of=proxy=10256"}),
         ("dns", "proxy", {"--cluster-dns="}, set()),
         ("dns", "apiserver", {"--no-dns-service"}, set()),
         ("servicelb", "controller-manager", {"--controllers=-service-lb-controller,*"}, set()),
         ("local-path", "controller-manager", {"--controllers=-local-path-provisioner,*"}, set()),
     ],
-)  # fmt: skip
+)
 def test_disabled_component_drops_its_process_and_adjusts_flags(
     part: str, process: str, gained: set[str], lost: set[str]
 ) -> None:

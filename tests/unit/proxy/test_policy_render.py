@@ -1,4 +1,6 @@
-"""The NetworkPolicy table grows with the sum of the policies, and a change renders only its part."""
+"""The NetworkPolicy table grows with the sum of the policies, and a change renders only its
+part.
+"""
 
 from itertools import pairwise
 

@@ -316,8 +316,10 @@ def test_cluster_dns_foreign_services_and_unsupported_sctp_get_no_rules(
         await add_service(api, "kube-dns", "10.96.0.10")
         await add_service(api, "signal", "10.96.0.11", "SCTP")
         await api.create(kinds.ENDPOINT_SLICE, slice_of("stranger", "10.244.9.9"), "default")
-        body = {"metadata": {"name": "x", "labels": {"service.kubernetes.io/service-proxy-name": "x"}},
-                "spec": {"clusterIP": "10.96.0.12", "ports": [{"port": 80}]}}  # fmt: skip
+        body = {
+            "metadata": {"name": "x", "labels": {"service.kubernetes.io/service-proxy-name": "x"}},
+            "spec": {"clusterIP": "10.96.0.12", "ports": [{"port": 80}]},
+        }
         await api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
         node = Node()
         node.iptables = WithoutSctp()

@@ -67,7 +67,9 @@ CASES = [
     Case("unknown counts as ready", (("a", "there", {}),), ("a",)),
     Case("none that starts", (("a", "here", STARTING), ("b", "there", READY)), ("b",)),
     Case("draining only if nobody is ready", (("a", "there", DRAINING), ("b", "x", READY)), ("b",)),
-    Case("draining rather than nobody", (("a", "here", DRAINING), ("b", "x", GONE)), ("a",), ("a",)),
+    Case(
+        "draining rather than nobody", (("a", "here", DRAINING), ("b", "x", GONE)), ("a",), ("a",)
+    ),
     Case(
         "locally the choice is its own",
         (("a", "here", DRAINING), ("b", "there", READY)),
@@ -75,7 +77,7 @@ CASES = [
         ("a",),
     ),
     Case("nobody", (("a", "here", GONE),), ()),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)

@@ -155,11 +155,16 @@ def test_plugin_args_change_the_chosen_node(name: str, args: str, info: Any, wan
         ),
         (
             "profiles: [{plugins: {multiPoint: {disabled: [{name: '*'}]}}}]",
-            "initializing profiles: creating profile for scheduler name default-scheduler: only one "
-            'queue sort plugin required for profile with scheduler name "default-scheduler", but got 0',
+            "initializing profiles: creating profile for scheduler name default-scheduler: "
+            "only one "
+            'queue sort plugin required for profile with scheduler name "default-scheduler", but '
+            "got 0",
         ),
         (
-            "profiles: [{pluginConfig: [{name: InterPodAffinity, args: {hardPodAffinityWeight: 200}}]}]",
+            (
+                "profiles: [{pluginConfig: [{name: InterPodAffinity, args: {hardPodAffinityWeight: "
+                "200}}]}]"
+            ),
             "profiles[0].pluginConfig[0].args.hardPodAffinityWeight: Invalid value: 200: "
             "not in valid range [0, 100]",
         ),

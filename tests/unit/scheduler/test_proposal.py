@@ -85,7 +85,10 @@ def answer(cache: SchedulerCache, info: PodInfo) -> tuple[dict[str, str], list[s
             "insufficient cpu: requests 5, 4 of 4 free; "
             "insufficient memory: requests 1.07Gi, 1Gi of 1Gi free",
             [
-                "lower the CPU request from 5 to 4 and lower the memory request from 1.07Gi to 1023Mi -> a"
+                (
+                    "lower the CPU request from 5 to 4 and lower the memory request from 1.07Gi to "
+                    "1023Mi -> a"
+                )
             ],
             id="two resources, and no new node would have them",
         ),

@@ -24,15 +24,27 @@ def test_each_known_difference_has_one_reason_in_the_manual(name):
 @pytest.mark.parametrize(
     ("name", "line"),
     [
-        ("proxy", "iptables UDP from pod to cluster IP: old flow (draining local pod): kept <> moved"),
-        ("proxy", "iptables TCP from pod to removed cluster IP: old flow (removed pod): kept <> dropped"),
-        ("proxy", "iptables TCP from pod to forbidden load balancer: new flow: dropped <> ready local pod"),
+        (
+            "proxy",
+            "iptables UDP from pod to cluster IP: old flow (draining local pod): kept <> moved",
+        ),
+        (
+            "proxy",
+            "iptables TCP from pod to removed cluster IP: old flow (removed pod): kept <> dropped",
+        ),
+        (
+            "proxy",
+            (
+                "iptables TCP from pod to forbidden load balancer: new flow: "
+                "dropped <> ready local pod"
+            ),
+        ),
         ("proxy", "nftables TCP from pod to wrong port: new flow: refused <> dropped"),
         ("dns", "SRV of headless port: flag TC False <> True"),
         ("dns", "SRV of headless port: weights equal <> zero"),
         ("dns", "AAAA of ClusterIP Service: NOERROR empty <> NXDOMAIN empty"),
         ("dns", "A of outside name: NOERROR A <> REFUSED empty"),
     ],
-)  # fmt: skip
+)
 def test_known_differences_do_not_match_serious_faults(name, line):
     assert known(name).pattern_of(line) is None

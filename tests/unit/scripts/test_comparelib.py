@@ -1,4 +1,6 @@
-"""The parts of `scripts/compare` that decide: what is a difference, which is known, what is a small case."""
+"""The parts of `scripts/compare` that decide: what is a difference, which is known, what is a small
+case.
+"""
 
 import pytest
 
@@ -26,21 +28,41 @@ def owned(*names):
 @pytest.mark.parametrize(
     ("theirs", "ours", "lines"),
     [
-        (Answer(201, {"metadata": {"resourceVersion": "1"}}), Answer(201, {"metadata": {"resourceVersion": "2"}}), []),
-        (Answer(201, {"a": {}}), Answer(201, {"a": {"b": False}}), ["object .a.b: nothing <> false"]),
+        (
+            Answer(201, {"metadata": {"resourceVersion": "1"}}),
+            Answer(201, {"metadata": {"resourceVersion": "2"}}),
+            [],
+        ),
+        (
+            Answer(201, {"a": {}}),
+            Answer(201, {"a": {"b": False}}),
+            ["object .a.b: nothing <> false"],
+        ),
         (Answer(201, {"a": 1}), Answer(201, {"a": True}), ["object .a: 1 <> true"]),
         (Answer(201, {"a": None}), Answer(201, {}), ["null: .a"]),
         (Answer(200, {}, written=False), Answer(200, {}, written=True), ["written: no <> yes"]),
-        (Answer(201, {}, warnings=frozenset({"a: old"})), Answer(201, {}), ["warning a: old <> nothing"]),
+        (
+            Answer(201, {}, warnings=frozenset({"a: old"})),
+            Answer(201, {}),
+            ["warning a: old <> nothing"],
+        ),
         (owned("a", "b"), owned("a"), ["owner m/Apply .b: yes <> no"]),
         (refusal(a="Required value"), Answer(201, {}), ["status 422 <> 201: a: Required value"]),
         (refusal(a="x", b="y"), refusal(b="y", a="x"), []),
         (refusal(a="x", b="y"), refusal(a="z"), ["cause a: x <> z", "cause b: y <> nothing"]),
         (refusal(a='Invalid value: {"A":1}: no'), refusal(a='Invalid value: {"a":1}: no'), []),
-        (refusal(a=f"{GO} A.b of type v1.B"), refusal(a=f"{GO} A.b of type string"), ['type in "cannot unmarshal": v1.B <> string']),
-        (refusal(a=f"{GO} A.b of type v1.B"), refusal(a=f"{GO} B.b of type B"), [f"cause a: {GO} A.b of type v1.B <> {GO} B.b of type B"]),
+        (
+            refusal(a=f"{GO} A.b of type v1.B"),
+            refusal(a=f"{GO} A.b of type string"),
+            ['type in "cannot unmarshal": v1.B <> string'],
+        ),
+        (
+            refusal(a=f"{GO} A.b of type v1.B"),
+            refusal(a=f"{GO} B.b of type B"),
+            [f"cause a: {GO} A.b of type v1.B <> {GO} B.b of type B"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_response_differences_are_listed_by_field(theirs, ours, lines):
     assert [str(each) for each in differences(CREATE, theirs, ours)] == [
         f"Pod create: {line}" for line in lines
@@ -60,7 +82,10 @@ def test_a_pattern_matches_whole_lines():
         "Pod create: object .spec.hostNetwork: nothing <> false",
         'StatefulSet create: object .spec.serviceName: "" <> nothing',
         "Deployment update: object .metadata.generation: 1 <> 2",
-        "Deployment apply: status 200 <> 422: spec.template.spec.volumes[0].configMap: Forbidden: may not specify more than 1 volume type",
+        (
+            "Deployment apply: status 200 <> 422: spec.template.spec.volumes[0].configMap: "
+            "Forbidden: may not specify more than 1 volume type"
+        ),
         "Shared apply: status 409 <> 200: .spec.note: conflict",
         "Shared apply: owner a/Apply .spec.note: yes <> no",
         "Role create: null: .rules",

@@ -10,7 +10,9 @@ from testlib.layout import UsageError
 TEXTS = {
     "proto/wherry/api/__init__.py": "",
     "proto/wherry/api/quantity.py": "",
-    "node/wherry/dns/answer.py": "def parse():\n    from wherry.api import (\n        quantity,\n    )",
+    "node/wherry/dns/answer.py": (
+        "def parse():\n    from wherry.api import (\n        quantity,\n    )"
+    ),
     "node/wherry/dns/cache.py": "",
     "master/wherry/addons/helm/next_operation.py": "",
     "master/wherry/addons/helm/why.py": "",

@@ -1,4 +1,6 @@
-"""etcd's API at three members in virtual time; `tests/etcd-guarantees.md` lists what it promises."""
+"""etcd's API at three members in virtual time; `tests/etcd-guarantees.md` lists what it
+promises.
+"""
 
 import asyncio
 import dataclasses

@@ -1,4 +1,6 @@
-"""The search for stalls: its judge, its faults, and a few of its runs (`support/store/liveness.py`)."""
+"""The search for stalls: its judge, its faults, and a few of its runs
+(`support/store/liveness.py`).
+"""
 
 import asyncio
 import math

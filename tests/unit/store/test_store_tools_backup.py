@@ -1,4 +1,6 @@
-"""A snapshot of a running replica: the bytes of a file; and what a failed disk makes of a member."""
+"""A snapshot of a running replica: the bytes of a file; and what a failed disk makes of a
+member.
+"""
 
 import contextlib
 from pathlib import Path

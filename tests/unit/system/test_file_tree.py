@@ -1,4 +1,6 @@
-"""A tree as a stream of entries: what is kept, what the digest notices, where a stream can write."""
+"""A tree as a stream of entries: what is kept, what the digest notices, where a stream can
+write.
+"""
 
 import contextlib
 import os

@@ -281,7 +281,9 @@ SPARE = ref(PVC.kind, "spare")
 
 
 def operator_plan(claims, present, db=NEW_DB, **more):
-    """Plan for a database that git has created again, and whose operator made the PVCs `present`."""
+    """Plan for a database that git has created again, and whose operator made the PVCs
+    `present`.
+    """
     storage = {each: successor(each, owners=owned_by(DB, "db2")) for each in present}
     more = {"operator_objects": dict.fromkeys(claims, (DB, db)), **more}
     makers = {each: {DB: OLD_DB} for each in claims}

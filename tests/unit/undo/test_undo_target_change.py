@@ -1,4 +1,6 @@
-"""Which change of an object's history `wherry undo` takes back, and which deletions belong to it."""
+"""Which change of an object's history `wherry undo` takes back, and which deletions belong to
+it.
+"""
 
 import pytest
 

@@ -1,4 +1,6 @@
-"""What needs a real kernel and systemd: AppArmor, user namespaces, a shutdown that waits for pods."""
+"""What needs a real kernel and systemd: AppArmor, user namespaces, a shutdown that waits for
+pods.
+"""
 
 import json
 import re

@@ -1,6 +1,7 @@
 """Each test has a new machine.
 
-With WHERRY_VM_KEEP=1 the machine of a test stays, to be looked at with `scripts/vm ssh --name NAME`.
+With WHERRY_VM_KEEP=1 the machine of a test stays, to be looked at with
+`scripts/vm ssh --name NAME`.
 """
 
 import os

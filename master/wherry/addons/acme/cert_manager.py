@@ -84,7 +84,9 @@ def format_names(names: Sequence[str]) -> str:
 
 
 def status_line(data: Mapping[str, bytes]) -> str | None:
-    """Return a line for `wherry status` if the challenges' Secret tells of cert-manager's objects."""
+    """Return a line for `wherry status` if the challenges' Secret tells of cert-manager's
+    objects.
+    """
     if name := data.get(STANDS_BACK, b"").decode(errors="replace"):
         return (
             f"the add-on orders and renews no certificate, because Deployment {name} runs "

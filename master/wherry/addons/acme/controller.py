@@ -324,7 +324,8 @@ class Controller:
         """Update the Secret from which the ingress answers ACME HTTP-01 challenges.
 
         It lists the ACME account's thumbprint for each host. If certificates share a host, a
-        running or due order wins. It also tells all masters what `wherry status` says of cert-manager.
+        running or due order wins. It also tells all masters what `wherry status` says of
+        cert-manager.
         """
         ranked = sorted(decisions, key=lambda key: (key in running, decisions[key].due, key))
         accounts = {

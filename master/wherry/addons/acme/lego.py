@@ -1,7 +1,7 @@
 """Runs the ACME client `lego` for one order, in a root directory that holds only its inputs.
 
-lego keeps nothing between two runs. It finds its account again by the key, and each certificate gets
-a new private key.
+lego keeps nothing between two runs. It finds its account again by the key, and each certificate
+gets a new private key.
 """
 
 import asyncio
@@ -25,7 +25,9 @@ _DEADLINE_S: Final = 1800
 """Some providers wait a quarter of an hour for their name servers."""
 _AUTHORITIES: Final = "/input/authorities.pem"
 _NO_EMAIL: Final = "no-email"
-"""lego names an account's files after `--email`, and sends that only if it registers the account."""
+"""lego names an account's files after `--email`, and sends that only if it registers the
+account.
+"""
 _MESSAGE_CHARACTERS: Final = 1000
 _STAMP: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
 

@@ -1,9 +1,9 @@
 """Decides whether to order a certificate now, and its ManagedCertificate's status. Pure.
 
 Authorities limit failed orders and duplicate certificates, so every order is counted in the record
-before lego starts, and the next one with the same inputs waits: 2, 4, 8 minutes, up to 8 hours. That
-gives five orders in the first hour, and also bounds a Secret that something deletes again and again.
-A change of the hosts, the issuer or its credentials is tried at once.
+before lego starts, and the next one with the same inputs waits: 2, 4, 8 minutes, up to 8 hours.
+That gives five orders in the first hour, and also bounds a Secret that something deletes again and
+again. A change of the hosts, the issuer or its credentials is tried at once.
 """
 # ruff: noqa: RUF012  # views are msgspec Structs, which copy a default list
 

@@ -55,7 +55,9 @@ class ResticSnapshot(msgspec.Struct, frozen=True):
 
     @property
     def restore_subdirectory(self) -> str:
-        """Where restic must put the snapshot to give a directory `data`; one of files holds that."""
+        """Where restic must put the snapshot to give a directory `data`; one of files holds
+        that.
+        """
         return "data" if self.tag_value("kind") == "dump" else ""
 
     def is_future(self, now: float) -> bool:

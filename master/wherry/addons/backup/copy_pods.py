@@ -1,7 +1,7 @@
 """Runs the pods that back up or restore a volume's directory, with the script `copy.sh`.
 
-A pod lives as long as a call of `run` waits for it. `delete_orphaned_pods` deletes all others, so that those of a
-dead leader or of a cancelled task end in the same way as those that are done.
+A pod lives as long as a call of `run` waits for it. `delete_orphaned_pods` deletes all others, so
+that those of a dead leader or of a cancelled task end in the same way as those that are done.
 """
 
 import asyncio

@@ -74,7 +74,10 @@ _PAUSE_S: Final = 0.2
 _MAX_LISTED: Final = 2000
 _MAX_WARNINGS: Final = 100
 _REHEARSAL: Final = "this cluster is a rehearsal, and saves nothing"
-_NO_REPOSITORY: Final = "there is no backup location: run 'wherry recovery setup LOCATION FILE' (see 'wherry docs backup')"
+_NO_REPOSITORY: Final = (
+    "there is no backup location: run 'wherry recovery setup LOCATION FILE' (see 'wherry docs "
+    "backup')"
+)
 
 
 async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> None:
@@ -153,7 +156,9 @@ class BackupHealth:
         return ". ".join(said) or None
 
     def databases_problem(self) -> str | None:
-        """Return a line for `wherry status` on databases that are copied while they run, or None."""
+        """Return a line for `wherry status` on databases that are copied while they run, or
+        None.
+        """
         return ". ".join(self._finding_lines(databases=True)) or None
 
     def _finding_lines(self, *, databases: bool) -> list[str]:

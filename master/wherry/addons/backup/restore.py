@@ -6,8 +6,9 @@
     local-path, `ifMissing`, at home  to the volume's own directory    -
     `local`, hostPath                 into the volume, by renames      goes to `.wherry-restore/`
 
-The agent starts no pod on a volume that is missing, empty or half restored (`wherry.api.volumes.backup`), so
-`ifMissing` stops no pod. Of a set, all files are fetched before the first volume changes.
+The agent starts no pod on a volume that is missing, empty or half restored
+(`wherry.api.volumes.backup`), so `ifMissing` stops no pod. Of a set, all files are fetched before
+the first volume changes.
 """
 
 import contextlib
@@ -335,13 +336,14 @@ class _VolumeRestore:
             self.work.warnings.append(
                 f"volume {self.volume.metadata.name} already has files, which may be newer than "
                 f"the backup, so PVC {self.claim.name} keeps them. To replace them: wherry volume "
-                f"restore {self.claim.name} -n {self.claim.namespace} --snapshot {self.source.id[:8]}"
+                f"restore {self.claim.name} -n {self.claim.namespace} --snapshot "
+                f"{self.source.id[:8]}"
             )
         self.work.warn_of_attributes(self.claim.name, report)
         if report.damaged:
             self.work.warnings.append(
-                f"PVC {self.claim.name}: {describe_damaged_files(report)}. They are missing or have zeros "
-                f"in them; {listing} on node {self.node} lists all"
+                f"PVC {self.claim.name}: {describe_damaged_files(report)}. They are missing or "
+                f"have zeros in them; {listing} on node {self.node} lists all"
             )
 
     async def move_into_place(self) -> None:

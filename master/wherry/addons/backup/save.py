@@ -292,7 +292,8 @@ async def _save_pod_dump(work: TaskAttempt, part: _ClaimBackup, pod: Pod) -> Non
             if part.dump_bytes > limit:
                 raise TaskError(
                     f"it is larger than {format_size(limit)}; an administrator sets the limit by: "
-                    f"kubectl annotate namespace {meta.namespace} {backup.MAX_DUMP}=SIZE --overwrite"
+                    f"kubectl annotate namespace {meta.namespace} {backup.MAX_DUMP}=SIZE "
+                    "--overwrite"
                 )
             yield piece
         if running.exit_code != 0:
@@ -345,7 +346,9 @@ async def _wait_for_other_replicas(work: TaskAttempt, claim: PersistentVolumeCla
 
 
 async def _announce_stop(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
-    """Note the stop on the PVC, for its replicas' backups, and warn of budgets that it overrules."""
+    """Note the stop on the PVC, for its replicas' backups, and warn of budgets that it
+    overrules.
+    """
     world = work.world()
     meta = claim.metadata
     for budget in replica_turns.overruled_budgets(world, claim):

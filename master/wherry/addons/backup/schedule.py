@@ -1,7 +1,7 @@
 """Decides which BackupTasks are created, and how claims are annotated. Pure.
 
-The nightly run is one task for each claim or set. Its name has the claim's uid, the night and the number
-of the try, so a new leader neither repeats a task nor forgets a back-off.
+The nightly run is one task for each claim or set. Its name has the claim's uid, the night and the
+number of the try, so a new leader neither repeats a task nor forgets a back-off.
 """
 
 import math

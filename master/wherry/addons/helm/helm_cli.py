@@ -78,8 +78,9 @@ class Helm:
         if status == chroot_exec.FAILED:
             raise BlockedError(
                 "CannotConfine",
-                f"{self._program} cannot run in a chroot ({_read_error_message(err)}): it must be linked "
-                "statically and executable by all, and the master needs root or user namespaces",
+                f"{self._program} cannot run in a chroot ({_read_error_message(err)}): it must be "
+                "linked statically and executable by all, and the master needs root or user "
+                "namespaces",
             )
         if status:
             raise HelmError(_read_error_message(err) or f"helm exited with status {status}")

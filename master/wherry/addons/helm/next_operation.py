@@ -10,10 +10,10 @@
 No step uninstalls. An interrupted operation is repeated and not rolled back: nothing says that it
 was bad, and a first installation has nothing to return to.
 
-A pending revision is helm's lock, and it names no holder. So the controller notes in the status which
-revision it is about to make. Example: the status says 4, and revision 4 is pending. Only one pass runs
-for a HelmChart and helm dies with its parent, so that helm is dead. Had the status said 3, a person
-might be running helm, and gets the HelmChart's timeout to finish.
+A pending revision is helm's lock, and it names no holder. So the controller notes in the status
+which revision it is about to make. Example: the status says 4, and revision 4 is pending. Only one
+pass runs for a HelmChart and helm dies with its parent, so that helm is dead. Had the status said
+3, a person might be running helm, and gets the HelmChart's timeout to finish.
 """
 
 from collections.abc import Sequence
@@ -106,7 +106,8 @@ def failure_policy_for(chosen: str, error: str, *, waits: bool, hooks_ran: bool)
 
     A rollback restores objects and no data. Example: version 2 migrates the database in a hook, and
     then the API server refuses its Service. Version 1 would start on data that it cannot read. So
-    after a hook only the owner's word rolls back, and a hook that is merely slow only if helm waits.
+    after a hook only the owner's word rolls back, and a hook that is merely slow only if helm
+    waits.
     """
     if waits or chosen in ("abort", "retry"):
         return chosen or "reinstall"

@@ -45,8 +45,9 @@ class ReleaseOperations:
         except HelmError as error:
             raise BlockedError("ChartUnavailable", str(error)) from error
         if definitions:
-            # `show` includes subcharts that the values switch off, and `template` does not. But that
-            # fails for a chart which needs the cluster to render; then all definitions are applied.
+            # `show` includes subcharts that the values switch off, and `template` does not. But
+            # that fails for a chart which needs the cluster to render; then all definitions are
+            # applied.
             with contextlib.suppress(HelmError):
                 name = self.account.chart.metadata.name
                 used = await self._read_crds(
@@ -116,7 +117,10 @@ class ReleaseOperations:
         self, verb: str, given: HelmInputs, archive: str, *flags: str
     ) -> None:
         chart = self.account.chart
-        labels = f"{release_records.DIGEST}={given.digest},{release_records.OWNER}={chart.metadata.namespace}"
+        labels = (
+            f"{release_records.DIGEST}={given.digest},"
+            f"{release_records.OWNER}={chart.metadata.namespace}"
+        )
         arguments = [*flags, *given.values, *given.apply, f"--labels={labels}"]
         if chart.spec.take_ownership:
             arguments.append("--take-ownership")
@@ -137,7 +141,9 @@ class ReleaseOperations:
 async def open_operations(
     account: ServiceAccountClient, records: Sequence[ReleaseRecord]
 ) -> AsyncIterator[ReleaseOperations]:
-    """Yield `ReleaseOperations` for the HelmChart's release, with a confined helm and a kubeconfig."""
+    """Yield `ReleaseOperations` for the HelmChart's release, with a confined helm and a
+    kubeconfig.
+    """
     with sandboxed_helm(driver=account.chart.spec.driver, direct=account.address) as helm:
         await helm.check_version()
         helm.write_input_files({KUBECONFIG: account.kubeconfig, inputs.AUTHORITIES: b""})

@@ -1,4 +1,5 @@
-"""Reconciles one HelmChart: reads live, takes the step that `next_operation.py` chooses, and reports.
+"""Reconciles one HelmChart: reads live, takes the step that `next_operation.py` chooses, and
+reports.
 
 The condition Ready says where the release stands and what comes next; Failed has the last error.
 """

@@ -154,8 +154,8 @@ async def service_account_client(
             "ServiceAccountMissing",
             f"a chart has the rights of ServiceAccount {namespace}/{NAME}, which does not exist. "
             f"An administrator creates and binds it: kubectl -n {namespace} create serviceaccount "
-            f"{NAME}; kubectl -n {chart.target_namespace} create rolebinding {NAME} --clusterrole=admin "
-            f"--serviceaccount={namespace}:{NAME}",
+            f"{NAME}; kubectl -n {chart.target_namespace} create rolebinding {NAME} "
+            f"--clusterrole=admin --serviceaccount={namespace}:{NAME}",
         ) from error
     token = orjson.loads(answer)["status"]["token"]
     root = _decode(await api.get(kinds.CONFIG_MAP, "kube-root-ca.crt", "kube-system"))

@@ -37,8 +37,8 @@ class AnnotationReader:
 
         An empty value counts as absent, but is an error if `needed` is set.
 
-        Templates leave a value empty when its variable is not set. An empty list of allowed addresses
-        must not allow all of them.
+        Templates leave a value empty when its variable is not set. An empty list of allowed
+        addresses must not allow all of them.
 
         Raises:
             ValueError: the value is invalid.

@@ -129,7 +129,9 @@ class IngressClusterView:
     def _resolve_external_name(
         self, service: Service, port: int | str, aliases: int
     ) -> ResolvedBackend:
-        """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be listed."""
+        """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be
+        listed.
+        """
         meta = service.metadata
         for each in service.spec.ports:
             if port in (each.port, each.name):

@@ -47,7 +47,9 @@ class IngressFlags:
 
 @process_command("ingress")
 def command(process: ProcessOptions, flags: IngressFlags) -> None:
-    """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs none."""
+    """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs
+    none.
+    """
 
     async def main(runtime: ProcessRuntime) -> None:
         api = RestApi(kubeconfig.in_pod(os.environ, flags.service_account_dir), user_agent=NAME)

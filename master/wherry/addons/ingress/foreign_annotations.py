@@ -1,7 +1,7 @@
 """Annotations for Traefik and other controllers, and those with ingress-nginx's older prefix. Pure.
 
-They come with the files of an earlier cluster. Only those that choose between HTTP and HTTPS, or say
-how a path is matched, have an effect. The others are told apart by the words in their names.
+They come with the files of an earlier cluster. Only those that choose between HTTP and HTTPS, or
+say how a path is matched, have an effect. The others are told apart by the words in their names.
 """
 
 import re

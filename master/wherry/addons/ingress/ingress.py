@@ -1,7 +1,9 @@
 """Translates Ingresses into the rules and certificates of the routing table. Pure.
 
-A path whose Service is missing, or whose Ingress asks for a protection that cannot be given, answers
-503. If it were left out, a rule with a shorter path would serve its requests, without the protection.
+A path whose Service is missing, or whose Ingress asks for a protection that cannot be given,
+answers
+503. If it were left out, a rule with a shorter path would serve its requests, without the
+     protection.
 """
 
 import dataclasses

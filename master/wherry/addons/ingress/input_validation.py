@@ -1,7 +1,8 @@
 """Checks the syntax of users' text before it enters the table. Pure.
 
 Escaping keeps text from becoming HAProxy's configuration (`render.py`); these checks keep it from
-becoming HTTP's syntax, as a line break in a header would. Each returns a value or raises ValueError.
+becoming HTTP's syntax, as a line break in a header would. Each returns a value or raises
+ValueError.
 """
 
 import re

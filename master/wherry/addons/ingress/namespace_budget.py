@@ -1,8 +1,8 @@
 """Bounds what the objects of one kind in one namespace add to the routing table. Pure.
 
-HAProxy reads its whole configuration at each change, so every namespace waits for the entries of all
-others. Objects are charged oldest first. One that exceeds the budget stays charged, or each further
-one would cause the same work again.
+HAProxy reads its whole configuration at each change, so every namespace waits for the entries of
+all others. Objects are charged oldest first. One that exceeds the budget stays charged, or each
+further one would cause the same work again.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,8 +1,8 @@
 """Checks regular expressions of users, and spells paths as HAProxy compares them. Pure.
 
-HAProxy refuses its whole configuration if PCRE2 refuses one expression, and the masters have neither
-program. So this module accepts a subset of PCRE2's syntax that always compiles. It leaves out what a
-limit on the steps of a match would not bound, such as back references and recursion.
+HAProxy refuses its whole configuration if PCRE2 refuses one expression, and the masters have
+neither program. So this module accepts a subset of PCRE2's syntax that always compiles. It leaves
+out what a limit on the steps of a match would not bound, such as back references and recursion.
 
 Rules are compared with the request's path after its percent-escapes are decoded, as in nginx.
 """
@@ -16,8 +16,9 @@ from urllib.parse import quote, unquote_to_bytes
 LONGEST_SUBJECT: Final = 4096
 """Bytes of a path or header that a regular expression is tried on."""
 _MAX_UNITS: Final = 20_000
-"""The size limit of a compiled regular expression, by the estimate of `validate_regex`; PCRE2 allows
-65,535."""
+"""The size limit of a compiled regular expression, by the estimate of `validate_regex`; PCRE2
+allows 65,535.
+"""
 _DEEPEST: Final = 50
 _ESCAPED: Final = r"\\x[0-9a-fA-F]{2}|\\[^0-9a-zA-Z]|\\[nrt]"
 _POSIX: Final = (

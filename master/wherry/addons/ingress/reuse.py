@@ -1,4 +1,7 @@
-"""Keeps the results of one pass for the next, so that a change redoes only what it touches. Pure."""
+"""Keeps the results of one pass for the next, so that a change redoes only what it touches.
+
+Pure.
+"""
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -18,7 +21,10 @@ class _CachedResult:
 
 
 class ReuseCache:
-    """Results by key. One is computed again if its inputs differ, and dropped if a pass skips it."""
+    """Results by key.
+
+    One is computed again if its inputs differ, and dropped if a pass skips it.
+    """
 
     def __init__(self) -> None:
         self._last: dict[Hashable, _CachedResult] = {}

@@ -1,8 +1,8 @@
 """The routing table, into which both Ingresses and HTTPRoutes are translated. Pure.
 
-A table is a sequence of ports, certificates and rules. A request gets the action of the first rule that
-matches it. HAProxy should accept every entry: a pod closes the object of one that it refuses. A *template*
-is a text with the variables of `nginx_variables.py`.
+A table is a sequence of ports, certificates and rules. A request gets the action of the first rule
+that matches it. HAProxy should accept every entry: a pod closes the object of one that it refuses.
+A *template* is a text with the variables of `nginx_variables.py`.
 """
 
 from collections.abc import Iterable

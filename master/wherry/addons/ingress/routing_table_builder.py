@@ -33,7 +33,8 @@ from wherry.api.objects import Service
 class RoutingPlan:
     """The ingress routing table, and the translated objects from which statuses are written.
 
-    `classless` are Ingresses whose class does not exist: no other controller will correct their status.
+    `classless` are Ingresses whose class does not exist: no other controller will correct their
+    status.
     """
 
     table: Table

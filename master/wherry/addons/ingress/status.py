@@ -96,8 +96,8 @@ class ServedPlan:
             yield (
                 "Forbidden",
                 (
-                    f"the controller may not list {names}, so they have no effect; upgrade all masters, "
-                    "which updates ClusterRole wherry:ingress"
+                    f"the controller may not list {names}, so they have no effect; upgrade all "
+                    "masters, which updates ClusterRole wherry:ingress"
                 ),
             )
 
@@ -140,7 +140,9 @@ class ServedPlan:
                     yield warning(INGRESS_CLASS, state.meta, problem.reason, problem.message)
 
     def _service_of(self, address: OwnAddress | None) -> Service:
-        """Return the Service of an own address, or else the shared one; empty if it is not served."""
+        """Return the Service of an own address, or else the shared one; empty if it is not
+        served.
+        """
         if address is None:
             return self.plan.service
         return (
@@ -174,7 +176,9 @@ class ServedPlan:
         yield from self._policy_status_patches()
 
     def _policy_status_patches(self) -> Iterator[Patch]:
-        """Yield the BackendTLSPolicies' statuses, with an entry for each Gateway that uses a target."""
+        """Yield the BackendTLSPolicies' statuses, with an entry for each Gateway that uses a
+        target.
+        """
         users = defaultdict[str, set[str]](set)
         for route in self.plan.routes if self.plan.policies else ():
             for service in route.services:

@@ -1,11 +1,12 @@
 """The CRDs of Istio's kinds, and admission policies that refuse unsupported fields. Pure.
 
 An API server drops the fields that a schema lacks, and tells only clients that ask. An
-AuthorizationPolicy would then allow more than its author wrote. So the schemas keep unknown fields, and
-a ValidatingAdmissionPolicy refuses them by name. Both are made from the classes in `views.py`.
+AuthorizationPolicy would then allow more than its author wrote. So the schemas keep unknown fields,
+and a ValidatingAdmissionPolicy refuses them by name. Both are made from the classes in `views.py`.
 
-The same policy has the rules for values, from `validation_rules.py`. It judges only a spec that is new or has
-changed, so an object from before a rule can still get a status, lose its finalizers and be deleted.
+The same policy has the rules for values, from `validation_rules.py`. It judges only a spec that is
+new or has changed, so an object from before a rule can still get a status, lose its finalizers and
+be deleted.
 """
 
 import re
@@ -171,7 +172,9 @@ def _policy_validations(spec: type, given: tuple[validation_rules.ValidationRule
         found["validations"].append(
             {
                 "expression": f"size(variables.{rule.name}) == 0",
-                "messageExpression": f"{said} + {validation_rules.cel_string_literal(rule.message)}",
+                "messageExpression": (
+                    f"{said} + {validation_rules.cel_string_literal(rule.message)}"
+                ),
                 "message": f"a value {rule.message}",
             }
         )

@@ -1,9 +1,10 @@
 """Encodes xDS resources from JSON into Envoy's protobuf messages.
 
-`envoy.binpb` has the descriptors of a part of Envoy's API (github.com/envoyproxy/envoy, by the Envoy
-Project Authors) and of the files that it imports. `scripts/envoy-api` takes them unchanged from PyPI's
-xds-protos 1.85.0, which is under the Apache License 2.0 (www.apache.org/licenses/LICENSE-2.0).
-They are loaded into a pool of their own, so no package `envoy` or `opentelemetry` is installed.
+`envoy.binpb` has the descriptors of a part of Envoy's API (github.com/envoyproxy/envoy, by the
+Envoy Project Authors) and of the files that it imports. `scripts/envoy-api` takes them unchanged
+from PyPI's xds-protos 1.85.0, which is under the Apache License 2.0
+(www.apache.org/licenses/LICENSE-2.0). They are loaded into a pool of their own, so no package
+`envoy` or `opentelemetry` is installed.
 """
 
 import functools

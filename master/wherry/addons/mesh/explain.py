@@ -246,7 +246,10 @@ class SidecarExplainer:
         mode, config = PodAuthentication.for_pod(self._objects, server).mtls_mode(port)
         about = tuple(Ref.of(each.kind, each.metadata) for each in [config] if each)
         if mutual:
-            text = f"the sidecars use mutual TLS; the caller is {_principal_name(self._client.spiffe_id)}"
+            text = (
+                "the sidecars use mutual TLS; the caller is "
+                f"{_principal_name(self._client.spiffe_id)}"
+            )
             return _step(FINE, "MutualTLS", text, objects=about)
         if mode != "STRICT":
             return _step(

@@ -1,8 +1,8 @@
 """The Envoy resources of a single pod: its two listeners, and its security policies. Pure.
 
-Each port of the inbound listener has two filter chains. The first takes what a sidecar sends, known by
-its ALPN. The second takes the rest: as it is under PERMISSIVE, as mutual TLS under STRICT. A change of
-the mode thus leaves the connections between sidecars alone.
+Each port of the inbound listener has two filter chains. The first takes what a sidecar sends, known
+by its ALPN. The second takes the rest: as it is under PERMISSIVE, as mutual TLS under STRICT. A
+change of the mode thus leaves the connections between sidecars alone.
 
 Envoy closes the connections of a chain that changes. So each declared port always has chains of its
 own, with only those rules that can match it. All other ports share one pair.
@@ -76,7 +76,8 @@ def build_pod_resources(objects: ObjectIndex, pod: MeshPod) -> Iterator[tuple[st
             chains += _filter_chains(port, [http], None, strict=strict)
         else:
             # A connection in the shared chains may be older than the Service that declares its
-            # port, so these keep the rules for such a port. A containerPort is declared from the start.
+            # port, so these keep the rules for such a port. A containerPort is declared from the
+            # start.
             own = (
                 for_tcp.restricted_to_port(port)
                 if port
@@ -109,7 +110,8 @@ def _filter_chains(
     secure: Json = {
         "filters": filters,
         "transport_socket": shared_envoy_config.server_tls(callers),
-        "transport_socket_connect_timeout": "15s",  # or a plain client waits for a greeting for ever
+        # Or a plain client waits for a greeting for ever.
+        "transport_socket_connect_timeout": "15s",
     }
     other = secure if strict or callers else {"filters": filters}
     by_sidecar = match | {"application_protocols": [mesh.ALPN]}
@@ -130,15 +132,21 @@ def _build_listeners(
         "continue_on_listener_filters_timeout": True,
         "filter_chains": chains,
     }  # fmt: skip
-    yield LISTENER, {
-        "name": outbound,
-        "address": socket_address(loopback, mesh.OUTBOUND_PORT),
-        "stat_prefix": PASSTHROUGH,
-        "traffic_direction": "OUTBOUND",
-        "use_original_dst": True,  # hands a connection to the listener of its destination, if any
-        "filter_chains": [{"filter_chain_match": {"destination_port": mesh.OUTBOUND_PORT}}],
-        "default_filter_chain": {"filters": [shared_envoy_config.tcp_proxy_filter(PASSTHROUGH, PASSTHROUGH)]},
-    }  # fmt: skip
+    yield (
+        LISTENER,
+        {
+            "name": outbound,
+            "address": socket_address(loopback, mesh.OUTBOUND_PORT),
+            "stat_prefix": PASSTHROUGH,
+            "traffic_direction": "OUTBOUND",
+            # Hands a connection to the listener of its destination, if any.
+            "use_original_dst": True,
+            "filter_chains": [{"filter_chain_match": {"destination_port": mesh.OUTBOUND_PORT}}],
+            "default_filter_chain": {
+                "filters": [shared_envoy_config.tcp_proxy_filter(PASSTHROUGH, PASSTHROUGH)]
+            },
+        },
+    )
 
 
 def _tcp_filters(policies: PodAuthorization) -> list[Json]:

@@ -1,8 +1,8 @@
 """An index of the cluster's objects for the mesh, which records the lookups made. Pure.
 
 A topic is a question such as `("slices", "shop/cart")`: the EndpointSlices of that Service. A
-translation reads only through `ObjectIndex.find`, so Pilot knows which translations a change concerns
-without a list of dependencies that could be wrong.
+translation reads only through `ObjectIndex.find`, so Pilot knows which translations a change
+concerns without a list of dependencies that could be wrong.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping

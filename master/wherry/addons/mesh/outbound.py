@@ -212,8 +212,8 @@ def pod_ip_resources(objects: ObjectIndex, ip: str, pod: MeshPod) -> Resources:
 
     There is one for each declared port.
 
-    They pass TCP on. A pool of HTTP connections would outlive the pod whose address it has. The port
-    of the metrics needs a listener too, or the caller's own would answer.
+    They pass TCP on. A pool of HTTP connections would outlive the pod whose address it has. The
+    port of the metrics needs a listener too, or the caller's own would answer.
     """
     for port in sorted({*inbound.inbound_ports(objects, pod), mesh.METRICS_PORT}):
         to = (

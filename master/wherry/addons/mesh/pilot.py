@@ -1,8 +1,9 @@
 """Pilot, the mesh's xDS server on each master: turns objects into Envoy configuration.
 
 A Pilot listens only while what it knows is whole and current. One that had listed Services but not
-yet policies would open every pod, and one that is cut off from the other masters would hold its nodes
-at old endpoints. A node that loses its Pilot tries the others, and keeps what it has meanwhile.
+yet policies would open every pod, and one that is cut off from the other masters would hold its
+nodes at old endpoints. A node that loses its Pilot tries the others, and keeps what it has
+meanwhile.
 """
 
 import asyncio

@@ -144,8 +144,8 @@ class PodAuthorization:
 
         The result is [] if nobody may, and None if callers cannot be limited by identity.
 
-        Envoy's RBAC decides at the client's first byte. A denied client that sent none could thus read
-        all that the server says unasked, so the TLS handshake already keeps out whom it can.
+        Envoy's RBAC decides at the client's first byte. A denied client that sent none could thus
+        read all that the server says unasked, so the TLS handshake already keeps out whom it can.
         `port` is 0 for all ports that are not declared.
         """
         requests = [MeshRequest(port=port, destination=ip) for ip in pod.addresses or ("",)]

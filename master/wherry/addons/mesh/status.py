@@ -344,7 +344,10 @@ def _parent_ref_conditions(
         ]
     holders = [selection.effective_virtual_service(objects, service, each) for each in ports]
     if holders[0] and all(holders):
-        why = f"VirtualService {holders[0][0].metadata.name} applies to {describe_service(key, ref.name)}"
+        why = (
+            f"VirtualService {holders[0][0].metadata.name} applies to "
+            f"{describe_service(key, ref.name)}"
+        )
         return [_not_accepted("Conflicted", why), resolved]
     dropped = "; ".join(f"Dropped Rule {n}: {why}" for n, why in sorted(found.invalid.items()))
     if not dropped:

@@ -1,7 +1,8 @@
 """Keeps Envoy's resources in step with the objects, and redoes only what a change concerns. Pure.
 
-The work is cut into units, each named by the topic that it is about: a Service, a pod, a pod's address,
-an identity, the settings. A unit is translated again when a topic changes that it has read.
+The work is cut into units, each named by the topic that it is about: a Service, a pod, a pod's
+address, an identity, the settings. A unit is translated again when a topic changes that it has
+read.
 """
 
 from collections.abc import Iterator

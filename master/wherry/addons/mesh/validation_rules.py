@@ -1,8 +1,8 @@
 """The rules for values in routes and policies, as CEL. `crds.py` enforces them. Pure.
 
 A rule is here for one of two reasons: Istio's validation refuses the value (its
-`pkg/config/validation`, `pkg/config/security`, and the rules in its definitions), or Pilot could not
-translate it. Pilot checks again, because an object may be older than a rule.
+`pkg/config/validation`, `pkg/config/security`, and the rules in its definitions), or Pilot could
+not translate it. Pilot checks again, because an object may be older than a rule.
 """
 
 import json
@@ -176,8 +176,10 @@ WARNINGS: Final = (
         "^spec",
         "self.?action.orValue('') != 'DENY' || self.?rules.orValue([]).all(rule,"
         " rule.?when.orValue([]).exists(w, w.key == 'destination.port')"
-        f" || (has(rule.to) ? rule.to.all(to, {_has_any_field_cel('ports', 'notPorts', of='to.operation')}"
-        f" || !({_has_any_field_cel(*_HTTP_FIELDS, of='to.operation')} || {_ON_HEADER})) : !{_ON_HEADER}))",
+        " || (has(rule.to) ? rule.to.all(to, "
+        f"{_has_any_field_cel('ports', 'notPorts', of='to.operation')}"
+        f" || !({_has_any_field_cel(*_HTTP_FIELDS, of='to.operation')} || {_ON_HEADER})) : "
+        f"!{_ON_HEADER}))",
         "has a DENY rule with a host, method, path or header but no ports, which also closes "
         "connections to all ports that are not declared as HTTP; give it ports",
     ),
@@ -218,7 +220,8 @@ _CHANGEABLE: Final = f"{_NAME} && self.lowerAscii() != 'host'"
 _NOT_CHANGEABLE: Final = "is not the name of a header that can be changed here"
 _MATCHES: Final = r"\.method|\.authority|(\.headers|withoutHeaders|queryParams)\.\*"
 _HOSTS_SET: Final = " + ".join(
-    f"size(self.?headers.?request.?{how}.orValue({{}}).filter(x, x.lowerAscii() in {list(AUTHORITY)}))"
+    f"size(self.?headers.?request.?{how}.orValue({{}}).filter(x, x.lowerAscii() in "
+    f"{list(AUTHORITY)}))"
     for how in ("set", "add")
 )
 _STATUSES: Final = "|".join(str(each.value) for each in HTTPStatus)

@@ -83,7 +83,9 @@ class WorkloadSelector(StrictView, frozen=True, kw_only=True):
 
 
 class MutualTls(StrictView, frozen=True, kw_only=True):
-    """STRICT refuses plain text, PERMISSIVE accepts both; UNSET takes the mode of the wider scope."""
+    """STRICT refuses plain text, PERMISSIVE accepts both; UNSET takes the mode of the wider
+    scope.
+    """
 
     mode: Literal["UNSET", "DISABLE", "PERMISSIVE", "STRICT"] = "UNSET"
 
@@ -168,7 +170,9 @@ class AuthorizationPolicy(StrictView, frozen=True, kw_only=True):
 
 
 class StringMatch(StrictView, frozen=True, kw_only=True):
-    """Matches a string exactly, by prefix, or by a whole-text RE2 expression; if empty, any string."""
+    """Matches a string exactly, by prefix, or by a whole-text RE2 expression; if empty, any
+    string.
+    """
 
     exact: Text | None = None
     prefix: Text | None = None
@@ -269,7 +273,9 @@ class HttpRewrite(NonEmptyView, frozen=True, kw_only=True):
 
 
 class HttpRule(StrictView, frozen=True, kw_only=True):
-    """What happens to the requests that one of `match` matches; the first rule that does, counts."""
+    """What happens to the requests that one of `match` matches; the first rule that does,
+    counts.
+    """
 
     name: str = ""
     match: Annotated[list[HttpMatch], Meta(max_length=64)] = []
@@ -301,7 +307,9 @@ class LoadBalancer(NonEmptyView, frozen=True, kw_only=True):
 
 
 class ClientTls(StrictView, frozen=True, kw_only=True):
-    """A DestinationRule's `tls`; by default, sidecars use mutual TLS towards pods with a sidecar."""
+    """A DestinationRule's `tls`; by default, sidecars use mutual TLS towards pods with a
+    sidecar.
+    """
 
     mode: Literal["ISTIO_MUTUAL", "DISABLE"]
 

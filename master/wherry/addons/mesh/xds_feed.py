@@ -40,7 +40,8 @@ class Subscriber:
 class XdsFeed:
     """Holds the encoded Envoy resources, and streams their changes to the nodes.
 
-    `stage_resources` stages changes and `publish` releases them together, since a route needs its cluster.
+    `stage_resources` stages changes and `publish` releases them together, since a route needs its
+    cluster.
     """
 
     def __init__(self) -> None:
@@ -75,7 +76,9 @@ class XdsFeed:
         return self._prepared.get(name, self._entries.get(name))
 
     def publish(self) -> None:
-        """Release the Envoy resources that `stage_resources` has staged, and wake the nodes' streams."""
+        """Release the Envoy resources that `stage_resources` has staged, and wake the nodes'
+        streams.
+        """
         prepared = self._prepared
         self._prepared = {}
         for name, entry in prepared.items():

@@ -1,11 +1,11 @@
 """For every ClusterLink: which node is its gateway, and what that node forwards. Pure.
 
 A gateway notes a heartbeat on a Lease while its tunnel is set up. After `SILENCE_S` without one the
-next node in turn is chosen, which may be the same. Time is this process's, from when it saw the last
-heartbeat, so the nodes' clocks do not matter.
+next node in turn is chosen, which may be the same. Time is this process's, from when it saw the
+last heartbeat, so the nodes' clocks do not matter.
 
-A Service port keeps its number in the tunnel and on the gateway for as long as it is exported, and a
-new one gets a number by its hash. A peer that has not heard of a change thus finds a closed port,
+A Service port keeps its number in the tunnel and on the gateway for as long as it is exported, and
+a new one gets a number by its hash. A peer that has not heard of a change thus finds a closed port,
 and not another Service.
 """
 

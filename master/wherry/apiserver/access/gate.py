@@ -10,7 +10,8 @@ Per-request values are msgspec structs: a frozen dataclass costs ten times as mu
 The authenticated user needs the verb `impersonate` for each header: on `users` (or on
 `serviceaccounts` of a namespace), `groups`, `uids` and `userextras/KEY` (upstream's rules). A
 request with a header that it may not use is refused. To ignore the header would be worse: a client
-that asks for fewer rights would act with all of its own. `constrained_impersonation.py` has narrower permissions.
+that asks for fewer rights would act with all of its own. `constrained_impersonation.py` has
+narrower permissions.
 """
 
 from base64 import urlsafe_b64decode

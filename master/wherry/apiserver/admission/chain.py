@@ -99,8 +99,8 @@ class AdmissionAttempt(msgspec.Struct):
     def runs_in_this_round(self, mutator: Hashable) -> bool:
         """Tell whether the webhook or policy `mutator` runs in the current round.
 
-        All run in round 0. During reinvocation, one runs only if it called `record_for_reinvocation` and the
-        object has changed since.
+        All run in round 0. During reinvocation, one runs only if it called
+        `record_for_reinvocation` and the object has changed since.
         """
         if not self.round:
             return True

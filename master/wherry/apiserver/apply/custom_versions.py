@@ -2,8 +2,8 @@
 
 Only the conversion webhook knows that `spec.paused` of v1alpha1 is `spec.suspend` of v1, and which
 objects must be converted depends on its earlier answers. So a computation that lacks an answer ends
-with `ConversionNeededError`; the registry calls the webhook, records the answer, and computes again.
-A write whose managers all use one version never needs an answer.
+with `ConversionNeededError`; the registry calls the webhook, records the answer, and computes
+again. A write whose managers all use one version never needs an answer.
 """
 
 from collections.abc import Iterable

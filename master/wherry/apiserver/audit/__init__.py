@@ -1,1 +1,3 @@
-"""The audit log: `policy` selects requests, `event` describes them, `rotated_file` writes and rotates."""
+"""The audit log: `policy` selects requests, `event` describes them, `rotated_file` writes and
+rotates.
+"""

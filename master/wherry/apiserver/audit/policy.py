@@ -1,4 +1,6 @@
-"""`AuditPolicy` of audit.k8s.io/v1: the first rule that matches a request sets its audit level. Pure.
+"""`AuditPolicy` of audit.k8s.io/v1: the first rule that matches a request sets its audit level.
+
+Pure.
 
 Source: apiserver `audit/policy`, `apis/audit/validation`.
 """

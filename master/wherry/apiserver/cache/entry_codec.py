@@ -6,7 +6,8 @@ A stored value is the object's JSON with `metadata` first and without resourceVe
 
 The store's revision *is* the resourceVersion. It is spliced in behind the fixed head when the
 object is sent, so neither a list nor a watch event parses or encodes JSON. The fields that
-selectors read are decoded once for each write into an `CacheEntry.index`; everything else stays bytes.
+selectors read are decoded once for each write into an `CacheEntry.index`; everything else stays
+bytes.
 """
 
 from collections.abc import Callable

@@ -227,5 +227,8 @@ def _dangling_condition(level: str, levels: set[str]) -> Object:
         "type": "Dangling",
         "status": str(not found),
         "reason": "Found" if found else "NotFound",
-        "message": f'This FlowSchema references the PriorityLevelConfiguration object named "{level}" {end}',
+        "message": (
+            f'This FlowSchema references the PriorityLevelConfiguration object named "{level}" '
+            f"{end}"
+        ),
     }

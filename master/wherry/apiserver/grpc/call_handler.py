@@ -53,7 +53,9 @@ _ELSEWHERE = {
     "log": "a pod's log is a stream: use the method Log",
     "exec": "exec is not served over gRPC: use the REST API, or 'kubectl exec'",
     "attach": "attach is not served over gRPC: use the REST API, or 'kubectl attach'",
-    "portforward": "portforward is not served over gRPC: use the REST API, or 'kubectl port-forward'",
+    "portforward": (
+        "portforward is not served over gRPC: use the REST API, or 'kubectl port-forward'"
+    ),
     "proxy": "proxy is not served over gRPC: use the REST API, or 'kubectl get --raw'",
 }
 T = TypeVar("T")
@@ -89,8 +91,8 @@ def metadata_and_token(call: Call) -> tuple[list[tuple[str, str]], str]:
 def call_credentials(call: Call) -> CallCredentials:
     """Return a gRPC call's credentials.
 
-    On the HTTPS port, `public/auth_interceptor.py` has found them. On port 6444 a token takes precedence,
-    because every connection has a certificate.
+    On the HTTPS port, `public/auth_interceptor.py` has found them. On port 6444 a token takes
+    precedence, because every connection has a certificate.
     """
     known: CallCredentials | None = getattr(call, "caller", None)
     if known is not None:

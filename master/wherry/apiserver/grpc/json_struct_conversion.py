@@ -57,7 +57,8 @@ async def convert_request(request: Any) -> bytes:
 async def convert_reply(reply: Any, *, written: bool = False) -> None:
     """Move the objects of a reply into its Structs.
 
-    A `written` object that is too deep or too large stays JSON, since an error would deny the write.
+    A `written` object that is too deep or too large stays JSON, since an error would deny the
+    write.
 
     Raises:
         BadRequestError: another object is too deep.

@@ -2,6 +2,7 @@
 
     store --watch, every few seconds--> recorder --> database <-- reader <-- rest/history_raft_routes.py
 
-`recorded_keys` decides what is recorded, `version_blocks` packs and encrypts versions, and `difference` names the
-fields that a change touched. Ordinary API requests never wait for the history (ADR 127).
+`recorded_keys` decides what is recorded, `version_blocks` packs and encrypts versions, and
+`difference` names the fields that a change touched. Ordinary API requests never wait for the
+history (ADR 127).
 """

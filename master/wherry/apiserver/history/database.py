@@ -157,7 +157,9 @@ class HistoryTables:
         )
 
     def load_state(self) -> RecorderState:
-        """Return the history recorder's saved progress; an empty `RecorderState` for a new database."""
+        """Return the history recorder's saved progress; an empty `RecorderState` for a new
+        database.
+        """
         return msgspec.json.decode(
             self._query_scalar("SELECT json FROM state") or "{}", type=RecorderState
         )
@@ -330,8 +332,10 @@ class HistoryTables:
             span = {"first": directory, "end": f"{directory[:-1]}0", "horizon": trim.horizon}
             self._execute(
                 "DELETE FROM changes WHERE time IN (SELECT time FROM changes old INDEXED BY by_key"
-                " WHERE key >= :first AND key < :end AND time <= :horizon AND (type & 3 = 2 OR EXISTS"
-                "  (SELECT 1 FROM changes WHERE key = old.key AND time > old.time AND time <= :horizon)))",
+                " WHERE key >= :first AND key < :end AND time <= :horizon AND (type & 3 = 2 OR "
+                "EXISTS"
+                "  (SELECT 1 FROM changes WHERE key = old.key AND time > old.time AND time <= "
+                ":horizon)))",
                 span,
             )
         return replace(state, trimmed={**state.trimmed, trim.namespace: trim.horizon})

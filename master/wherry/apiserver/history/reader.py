@@ -433,9 +433,9 @@ def _history_start_time(state: RecorderState, row: ChangeRow) -> int:
 def _check_time_is_covered(state: RecorderState, time: int, namespace: str) -> None:
     if time < state.trimmed.get(namespace, 0):
         raise ExpiredError(
-            f"the history does not reach back to {_format_microseconds(time)}: that of namespace {namespace} "
-            f"begins at {_format_microseconds(state.trimmed[namespace])}, because it has the most changes; "
-            "--history-max-bytes keeps more"
+            f"the history does not reach back to {_format_microseconds(time)}: that of namespace "
+            f"{namespace} begins at {_format_microseconds(state.trimmed[namespace])}, because it "
+            "has the most changes; --history-max-bytes keeps more"
         )
     if time < state.since or not state.since:
         begins = (
@@ -447,7 +447,8 @@ def _check_time_is_covered(state: RecorderState, time: int, namespace: str) -> N
     for start, end, why in state.gaps:
         if start < time < end:
             raise ExpiredError(
-                f"the history has a gap from {_format_microseconds(start)} to {_format_microseconds(end)}: {why}"
+                f"the history has a gap from {_format_microseconds(start)} to "
+                f"{_format_microseconds(end)}: {why}"
             )
 
 

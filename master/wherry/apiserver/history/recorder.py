@@ -108,7 +108,9 @@ class _OpenBlock:
 
 
 class _BatchBuilder:
-    """Packs store changes into a `HistoryBatch` for the history; `last` is the latest change's time."""
+    """Packs store changes into a `HistoryBatch` for the history; `last` is the latest change's
+    time.
+    """
 
     def __init__(self, encryption: EncryptionPolicy, last: int) -> None:
         self._encryption = encryption
@@ -168,7 +170,9 @@ class _BatchBuilder:
                 )  # the rest of this revision is the namespace's content
 
     def take_batch(self) -> HistoryBatch:
-        """Return the collected `HistoryBatch` with all its blocks packed, and start an empty one."""
+        """Return the collected `HistoryBatch` with all its blocks packed, and start an empty
+        one.
+        """
         for place in [*self._open]:
             self._close_block(place)
         batch = self._batch

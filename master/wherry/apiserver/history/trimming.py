@@ -1,8 +1,8 @@
 """Chooses the namespace that gives up its oldest changes when the history is full. Pure.
 
-Dropping the oldest changes of all would let one namespace erase everybody's history: 300 rewrites of
-a large ConfigMap fill the default size. So the largest namespace goes first, as in the log archive.
-Only when none is large do the oldest changes of all go.
+Dropping the oldest changes of all would let one namespace erase everybody's history: 300 rewrites
+of a large ConfigMap fill the default size. So the largest namespace goes first, as in the log
+archive. Only when none is large do the oldest changes of all go.
 """
 
 from collections import defaultdict

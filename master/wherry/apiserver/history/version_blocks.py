@@ -13,7 +13,9 @@ import msgspec
 from wherry.apiserver.encryption.config import EncryptionPolicy
 
 BLOCK_BYTES: Final = 32 << 10
-"""A block ends at this size before compression: zlib's window, and what reading one object costs."""
+"""A block ends at this size before compression: zlib's window, and what reading one object
+costs.
+"""
 Version = tuple[bytes, bytes]
 """The stored object (empty for a deletion), and its stored author."""
 _decode = msgspec.msgpack.Decoder(list[Version]).decode
@@ -46,7 +48,9 @@ def pack_block(
 
 
 def unpack_block(encryption: EncryptionPolicy, block: VersionBlock) -> list[Version]:
-    """Decrypt and decompress the object versions of a history block, or raise `HistoryCorruptError`."""
+    """Decrypt and decompress the object versions of a history block, or raise
+    `HistoryCorruptError`.
+    """
     try:
         return _decode(zlib.decompress(_decrypt_block(encryption, block)))
     except (zlib.error, msgspec.DecodeError) as error:

@@ -236,7 +236,9 @@ class ServiceAllocator:
         return ""
 
     def _pick_ip(self, network: IpNetwork, requested_ip: str | None) -> str:
-        """Return the IP `requested_ip` if it is in `network`, or a free IP if none is asked; else ""."""
+        """Return the IP `requested_ip` if it is in `network`, or a free IP if none is asked; else
+        "".
+        """
         if requested_ip:
             return requested_ip if is_allocatable_ip(network, requested_ip) else ""
         end = network.num_addresses - 1

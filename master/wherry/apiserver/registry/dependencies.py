@@ -59,7 +59,8 @@ class EventLease:
 class RegistryDependencies:
     """The dependencies that the registry's verbs share, such as caches, reader and writer.
 
-    `RegistryDependencies` also implements `admission.object_reader.AdmissionView`, by which admission plugins read other objects.
+    `RegistryDependencies` also implements `admission.object_reader.AdmissionView`, by which
+    admission plugins read other objects.
     """
 
     clock: Clock
@@ -159,6 +160,8 @@ def normalize_mutated(resource: Resource, obj: Object, *, applied: bool = False)
 
 
 def to_write_result(outcome: WriteOutcome, *, created: bool = False) -> WriteResult:
-    """Convert a write's `WriteOutcome` to the response value: the object with its resourceVersion."""
+    """Convert a write's `WriteOutcome` to the response value: the object with its
+    resourceVersion.
+    """
     raw = with_revision(outcome.value, outcome.revision) if outcome.revision else outcome.value
     return WriteResult(raw, created=created, deleted=outcome.deleted)

@@ -43,7 +43,9 @@ _SIGNING_REQUEST: Final[dict[str, FieldSet]] = {
     "status": {"f:status": {"f:conditions": {}}},
     "approval": {"f:spec": {}, "f:status": {"f:certificate": {}}},
 }
-"""What a writer of each part of a CertificateSigningRequest never owns (upstream's reset fields)."""
+"""What a writer of each part of a CertificateSigningRequest never owns (upstream's reset
+fields).
+"""
 
 
 class EditedObject(msgspec.Struct, frozen=True):
@@ -96,8 +98,8 @@ def set_initial_managed_fields(
 ) -> None:
     """Set `metadata.managedFields` of the new object `obj`, in place.
 
-    `as_sent` is the result of `sent_fields.copy_sent_for_create`. `managers` are given if a server-side apply has
-    already computed them.
+    `as_sent` is the result of `sent_fields.copy_sent_for_create`. `managers` are given if a
+    server-side apply has already computed them.
     """
     metadata = obj["metadata"]
     if managers is None and request.field_manager:
@@ -197,8 +199,8 @@ def parse_apply_configuration(request: ApiRequest, patch: Any) -> Object:
     patch = {} if patch is None else whole_floats_to_integers(patch)
     if not isinstance(patch, dict):
         raise BadRequestError(
-            f"error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
-            f"{json_type(patch)} into Go value of type map[string]interface {{}}"
+            "error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot "
+            f"unmarshal {json_type(patch)} into Go value of type map[string]interface {{}}"
         )
     row = SCALE_VIEW if request.subresource == "scale" else request.requested or request.resource
     _check_kind(patch, row.kind)

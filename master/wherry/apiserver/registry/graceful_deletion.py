@@ -34,7 +34,9 @@ _PENDING = {
     "type": "Terminating",
     "status": "True",
     "reason": "InstanceDeletionPending",
-    "message": "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
+    "message": (
+        "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon"
+    ),
 }
 _LAST_GENERATION = 2**63 - 1
 _LONGEST_GRACE_S = 100 * 365 * 86400

@@ -151,7 +151,8 @@ def check_name_and_namespace(request: ApiRequest, obj: Object) -> None:
     if request.resource.kind.namespaced:
         if meta.get("namespace", request.namespace) not in ("", request.namespace):
             raise BadRequestError(
-                "the namespace of the provided object does not match the namespace sent on the request"
+                "the namespace of the provided object does not match the namespace sent on the "
+                "request"
             )
         meta["namespace"] = request.namespace
     else:
@@ -159,7 +160,8 @@ def check_name_and_namespace(request: ApiRequest, obj: Object) -> None:
     name = meta.get("name", "")
     if request.name and not name:
         raise BadRequestError(
-            f"the name of the object ({request.name} based on URL) was undeterminable: name must be provided"
+            f"the name of the object ({request.name} based on URL) was undeterminable: "
+            "name must be provided"
         )
     if request.name and name != request.name:
         raise BadRequestError(
@@ -268,8 +270,9 @@ def failed_precondition(
     """
     key = request.resource.storage_key(request.namespace, request.name).decode()
     why = (
-        f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: "
-        f"Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}"
+        f"StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, "
+        f"AdditionalErrorMsg: Precondition failed: {what} in precondition: "
+        f"{expected}, {what} in object meta: {actual}"
     )
     return status_errors.conflict(request.resource, request.name, why)
 

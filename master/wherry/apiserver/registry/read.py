@@ -396,5 +396,6 @@ def parse_revision(text: str, prefix: str = "") -> int:
         text = text[: _LONGEST_REVISION + 1]
         why = "value out of range"
     raise BadRequestError(
-        f'{prefix}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": {why}'
+        f'{prefix}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": '
+        f"{why}"
     )

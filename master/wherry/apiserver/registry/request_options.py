@@ -67,7 +67,10 @@ def _precondition_error(
     """Return the Conflict for a failed delete precondition, in Kubernetes' words."""
     kind = request.resource.kind
     if kind in (NAMESPACE, CUSTOM_RESOURCE_DEFINITION):  # their storage checks before it
-        why = f"Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}"
+        why = (
+            f"Precondition failed: {what} in precondition: {expected}, {what} in object meta: "
+            f"{actual}"
+        )
         return status_errors.conflict(request.resource, request.name, why)
     name = f"{kind.kind}.{kind.group}" if kind.group else kind.kind
     return ConflictError(
@@ -104,7 +107,8 @@ def not_served_error(request: ApiRequest, verb: str) -> StatusError:
 def _require_object_patch(patch: Any, message: str = "") -> Object:
     if not isinstance(patch, dict):
         raise BadRequestError(
-            f"{message}json: cannot unmarshal {json_type(patch)} into Go value of type map[string]interface {{}}"
+            f"{message}json: cannot unmarshal {json_type(patch)} into Go value of type "
+            "map[string]interface {}"
         )
     return patch
 
@@ -122,7 +126,8 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
         case PatchType.STRATEGIC if request.resource.custom is not None:
             accepted = ", ".join(each for each in PatchType if each is not patch_type)
             raise UnsupportedMediaError(
-                f"the body of the request was in an unknown format - accepted media types include: {accepted}"
+                "the body of the request was in an unknown format - accepted media types include: "
+                f"{accepted}"
             )
         case PatchType.STRATEGIC if request.subresource != "scale":
             return strategic_merge_patch(
@@ -134,7 +139,8 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
             patch = _require_object_patch(patch, "error decoding patch: ")
             merged: Object = merge_patch(old, drop_nulls_in_lists(patch, old))
             if patch_type is PatchType.STRATEGIC:
-                # Kubernetes reads the result as a Scale whatever it says; Ansible names the Deployment.
+                # Kubernetes reads the result as a Scale whatever it says; Ansible names the
+                # Deployment.
                 return merged | {name: old[name] for name in ("apiVersion", "kind")}
             return merged
         case PatchType.APPLY:

@@ -3,8 +3,9 @@
 A request's object is checked against the schema of its own version, converted and given to the
 registry; the answer is converted back. A patch belongs to the version that it was sent to, so it is
 applied here and written as an update at the revision that was read; a server-side apply is
-converted where its fields are tracked (`apply/managed_fields_tracker.py`). Kinds that are stored as they are
-served pass through. The field paths in the registry's validation errors name the stored version.
+converted where its fields are tracked (`apply/managed_fields_tracker.py`). Kinds that are stored as
+they are served pass through. The field paths in the registry's validation errors name the stored
+version.
 """
 
 from collections.abc import AsyncIterator, Sequence

@@ -39,8 +39,8 @@ def parse_origins(text: str) -> list[re.Pattern[str]]:
             raise ConfigError(f"--cors-allowed-origins: {each!r}: {error}") from error
         if _ANCHORED.fullmatch(each) is None:
             raise ConfigError(
-                f"--cors-allowed-origins: {each!r} does not pin to the start and the end of a host: "
-                "begin with ^ or //, end with $ or :, as '//example.com(:|$)'"
+                f"--cors-allowed-origins: {each!r} does not pin to the start and the end of a "
+                "host: begin with ^ or //, end with $ or :, as '//example.com(:|$)'"
             )
     return patterns
 

@@ -49,7 +49,9 @@ VERSION_HEADER: Final = "Wherry-Version"
 earlier release by its absence."""
 HEALTH: Final = frozenset({"healthz", "livez", "readyz"})
 PUBLIC: Final = frozenset((name,) for name in (*HEALTH, "version"))
-"""Segments of the paths that need no identity (`system:public-info-viewer`); a single check needs one."""
+"""Segments of the paths that need no identity (`system:public-info-viewer`); a single check needs
+one.
+"""
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 _YEAR_S = 365 * 24 * 3600
 _CONFIGURATION = "/.well-known/openid-configuration"

@@ -113,7 +113,8 @@ async def render_list(
             items,
         )
     elif form.bare and resource.custom is None:
-        # Stored objects have both right after their metadata; a string would have the quotes escaped.
+        # Stored objects have both right after their metadata; a string would have the quotes
+        # escaped.
         head = b'},"apiVersion":"%b","kind":"%b"' % (kind.api_version.encode(), kind.kind.encode())
         items = await _render_in_batches(lambda raw: raw.replace(head, b"}", 1), items, copies=True)
     empty = orjson.dumps(envelope)

@@ -59,7 +59,9 @@ _NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
 
 _WHAT_FOR = {
     "system-node-critical": "For pods that their node does not work without.",
-    "system-cluster-critical": "For pods that the cluster does not work without, on whichever node.",
+    "system-cluster-critical": (
+        "For pods that the cluster does not work without, on whichever node."
+    ),
 }
 
 

@@ -116,7 +116,9 @@ class BootstrapRoles:
             )
 
     async def recreate_deleted(self) -> None:
-        """Create the components' roles and bindings again when they are deleted, until cancelled."""
+        """Create the components' roles and bindings again when they are deleted, until
+        cancelled.
+        """
         await self.done.wait()
         caches = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS]
         checked = None

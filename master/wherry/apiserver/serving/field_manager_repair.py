@@ -29,7 +29,9 @@ _FLOW_SPECS: Final = {
 
 
 async def repair_field_managers(verbs: Verbs, defaults: Iterable[tuple[Kind, str, Object]]) -> None:
-    """Repair `defaults` (kind, namespace, object) and the API server's other objects; retry refusals."""
+    """Repair `defaults` (kind, namespace, object) and the API server's other objects; retry
+    refusals.
+    """
     left = [*defaults, *_other_objects()]
     backoff = Backoff(None, first_s=1.0, most_s=600.0)
     while left := [each for each in left if not await _try_repair(verbs, *each)]:  # noqa: ASYNC110

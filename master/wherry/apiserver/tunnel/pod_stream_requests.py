@@ -22,7 +22,9 @@ _WEBSOCKET = (
     "base64.channel.k8s.io",
     "channel.k8s.io",
 )
-"""The WebSocket subprotocols of containerd 1.6, which are passed on; `websocket_spdy_translator.py` serves v5."""
+"""The WebSocket subprotocols of containerd 1.6, which are passed on; `websocket_spdy_translator.py`
+serves v5.
+"""
 _LEAST = {"tailLines": 0, "limitBytes": 1, "sinceSeconds": 1}
 
 
@@ -88,7 +90,8 @@ decode_node = Decoder(StreamNode)
 def choose_container(pod: StreamPod, requested_name: str) -> str:
     """Return the name of the container for logs, exec or attach.
 
-    That is `requested_name`, else the pod's default-container annotation, else the pod's only container.
+    That is `requested_name`, else the pod's default-container annotation, else the pod's only
+    container.
 
     Raises:
         BadRequestError: the pod has no such container, or has several and none is named.
@@ -167,7 +170,10 @@ def _log_parameters(query: QueryParameters) -> list[tuple[str, str]]:
     if since := query.text("sinceTime"):
         if query.text("sinceSeconds"):
             raise InvalidError(
-                'PodLogOptions "" is invalid: at most one of `sinceTime` or `sinceSeconds` may be specified',
+                (
+                    'PodLogOptions "" is invalid: at most one of `sinceTime` or `sinceSeconds` may '
+                    "be specified"
+                ),
                 kind="PodLogOptions",
             )
         parameters.append(("sinceTime", since))

@@ -1,4 +1,5 @@
-"""Serves `exec` and `attach` over WebSocket v5, and speaks SPDY to the node, as kube-apiserver does.
+"""Serves `exec` and `attach` over WebSocket v5, and speaks SPDY to the node, as kube-apiserver
+does.
 
 A message's first byte is its channel. v5 adds the message (255, CHANNEL), which closes a channel:
 a command can read to the end of its input, and the client still gets output and exit status.
@@ -149,7 +150,9 @@ class WebSocketSpdyTranslator:
                         begun = b"" if event.message_finished else piece[:1]
 
     def _to_spdy_frame(self, piece: bytes) -> spdy.Frame | None:
-        """Return the frame for a channel's number and data; None if the node has no use for them."""
+        """Return the frame for a channel's number and data; None if the node has no use for
+        them.
+        """
         if len(piece) < 2:
             return None
         if piece[0] == _CLOSE and piece[1] == _STDIN and _STDIN in self._streams:

@@ -24,7 +24,9 @@ FLAG_HEADINGS: Final = {
         "Flags of single processes": "*-arg",
     },
     "apiserver": {
-        "Addresses": "*-address *-range secure-port grpc-port cluster-cidr dns-service cors-* metrics-of",
+        "Addresses": (
+            "*-address *-range secure-port grpc-port cluster-cidr dns-service cors-* metrics-of"
+        ),
         "Store and history": "store* history-* encryption-* unsafe-*",
         "OIDC": "oidc-*",
         "Admission and audit": "*admission* audit-*",

@@ -82,7 +82,8 @@ def _check_or_reencrypt(
         return 1
     wanted = describe_prefix(encryption.write_prefix(BUILT_IN[SECRET].key_prefix()))
     click.echo(
-        f"Done: in {flags.data_directory / 'store'} and {flags.snapshot_directory} every value is stored"
+        f"Done: in {flags.data_directory / 'store'} and {flags.snapshot_directory} every value is "
+        "stored"
     )
     click.echo(f"as the configuration asks, and every Secret {wanted}.")
     if others := objects.other_masters:

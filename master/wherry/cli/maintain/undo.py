@@ -48,7 +48,10 @@ class _UndoFlags:
     namespace: Namespace = ""
     to: Annotated[
         str,
-        "Go back to this time: 10m (ago), 03:00 or 2026-11-20T03:00:00Z.  [default: before the last change]",
+        (
+            "Go back to this time: 10m (ago), 03:00 or 2026-11-20T03:00:00Z.  [default: "
+            "before the last change]"
+        ),
         Flag(metavar="TIME"),
     ] = ""
     dry_run: Annotated[bool, "Show the plan, and change nothing."] = False

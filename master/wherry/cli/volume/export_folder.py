@@ -1,7 +1,8 @@
 """Keeps the folder of `wherry volume export` private, and remembers the volume's owner and mode.
 
-A volume is often 0777, and may have a tenant's set-uid root programs. So the folder gets neither its
-mode nor its owner. An import needs both again, or a pod that is not root could not use the files.
+A volume is often 0777, and may have a tenant's set-uid root programs. So the folder gets neither
+its mode nor its owner. An import needs both again, or a pod that is not root could not use the
+files.
 """
 
 import os

@@ -173,7 +173,9 @@ def _choose(
 async def _release_displaced(
     api: RestApi, namespace: str, ids: Sequence[str]
 ) -> dict[str, tuple[str, str]]:
-    """Turn the displaced PersistentVolumes among `ids` into old directories; return their places."""
+    """Turn the displaced PersistentVolumes among `ids` into old directories; return their
+    places.
+    """
     displaced = await _displaced_volumes(api, namespace) if ids else {}
     places = {}
     for name in filter(displaced.__contains__, ids):

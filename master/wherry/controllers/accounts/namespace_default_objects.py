@@ -1,6 +1,7 @@
 """Keeps the `default` ServiceAccount and the ConfigMap `kube-root-ca.crt` in every namespace.
 
-Pure. Source: kubernetes `pkg/controller/serviceaccount`, `pkg/controller/certificates/rootcacertpublisher`.
+Pure. Source: kubernetes `pkg/controller/serviceaccount`,
+`pkg/controller/certificates/rootcacertpublisher`.
 """
 
 from collections.abc import Callable, Iterable

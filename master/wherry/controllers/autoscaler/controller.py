@@ -5,10 +5,10 @@ subresource and the usage of its pods from `metrics.k8s.io`, and `reconcile` dec
 
     usage -> replica_calculator -> the largest of all metrics -> scaling_rules -> scale
 
-The rules need to know what was asked for and done before: that is `ScalingHistory`. A new leader begins with
-the present replicas as the first recommendation, so it scales down only after a whole stabilisation
-window. Of changes it knows the last, from the autoscaler's status: how many replicas until the next
-pass has written the status, and later only when.
+The rules need to know what was asked for and done before: that is `ScalingHistory`. A new leader
+begins with the present replicas as the first recommendation, so it scales down only after a whole
+stabilisation window. Of changes it knows the last, from the autoscaler's status: how many replicas
+until the next pass has written the status, and later only when.
 
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
 """

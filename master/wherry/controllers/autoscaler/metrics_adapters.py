@@ -1,6 +1,7 @@
 """Reads an autoscaler's metrics of type Pods, Object and External from their adapters. Pure.
 
-The API server forwards the requests to the aggregated APIs (`apiserver/aggregation/metrics_adapters.py`).
+The API server forwards the requests to the aggregated APIs
+(`apiserver/aggregation/metrics_adapters.py`).
 """
 
 from collections.abc import Sequence
@@ -17,7 +18,9 @@ from wherry.controllers.autoscaler.views import CustomMetricSource, MetricSpec, 
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 
 Reading = Sequence[tuple[str, int]] | str
-"""Each value in thousandths, with the name of the object that it describes; or why there is none."""
+"""Each value in thousandths, with the name of the object that it describes; or why there is
+none.
+"""
 _LARGEST: Final = 2**63 - 1
 
 

@@ -169,8 +169,8 @@ def propose_replicas_for_total(
 ) -> ReplicaProposal | str:
     """Return the replicas for a metric of the whole workload, such as the length of a queue.
 
-    90 messages with `averageValue: 30` ask for 3 replicas; with `value: 30`, for three times the pods
-    that are ready. `current` and `existing` are the replicas of the scale's spec and status.
+    90 messages with `averageValue: 30` ask for 3 replicas; with `value: 30`, for three times the
+    pods that are ready. `current` and `existing` are the replicas of the scale's spec and status.
     """
     if target.is_average_value:
         each = to_milli_units(target.average_value or "")

@@ -3,10 +3,11 @@
     asked for -> stabilisation window -> rate, minimum and maximum -> replicas
 
 *Stabilisation*: the autoscaler remembers what was asked for, and scales down only to the highest
-number of the last five minutes (`scaleDown.stabilizationWindowSeconds`); with `scaleUp`'s window, up
-only to the lowest. *Rate*: `policies` bound the change within a period. Example: 10 replicas, of which
-4 were added 20 s ago, and `value: 5, periodSeconds: 60`: the minute began with 6, so 11 are allowed.
-If it is not known how many were added in the period, the policy allows no more until it is over.
+number of the last five minutes (`scaleDown.stabilizationWindowSeconds`); with `scaleUp`'s window,
+up only to the lowest. *Rate*: `policies` bound the change within a period. Example: 10 replicas, of
+which 4 were added 20 s ago, and `value: 5, periodSeconds: 60`: the minute began with 6, so 11 are
+allowed. If it is not known how many were added in the period, the policy allows no more until it is
+over.
 
 Without `behavior` an autoscaler may double the replicas, or go to 4, in one step.
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
@@ -77,7 +78,10 @@ _DOWN_RATE: Final = ConditionReason(
 )
 _HELD_UP: Final = ConditionReason(
     "ScaleDownStabilized",
-    "recent recommendations were higher than current one, applying the highest recent recommendation",
+    (
+        "recent recommendations were higher than current one, applying the highest recent "
+        "recommendation"
+    ),
 )
 _HELD_DOWN: Final = ConditionReason(
     "ScaleUpStabilized",

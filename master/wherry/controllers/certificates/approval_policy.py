@@ -63,8 +63,8 @@ _EMPTY_NAMES: Final = ("", "*.")
 """Left out of certificates. MinIO asks for the second if it has a single server."""
 _OF_SERVICES: Final = (".svc", ".svc.cluster.local")
 _REMEDY: Final = (
-    "clients expect an API server or a Service there; choose another --name or --address, or remove "
-    f"a former master's key from the ConfigMap {NAMES_NAMESPACE}/{NAMES_CONFIG_MAP}"
+    "clients expect an API server or a Service there; choose another --name or --address, or "
+    f"remove a former master's key from the ConfigMap {NAMES_NAMESPACE}/{NAMES_CONFIG_MAP}"
 )
 
 
@@ -263,7 +263,10 @@ def _is_unspecified_or_multicast(ip: str) -> bool:
 
 def _helper_csr_problem(request: CertificateRequest, helper: Subject) -> str:
     if request.groups != helper.groups:
-        return f"the organization of {helper.user} is {_join_or_none(helper.groups)}, not {_join_or_none(request.groups)}"
+        return (
+            f"the organization of {helper.user} is {_join_or_none(helper.groups)}, not "
+            f"{_join_or_none(request.groups)}"
+        )
     if request.dns or request.ips:
         return f"{helper.user} is only a client: DNS names and IP addresses are not allowed"
     return ""

@@ -1,4 +1,5 @@
-"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by `approval_policy.py`.
+"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by
+`approval_policy.py`.
 
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """

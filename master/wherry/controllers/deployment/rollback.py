@@ -14,7 +14,8 @@ The controller keeps nothing in memory, so it may die between any two writes:
   nothing to return to, and the Deployment stays as it is.
 * A timeout counts only for the ReplicaSet that the condition names. Example: v2 times out, the user
   applies v3, and the controller dies after creating v3's ReplicaSet. The condition still says
-  ProgressDeadlineExceeded, but of v2; `restart_progress_deadline` replaces it, and v3 gets its full time.
+  ProgressDeadlineExceeded, but of v2; `restart_progress_deadline` replaces it, and v3 gets its full
+  time.
 """
 
 from collections.abc import Mapping, Sequence
@@ -151,7 +152,8 @@ def rollback_actions(
         return []
     message = (
         f"Rolled back to revision {revision_of(to)}, because revision {revision_of(new)} made no "
-        f"progress for {d.spec.progress_deadline_seconds} s: {_unavailability_cause(new, pods)[:_LONGEST_CAUSE]}"
+        f"progress for {d.spec.progress_deadline_seconds} s: "
+        f"{_unavailability_cause(new, pods)[:_LONGEST_CAUSE]}"
     )
     annotations = {ROLLED_BACK: message, _CHANGE_CAUSE: to.metadata.annotations.get(_CHANGE_CAUSE)}
     body = {

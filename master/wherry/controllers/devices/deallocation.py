@@ -1,7 +1,8 @@
 """Frees the devices of a ResourceClaim when the last of its pods has ended. Pure.
 
 The scheduler adds the finalizer just before it allocates. The controller cannot tell that moment
-from the one after a deallocation, so it removes the finalizer only from a claim that is being deleted.
+from the one after a deallocation, so it removes the finalizer only from a claim that is being
+deleted.
 """
 
 from collections.abc import Iterable

@@ -1,8 +1,8 @@
 """Topology hints: which zone or node each endpoint of a Service should serve. Pure.
 
 `spec.trafficDistribution` gives each endpoint to its own zone, with PreferSameNode also to its own
-node. The annotation `service.kubernetes.io/topology-mode: Auto` instead gives each zone a part of the
-endpoints that fits its share of the CPU:
+node. The annotation `service.kubernetes.io/topology-mode: Auto` instead gives each zone a part of
+the endpoints that fits its share of the CPU:
 
     zone a has 8 of 12 cores and 2 endpoints, zone b has 4 cores and 4 endpoints
       desired        a 4, b 2
@@ -37,7 +37,10 @@ _FEW_NODES: Final = (
 )
 _NO_ZONE: Final = "One or more endpoints do not have a zone specified"
 _FEW_ENDPOINTS: Final = "Insufficient number of endpoints"
-_OVERLOADED: Final = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
+_OVERLOADED: Final = (
+    "Unable to allocate minimum required endpoints to each zone without exceeding overload "
+    "threshold"
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,8 +21,8 @@ foreground: of a circle in which all wait, each may go.
 
 An owner of a kind that is not served counts as solid, unless a watch has reported its deletion.
 That its definition is gone proves nothing: the object may still be stored, and return with it.
-While an aggregated API is not available, the read of an owner in it fails, and only the pass of that
-owner's dependent is repeated.
+While an aggregated API is not available, the read of an owner in it fails, and only the pass of
+that owner's dependent is repeated.
 Source: kubernetes `pkg/controller/garbagecollector`.
 """
 
@@ -258,8 +258,9 @@ class GarbageCollector:
         self._kinds = [kind for kind in kinds if kind != EVENT]
         self._graph = OwnerGraph(self._kinds)
         self._unresolved: set[str] = set()
-        """Keys to wake when the kinds change: an owner's kind is not served, or the pass may be in a
-        long back-off because an aggregated API was not available."""
+        """Keys to wake when the kinds change: an owner's kind is not served, or the pass may be in
+        a long back-off because an aggregated API was not available.
+        """
         self._absent: dict[tuple[Kind, str, str, str], OwnerState] = {}
         self.sources = (
             *(
@@ -377,7 +378,8 @@ class GarbageCollector:
     ) -> bool:
         """Tell whether the owner `ref` has a cached kind, but is missing from that cache.
 
-        An owner may come and go between two lists of its informer; no event then wakes its dependents.
+        An owner may come and go between two lists of its informer; no event then wakes its
+        dependents.
         """
         kind, owner = self._find_cached_owner(caches, meta, ref)
         return kind is not None and owner is None

@@ -350,7 +350,9 @@ class CronJobController:
         self.indices = (Index(JOB, CONTROLLER_UID, controller_uid_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Run the CronJob `key`; an active Job that the cache lacks is first looked up on the server."""
+        """Run the CronJob `key`; an active Job that the cache lacks is first looked up on the
+        server.
+        """
         cron: CronJob | None = env.caches[CRON_JOB].get(key)
         if cron is None:
             self._schedules.pop(key, None)

@@ -3,8 +3,8 @@
 The statuses are the only record. What one of them holds is taken until the status has given it up,
 so no two Services have the same address and port at any moment, whichever write fails.
 
-Services may share an address of the pool (`requested_addresses.py`). If two that do so no longer fit, the younger
-one leaves. A port that one of them adds is refused while the other has it.
+Services may share an address of the pool (`requested_addresses.py`). If two that do so no longer
+fit, the younger one leaves. A port that one of them adds is refused while the other has it.
 """
 
 from collections import defaultdict
@@ -121,7 +121,10 @@ class AddressAllocator:
             return self._claim_address(
                 service, wanted[0], rest and f"{rest}: at most one IPv4 address is supported"
             )
-        obstacle = f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: {why}"
+        obstacle = (
+            f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: "
+            f"{why}"
+        )
         for address in held if annotated_addresses(service) else ():
             if not self._why_address_unavailable(service, address):
                 return self._claim_address(service, address, obstacle)

@@ -10,13 +10,14 @@ to one of the others stays.
 
 Pruning cannot be undone, so it needs complete knowledge. An object that left a.yaml may have moved
 to b.yaml: while any file or directory is empty, invalid, unreadable or changing, nothing is pruned.
-What is in memory only says where to look; the files, the record and the object are read again before
-a deletion. Namespaces, definitions, claims and volumes are never pruned.
+What is in memory only says where to look; the files, the record and the object are read again
+before a deletion. Namespaces, definitions, claims and volumes are never pruned.
 
 The record of a removed file is deleted: another file of that name must not inherit its objects.
 
-Each master has a directory of its own. While their files differ (`fingerprint_exchange.py`), nothing is pruned,
-and a file is applied only if it cannot be older than what was applied before (`versions.py`).
+Each master has a directory of its own. While their files differ (`fingerprint_exchange.py`),
+nothing is pruned, and a file is applied only if it cannot be older than what was applied before
+(`versions.py`).
 """
 
 import asyncio
@@ -77,7 +78,9 @@ _SUBDOMAIN: Final = re.compile(r"[a-z0-9]+(-+[a-z0-9]+)*(\.[a-z0-9]+(-+[a-z0-9]+
 _PAGE: Final = 50
 _LONGEST: Final = 200
 _DIFFER_S: Final = 20.0
-"""A difference that ends within this time gets no Event: files are copied to one master at a time."""
+"""A difference that ends within this time gets no Event: files are copied to one master at a
+time.
+"""
 _decode = Decoder(Meta)
 
 
@@ -217,7 +220,10 @@ class ManifestApplier:
             and now_s - since_s >= _DIFFER_S
         ):
             self._differ_since_s = None
-            message = f"{found.describe_differences}; nothing is pruned until they are the same; {found.remedy}"
+            message = (
+                f"{found.describe_differences}; nothing is pruned until they are the same; "
+                f"{found.remedy}"
+            )
             message += "; for a master that is down see 'wherry docs shared-settings'"
             log.warning("%s", message)
             self._events.event(self._masters.reference, "Warning", "ManifestsDiffer", message)
@@ -291,7 +297,10 @@ class ManifestApplier:
             file.held = next_step is ManifestAction.HOLD
             if file.held:
                 found = self._comparison
-                why = f"not applied, because it may be older than what is applied: {found.describe_differences}"
+                why = (
+                    "not applied, because it may be older than what is applied: "
+                    f"{found.describe_differences}"
+                )
                 self._warn(name, "ApplyDeferred", f"{why}; {found.remedy}")
             elif (
                 version != record.version

@@ -97,7 +97,8 @@ def parse_manifests(
         raise ManifestError(str(error)) from error
     if not items and not parse_documents(text):  # an empty List is a document
         raise ManifestError(
-            f"the file is empty; remove it to keep its objects, or write {NO_OBJECTS} to delete them"
+            f"the file is empty; remove it to keep its objects, or write {NO_OBJECTS} to delete "
+            "them"
         )
     found = [_build_manifest(item.value, item.line, custom) for item in items]
     return sorted(found, key=lambda each: each.identity.kind.kind != "Namespace")

@@ -9,8 +9,8 @@
 
 Silence counts only while we could have heard something: a gap in our own contact with the
 API server starts every node's grace period anew, or the return of the masters would look
-like the death of all nodes. It is measured on our own clock from the moment at which a heartbeat was *seen to
-change*; the dates inside heartbeats are of other hosts and are only compared with each
+like the death of all nodes. It is measured on our own clock from the moment at which a heartbeat
+was *seen to change*; the dates inside heartbeats are of other hosts and are only compared with each
 other. A new leader therefore gives every node a whole grace period.
 
 When *no* node is ready it still is probably us who are cut off: then nobody is evicted and

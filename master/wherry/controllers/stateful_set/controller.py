@@ -1,7 +1,7 @@
 """StatefulSet controller: pods with names of their own, one after another. Pure.
 
-With `podManagementPolicy: OrderedReady` a pass walks the list below and ends at the first pod that is
-missing, going, or not available yet; so a pod is made only when all before it serve, and one
+With `podManagementPolicy: OrderedReady` a pass walks the list below and ends at the first pod that
+is missing, going, or not available yet; so a pod is made only when all before it serve, and one
 goes only when all after it are gone. With `Parallel` nothing waits but the update.
 
     each wanted pod, from the lowest ordinal     create it, or replace it when it has ended

@@ -188,7 +188,10 @@ def _attach_actions(
             continue
         if nodes and not {"ReadWriteMany", "ReadOnlyMany"} & set(volume.spec.access_modes):
             holders = [use.pod for use in uses if use.pod.spec.node_name in nodes]
-            message = f'Multi-Attach error for volume "{name}" Volume is {_multi_attach_detail(pod, holders)}'
+            message = (
+                f'Multi-Attach error for volume "{name}" Volume is '
+                f"{_multi_attach_detail(pod, holders)}"
+            )
             yield warning(POD, pod.metadata, _FAILED, message)
             continue
         nodes.add(node)

@@ -1,4 +1,7 @@
-"""Finds the pods and ControllerRevisions of a DaemonSet or StatefulSet, and adopts orphans. Pure."""
+"""Finds the pods and ControllerRevisions of a DaemonSet or StatefulSet, and adopts orphans.
+
+Pure.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final

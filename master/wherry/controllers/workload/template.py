@@ -1,4 +1,7 @@
-"""Pod templates: the pod that a template describes, and the hash that identifies a template. Pure."""
+"""Pod templates: the pod that a template describes, and the hash that identifies a template.
+
+Pure.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping

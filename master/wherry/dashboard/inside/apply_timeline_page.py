@@ -167,7 +167,10 @@ def _draw_steps(
     session: ViewSession, steps: Sequence[Change], objects: dict[int, Json | None]
 ) -> None:
     start = steps[0].time
-    note = f"{len(steps)} write{'s' if len(steps) > 1 else ''} in {_format_duration(steps[-1].time - start)}"
+    note = (
+        f"{len(steps)} write{'s' if len(steps) > 1 else ''} in "
+        f"{_format_duration(steps[-1].time - start)}"
+    )
     with card(
         _command_title([step for step in steps if classify_author(step)[0] == "user"]),
         note,

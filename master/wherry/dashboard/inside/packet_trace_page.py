@@ -1,4 +1,6 @@
-"""The page Packet: the path of a connection from a pod to a Service, as `wherry why --from --to`."""
+"""The page Packet: the path of a connection from a pod to a Service, as
+`wherry why --from --to`.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -126,7 +128,8 @@ def _parse_connection_ends(source: str, target: str) -> tuple[Ref, Ref | str, st
             pass
         case _:
             raise BadRequestError(
-                "Enter NAMESPACE/POD, and svc/NAMESPACE/NAME:PORT, pod/NAMESPACE/NAME:PORT or HOST:PORT."
+                "Enter NAMESPACE/POD, and svc/NAMESPACE/NAME:PORT, pod/NAMESPACE/NAME:PORT or "
+                "HOST:PORT."
             )
     return Ref(POD, pod, namespace), server, port if colon else ""
 

@@ -1,4 +1,6 @@
-"""The tab Metrics: CPU and memory over time, of a node, a pod's containers, or a workload's pods."""
+"""The tab Metrics: CPU and memory over time, of a node, a pod's containers, or a workload's
+pods.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -66,7 +68,10 @@ class _Chart:
     def _chart_options(self, names: Sequence[str]) -> dict[str, Any]:
         unit = self._resource.unit
         # The legend has the values under the pointer, and else the latest.
-        value = f"(u, v, s, i) => (i == null ? u.data[s]?.at(-1) : v)?.toFixed(1).concat('{unit}') ?? ''"
+        value = (
+            "(u, v, s, i) => (i == null ? u.data[s]?.at(-1) : "
+            f"v)?.toFixed(1).concat('{unit}') ?? ''"
+        )
         font = {"font": "11px Roboto, sans-serif"}
         line = {"width": 1.5, "points": {"size": 4}, ":value": value}
         lines = [
@@ -135,7 +140,9 @@ def _reference_lines(subject: ShownObject, resource: str) -> dict[str, float]:
 
 
 def _metrics_target(subject: ShownObject) -> tuple[MetricsTarget, tuple[str, ...]]:
-    """Return the metrics `MetricsTarget` for an object, and the matching `kubectl top` arguments."""
+    """Return the metrics `MetricsTarget` for an object, and the matching `kubectl top`
+    arguments.
+    """
     name = subject.name
     namespace = subject.namespace
     if subject.kind == NODE:
@@ -183,7 +190,10 @@ async def _show_metrics_tab(session: ViewSession, subject: ShownObject) -> None:
                         "insights", "Nothing is measured", "Only running containers are measured."
                     )
             since = datetime.fromtimestamp(series.samples[0].time).astimezone()
-            note.text = f"The dashboard has sampled this every {PERIOD_S:g} s since {since:%H:%M:%S}, and keeps an hour."
+            note.text = (
+                f"The dashboard has sampled this every {PERIOD_S:g} s since {since:%H:%M:%S}, and "
+                "keeps an hour."
+            )
         await asyncio.sleep(1)
 
 

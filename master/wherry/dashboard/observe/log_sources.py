@@ -1,4 +1,6 @@
-"""Reads lines into a `LogBuffer`: from running containers, from crashed ones, or from the nodes' archives."""
+"""Reads lines into a `LogBuffer`: from running containers, from crashed ones, or from the nodes'
+archives.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence

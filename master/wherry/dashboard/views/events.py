@@ -18,7 +18,10 @@ MAX_EVENTS: Final = 200
 
 async def show_events(session: ViewSession, subject: ShownObject) -> None:
     """Draw the Events, the newest first, and keep them current."""
-    fields = f"involvedObject.name={escape_field_value(subject.name)},involvedObject.kind={subject.kind.kind}"
+    fields = (
+        f"involvedObject.name={escape_field_value(subject.name)},"
+        f"involvedObject.kind={subject.kind.kind}"
+    )
     place = box("w-part w-loading")
     async with aclosing(session.list_and_watch(EVENT, subject.namespace, fields=fields)) as lists:
         async for events in lists:

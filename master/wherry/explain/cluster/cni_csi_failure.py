@@ -21,7 +21,9 @@ _PLUGIN: Final = re.compile(r'plugin type="([a-z]+)|driver name ([a-z]+)\S* not 
 
 
 def with_node_plugin(answer: Answer, reader: CachedReader) -> Answer:
-    """Add the plugin's failing pod on the same node to a pod's answer, or that it has none there."""
+    """Add the plugin's failing pod on the same node to a pod's answer, or that it has none
+    there.
+    """
     about = answer.about
     named = _PLUGIN.search(answer.cause)
     with suppress(ForbiddenError):

@@ -49,7 +49,10 @@ def with_drain_blockers(answer: Answer, reader: CachedReader) -> Answer:
             reason = "Cordoned" if answer.reason == "Ready" else answer.reason
             return replace(answer, reason=reason, because=(*answer.because, *because[:_MAX_CAUSES]))
         if bare := [str(Ref.of(POD, p.metadata)) for p in pods if p.metadata.controller is None]:
-            cause = f"{answer.cause}; kubectl drain refuses {', '.join(bare[:_MAX_CAUSES])} without --force: no controller would create it again"
+            cause = (
+                f"{answer.cause}; kubectl drain refuses {', '.join(bare[:_MAX_CAUSES])} without "
+                "--force: no controller would create it again"
+            )
             return replace(answer, cause=cause)
     return answer
 
@@ -107,7 +110,10 @@ def _explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
     about = Ref.of(POD_DISRUPTION_BUDGET, budget.metadata)
     status = budget.status
     events = reader.events_for(budget.metadata)
-    counts = f"{status.current_healthy} of {status.expected_pods} pods are ready, and it requires {status.desired_healthy}"
+    counts = (
+        f"{status.current_healthy} of {status.expected_pods} pods are ready, and it requires "
+        f"{status.desired_healthy}"
+    )
     if status.disruptions_allowed:
         cause = f"allows {status.disruptions_allowed} more to be evicted: {counts}"
         answer = Answer(about, FINE, "Ready", cause)

@@ -99,7 +99,10 @@ def explain_outdated_services(node: Node) -> Answer | None:
         return None
     about = Ref.of(NODE, node.metadata)
     cause = f"is ready, but its pods miss changes of Services: {found.message}"
-    helps = f"check 'wherry status', logs/proxy.log and logs/dns.log on {about.name}, and the speed and MTU of its link to the masters"
+    helps = (
+        f"check 'wherry status', logs/proxy.log and logs/dns.log on {about.name}, and the speed "
+        "and MTU of its link to the masters"
+    )
     return Answer(about, BROKEN, "ConditionFailed", cause, helps)
 
 
@@ -140,7 +143,10 @@ def _explain_ready_node(node: Node, reader: CachedReader) -> Answer:
             helps = f"free disk space on {about.name}; until then, 'wherry undo' may come too late"
             return Answer(about, HINT, "ConditionFailed", f"is ready, but {each.message}", helps)
     if pending := _pending_serving_csrs(about.name, reader):
-        cause = f"is ready, but its request for a serving certificate, {pending[-1]}, is not approved: kubectl logs and exec fail without one"
+        cause = (
+            f"is ready, but its request for a serving certificate, {pending[-1]}, is not approved: "
+            "kubectl logs and exec fail without one"
+        )
         helps = "check the names in that CertificateSigningRequest, and approve it"
         return Answer(about, HINT, "NotObserved", cause, helps)
     kept = [

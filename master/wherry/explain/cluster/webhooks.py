@@ -40,7 +40,10 @@ _FAILURES: Final = (
     (
         r"x509|failed to verify certificate",
         "the API server does not trust its server's certificate",
-        "set clientConfig.caBundle in {configuration} to the CA of the server's certificate, or repair what injects it",
+        (
+            "set clientConfig.caBundle in {configuration} to the CA of the server's certificate, "
+            "or repair what injects it"
+        ),
     ),
     (
         r"deadline exceeded|[Tt]imeout|timed out|no route to host|Address is not allowed",

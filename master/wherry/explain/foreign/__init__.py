@@ -1,1 +1,3 @@
-"""What other controllers than Kubernetes' own say and do, and the rules that weigh answers by it."""
+"""What other controllers than Kubernetes' own say and do, and the rules that weigh answers by
+it.
+"""

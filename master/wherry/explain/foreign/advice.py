@@ -25,7 +25,8 @@ _OF_DATA: Final = re.compile(
 )
 """Words in a kind or finalizer that guards data."""
 _EDITS: Final = re.compile(
-    r"(^|[,;:] |\bor )(set|raise|lower|change|correct(?! what)|add|remove|scale|give|use|resume|roll back|delete)\b"
+    r"(^|[,;:] |\bor )(set|raise|lower|change|correct(?! "
+    r"what)|add|remove|scale|give|use|resume|roll back|delete)\b"
 )
 _DELETES: Final = re.compile(r"delete (it|that|the)\b")
 
@@ -53,12 +54,18 @@ def _instead_of_removing_finalizer(answer: Answer, reader: CachedReader) -> str:
         return ""
     if operator := find_operator(about.kind, reader):
         ref = operator.workload
-        return f"let its operator finish the clean-up: check {ref} in namespace {ref.namespace}, and its log"
+        return (
+            f"let its operator finish the clean-up: check {ref} in namespace {ref.namespace}, and "
+            "its log"
+        )
     obj = reader.get_if_permitted(about.kind, AnyObject, about.name, about.namespace)
     dates = (each.last_transition_time or "" for each in (obj.conditions if obj else ()))
     is_attended = max(dates, default="") >= (meta.deletion_timestamp or "")
     if is_attended or _OF_DATA.search(" ".join((about.kind.qualified, *meta.finalizers))):
-        return "check that the controller that set the finalizer runs, and its log; the finalizer may guard data"
+        return (
+            "check that the controller that set the finalizer runs, and its log; "
+            "the finalizer may guard data"
+        )
     return ""
 
 
@@ -74,7 +81,10 @@ def _instead_of_second_load_balancer(answer: Answer, reader: CachedReader) -> st
     meta = meta_of(answer.about, reader)
     is_attended = meta and any(each.type == "Normal" for each in reader.events_for(meta))
     if is_attended or reader.memoize("has load balancer", is_any_served):
-        return "the cluster seems to have a load balancer: check its free addresses and ports, and its log"
+        return (
+            "the cluster seems to have a load balancer: "
+            "check its free addresses and ports, and its log"
+        )
     return f"if the cluster has none yet, {answer.helps}"
 
 
@@ -98,7 +108,10 @@ def _instead_of_sentence(answer: Answer, reader: CachedReader) -> str:
         return ""
     if deletes:
         return f"{owner} manages {about}: correct the cause there, and let its operator replace it"
-    return f"{owner} manages {about} and would undo a direct change, so do this through it: {answer.helps}"
+    return (
+        f"{owner} manages {about} and would undo a direct change, so do this through it: "
+        f"{answer.helps}"
+    )
 
 
 def _manager_of(write: Write, reader: CachedReader) -> str:

@@ -1,4 +1,7 @@
-"""Finds what a built-in object depends on without naming it: a Secret's maker, a queue, an API. Pure."""
+"""Finds what a built-in object depends on without naming it: a Secret's maker, a queue, an API.
+
+Pure.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -100,7 +103,9 @@ def possible_secret_writers(secret: Ref, reader: CachedReader) -> Iterator[Ref]:
 
 
 def requested_secret_writer(user: Ref, reader: CachedReader) -> Kind | None:
-    """Return the kind that is to write a Secret, if an annotation of its user has that kind's group."""
+    """Return the kind that is to write a Secret, if an annotation of its user has that kind's
+    group.
+    """
     meta = meta_of(user, reader)
     groups = {key.partition("/")[0] for key in meta.annotations} if meta else set()
     kinds = custom_kinds(reader) if groups else ()

@@ -1,7 +1,7 @@
 """Picks what an object's Events say, whatever their order. Pure.
 
-A controller that retries reports its attempt and its failure in turn, and Kubernetes' own controllers
-add theirs, so the newest Event is a matter of chance:
+A controller that retries reports its attempt and its failure in turn, and Kubernetes' own
+controllers add theirs, so the newest Event is a matter of chance:
 
     Warning  ProvisioningFailed     UnauthorizedOperation        x7
     Normal   ExternalProvisioning   Waiting for a volume ...     x31
@@ -61,7 +61,9 @@ def _last_success_time(events: Sequence[Event]) -> float:
 
 
 def failing_since(events: Sequence[Event], now: float) -> float | None:
-    """Return since when a controller has failed again and again; None if it has not, or not lately."""
+    """Return since when a controller has failed again and again; None if it has not, or not
+    lately.
+    """
     warnings = [
         each
         for each in unresolved_warnings(events)

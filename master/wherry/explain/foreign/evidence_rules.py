@@ -6,8 +6,9 @@ what they have found against what others say and do:
 1. What the responsible controller has said comes before stock advice, and is quoted.
 2. `broken` needs evidence that nobody else is at work. What is idle on purpose is `fine`.
 
-An answer is never better than its causes, so `apply_evidence_rules` is called for each object before another answer
-takes it as a cause. `advice.py` changes no state, and sees the whole tree at the end.
+An answer is never better than its causes, so `apply_evidence_rules` is called for each object
+before another answer takes it as a cause. `advice.py` changes no state, and sees the whole tree at
+the end.
 """
 
 import re
@@ -273,7 +274,9 @@ def _excuse_joining_node(case: _AnswerContext) -> Answer | None:
 
 
 def _excuse_scaled_to_zero(case: _AnswerContext) -> Answer | None:
-    """Call a workload at 0 replicas, or its autoscaler, `fine` if another autoscaler has it there."""
+    """Call a workload at 0 replicas, or its autoscaler, `fine` if another autoscaler has it
+    there.
+    """
     answer = case.answer
     if answer.reason != "ScaledToZero":
         return None
@@ -348,7 +351,9 @@ def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
 
 
 def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
-    """Make a hint of a failed run, or of a part of one, if a later run of its series has succeeded."""
+    """Make a hint of a failed run, or of a part of one, if a later run of its series has
+    succeeded.
+    """
     answer = case.answer
     about = case.answer.about
     reader = case.reader

@@ -218,7 +218,10 @@ class _Summary:
 
 
 def _age_s(statement: Statement, obj: AnyObject, now: float) -> float:
-    """Return for how long a statement has held. A phase has no date, but conditions change with it."""
+    """Return for how long a statement has held.
+
+    A phase has no date, but conditions change with it.
+    """
     if statement.since is not None:
         return now - statement.since
     dates = [each.last_transition_time for each in obj.conditions]
@@ -326,7 +329,9 @@ def describe_bad_conditions(conditions: Sequence[Condition]) -> list[str]:
 
 
 def has_succeeded(obj: AnyObject) -> bool:
-    """Tell whether an object stands for work that has ended well, as a backup or a pipeline's run."""
+    """Tell whether an object stands for work that has ended well, as a backup or a pipeline's
+    run.
+    """
     return any(says_done(each) and not each.path for each in gather_statements(obj.status))
 
 
@@ -350,7 +355,9 @@ def is_settled(obj: AnyObject) -> bool:
 
 
 def is_queued(obj: AnyObject) -> bool:
-    """Tell whether an object lacks only its admission by a queue, which says that it has to wait."""
+    """Tell whether an object lacks only its admission by a queue, which says that it has to
+    wait.
+    """
     return _is_queued(_bad_findings(obj))
 
 

@@ -1,8 +1,8 @@
 """Finds Helm releases whose last operation never ended. Pure but for its reader.
 
-Helm writes a revision as `pending-upgrade`, and changes that when it is done. If it is killed, every
-later upgrade fails with "another operation is in progress". Each revision is a Secret of up to a
-megabyte, so the API server selects them by label, and a healthy cluster returns none.
+Helm writes a revision as `pending-upgrade`, and changes that when it is done. If it is killed,
+every later upgrade fails with "another operation is in progress". Each revision is a Secret of up
+to a megabyte, so the API server selects them by label, and a healthy cluster returns none.
 """
 
 from collections.abc import Iterator

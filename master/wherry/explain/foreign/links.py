@@ -196,7 +196,9 @@ def _domain(group: str) -> str:
 
 
 def _family(group: str, reader: CachedReader) -> Sequence[Kind]:
-    """Return the custom kinds whose group has the domain of `group`, as those of one operator do."""
+    """Return the custom kinds whose group has the domain of `group`, as those of one operator
+    do.
+    """
     domain = _domain(group)
     return reader.memoize(
         ("family", domain),

@@ -94,7 +94,9 @@ def _list_workloads(reader: CachedReader) -> Iterator[_Workload]:
 
 
 def _status_writers(kind: Kind, reader: CachedReader) -> set[tuple[str, str]]:
-    """Return the ServiceAccounts whose ClusterRole names a kind's group, and may write its status."""
+    """Return the ServiceAccounts whose ClusterRole names a kind's group, and may write its
+    status.
+    """
     roles, bindings = reader.memoize(
         "cluster rights",
         lambda: (_list_json(k.CLUSTER_ROLE, reader), _list_json(k.CLUSTER_ROLE_BINDING, reader)),

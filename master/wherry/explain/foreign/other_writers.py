@@ -52,7 +52,9 @@ def foreign_owner(ref: Ref, reader: CachedReader) -> str:
 def custom_owners(
     kind: Kind, meta: ObjectMeta, reader: CachedReader
 ) -> Iterator[tuple[Ref, AnyObject]]:
-    """Yield the custom object that controls an object, then the one that controls that, and so on."""
+    """Yield the custom object that controls an object, then the one that controls that, and so
+    on.
+    """
     for _ in range(_MAX_OWNERS):
         if (owner := meta.controller) is None or owner.api_version in _BUILT_IN_VERSIONS:
             return

@@ -31,8 +31,9 @@ _QUERY: Final = f"sinceSeconds={SPAN_S}&tailLines={LINES}&limitBytes={_MAX_BYTES
 _TARGET: Final = r"\S+ (?:https?://[^/\s]*)?(?P<path>/[^?\s\"]{0,200})"
 _FORMATS: Final = {
     WHERRY: re.compile(
-        r"(?P<time>\S+) (?P<client>\S+):(?P<port>\d+) \[\S+\] \S+ (?P<route>(?P<owner>\S+?)(?:_\d+)?)/\S+ "
-        r"-?\d+/-?\d+/-?\d+/(?P<answered>\d+)?(?:-1)?/\S+ (?P<status>\d{3}) \S+ \S+ \S+ "
+        r"(?P<time>\S+) (?P<client>\S+):(?P<port>\d+) \[\S+\] \S+ "
+        r"(?P<route>(?P<owner>\S+?)(?:_\d+)?)/\S+ -?\d+/-?\d+/-?\d+/(?P<answered>\d+)?(?:-1)?/\S+ "
+        r"(?P<status>\d{3}) \S+ \S+ \S+ "
         # `C` says that the client has left. With `D` or `L`, it had got the status before.
         r"(?P<ending>[^Cc]\S|[Cc][DL])\S* \S+ \S+ "
         rf'(?:\{{(?P<host>[^}}]*)\}} )?"{_TARGET}'
@@ -79,7 +80,9 @@ class AccessLog:
 
 
 def parse_access_log(controller: str, text: str) -> Iterator[tuple[str, LoggedRequest]]:
-    """Yield the owner and the request of each line of a pod's log that has the controller's format."""
+    """Yield the owner and the request of each line of a pod's log that has the controller's
+    format.
+    """
     for line in text.splitlines():
         if found := _FORMATS[controller].match(line[:2000]):
             with suppress(ValueError):

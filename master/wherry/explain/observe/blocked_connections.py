@@ -34,9 +34,14 @@ _CLUSTER_NAME: Final = (
     rf"(?!\.?[\w-])(?::{_PORT})?"
 )
 _IN_OUTPUT: Final = (
-    rf"(?:lookup|bad address|ENOTFOUND|EAI_AGAIN|resolve(?: host)?(?: address|name)?:?|host name|UnknownHostException:|"
-    rf"in upstream|can't find|dial tcp|ECONNREFUSED|ETIMEDOUT|remote host) [\"'(\u2018`]?{_HOST}(?::{_PORT})?",
-    rf"(?:connect(?:ing|ion)? to|server at|host=) ?[\"']?{_HOST}[\"']?(?: \S+)?(?::|,? port[ =]){_PORT}",
+    r"(?:lookup|bad address|ENOTFOUND|EAI_AGAIN|resolve(?: host)?(?: "
+    r"address|name)?:?|host name|UnknownHostException:|"
+    r"in upstream|can't find|dial tcp|ECONNREFUSED|ETIMEDOUT|remote host) "
+    rf"[\"'(\u2018`]?{_HOST}(?::{_PORT})?",
+    (
+        rf"(?:connect(?:ing|ion)? to|server at|host=) ?[\"']?{_HOST}[\"']?(?: "
+        rf"\S+)?(?::|,? port[ =]){_PORT}"
+    ),
     _URL,
     _CLUSTER_NAME,
 )
@@ -93,7 +98,10 @@ def find_blocked_call(
                     )
                     if is_written or step.objects or step.reason == "NotClusterDNS":
                         return Clue(f"it cannot reach {target}: {step.text}", step.helps, step.fix)
-                    text = f"it cannot reach {target} (a guess: only its output has this name): {step.text}"
+                    text = (
+                        f"it cannot reach {target} (a guess: only its output has this name): "
+                        f"{step.text}"
+                    )
                     guesses.append(Clue(text, step.helps, is_guess=True))
     return next(iter(guesses), None)
 
@@ -118,7 +126,9 @@ def called_hosts(manifest: ContainerManifest, lines: Sequence[str]) -> list[str]
 def _hosts_to_trace(
     pod: Pod, manifest: ContainerManifest, failures: str, reader: CachedReader
 ) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
-    """Return the (host, port) pairs to follow, the surest first, and those that the manifest has."""
+    """Return the (host, port) pairs to follow, the surest first, and those that the manifest
+    has.
+    """
     named = [each for each in _match_hosts(_IN_OUTPUT, failures) if each[0] not in _WORDS]
     named += _pod_hosts_in_failures(failures, pod.metadata.namespace, reader)
     written = list(_hosts_in_manifest(manifest, pod.metadata.namespace, reader))
@@ -134,7 +144,9 @@ def _hosts_to_trace(
 def _pod_hosts_in_failures(
     failures: str, namespace: str, reader: CachedReader
 ) -> Iterator[tuple[str, str]]:
-    """Yield (host, port) for each `POD.SERVICE` in `failures`, however the program words its error."""
+    """Yield (host, port) for each `POD.SERVICE` in `failures`, however the program words its
+    error.
+    """
     with suppress(ForbiddenError):
         for pod, name, port in re.findall(
             r"\b([a-z0-9-]+)\.([a-z0-9-]+)(?![\w.-])(?::(\d{2,5}))?", failures

@@ -112,5 +112,6 @@ def _login_advice(client: ContainerManifest, server: ContainerManifest) -> str:
 
     return (
         f"compare the login of {describe(client)} with that of {describe(server)}. If they are "
-        "equal, change it inside the server: a database reads such variables only at its first start"
+        "equal, change it inside the server: a database reads such variables only at its first "
+        "start"
     )

@@ -1,4 +1,7 @@
-"""Reads the history for `wherry why`, and describes a change in a sentence. Pure but for its reader."""
+"""Reads the history for `wherry why`, and describes a change in a sentence.
+
+Pure but for its reader.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -141,7 +144,9 @@ def _describe_differences(old: Any, new: Any, path: str, *, private: bool = Fals
     elif private or any(isinstance(v, dict | list) or len(str(v)) > _MAX_VALUE for v in (old, new)):
         yield path
     else:
-        yield f"{path} {'' if old is None else f'from {_format_value(old)} '}to {_format_value(new)}"
+        yield (
+            f"{path} {'' if old is None else f'from {_format_value(old)} '}to {_format_value(new)}"
+        )
 
 
 def _format_value(value: object) -> str:

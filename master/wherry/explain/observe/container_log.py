@@ -29,23 +29,29 @@ _ERROR: Final = re.compile(
     re.IGNORECASE,
 )
 _NO_ERROR: Final = re.compile(
-    r"\b(0|no|without) (error|fail)\w*|\b(error|fail)\w*\"?[=:] ?(0|null|none|<nil>|false)(?![\w.])",
+    (
+        r"\b(0|no|without) (error|fail)\w*|\b(error|fail)\w*\"?[=:] "
+        r"?(0|null|none|<nil>|false)(?![\w.])"
+    ),
     re.IGNORECASE,
 )
 _SOURCE_LINE: Final = re.compile(r'(?m)^( +File ".*\n) {4}.*')
 _ALARM: Final = re.compile(
-    r'\b(ERROR|FATAL|CRITICAL|PANIC)\b|\[(error|crit|emerg)\]|level"?[=:] ?"?(error|fatal)|^\S*(Error|Exception):|^E\d{4} '
+    r'\b(ERROR|FATAL|CRITICAL|PANIC)\b|\[(error|crit|emerg)\]|level"?[=:] '
+    r'?"?(error|fatal)|^\S*(Error|Exception):|^E\d{4} '
 )
 _LABEL: Final = re.compile(r"\b(error|fatal|panic|caused by):", re.IGNORECASE)
 """How programs without log levels mark an error."""
 _GIVING_UP: Final = re.compile(r"(?i)\] (aborting|exiting)\W*$")
 _REMARK: Final = re.compile(
-    r'\b(INFO|NOTICE|DEBUG)\b|\[(info|notice|Note|debug)\]|\b(info|notice):|level"?[=:] ?"?(info|debug)|^I\d{4} '
+    r'\b(INFO|NOTICE|DEBUG)\b|\[(info|notice|Note|debug)\]|\b(info|notice):|level"?[=:] '
+    r'?"?(info|debug)|^I\d{4} '
 )
 _NOISE: Final = re.compile(
     # A client asks for a file that is not there, or that it may not have, or too often.
     r"favicon|/\.(env|git|aws|ht)|access forbidden by rule|client denied by server|Not Found: /|"
-    r"File does not exist: |script '.*' not found|Primary script unknown|\" 40[0-5] |code 40\d, message|"
+    r"File does not exist: |script '.*' not found|Primary script unknown|\" 40[0-5] |code 40\d, "
+    r"message|"
     r'(\(2: No such file|directory index of).* request: "\w+ (?!/ |/index\.html )|'
     r"limiting (requests|connections)|"
     # A scanner or a health check connects, and does not log in.
@@ -56,7 +62,8 @@ _NOISE: Final = re.compile(
 _UNKNOWN_ROLE: Final = re.compile(r'FATAL: +(role|database) "[^"]*" does not exist')
 _RECOVERY: Final = re.compile(r"(?i)\b(?<!not )(connected|listening|ready (to|for)|established)\b")
 _TIME: Final = re.compile(
-    r"^\[?(\d{4}[-/]\d\d[-/]\d\d(T| +)|[EF]\d{4} )\d?\d:\d\d:\d\d[\d.,]*(Z| ?[+-]\d\d:?\d\d| UTC)?\]? +(\[?\d+\]? +)?"
+    r"^\[?(\d{4}[-/]\d\d[-/]\d\d(T| +)|[EF]\d{4} )\d?\d:\d\d:\d\d[\d.,]*(Z| ?[+-]\d\d:?\d\d| "
+    r"UTC)?\]? +(\[?\d+\]? +)?"
 )
 _FRAME: Final = re.compile(
     r'\s+(at |File "|from |\.\.\. \d+ |/\S+\.go:\d)|goroutine \d+ |[\s^~{}\[\]()*=-]*$'

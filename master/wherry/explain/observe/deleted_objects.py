@@ -1,4 +1,7 @@
-"""Finds who deleted a missing object, and names the `wherry undo` for it. Pure but for its reader."""
+"""Finds who deleted a missing object, and names the `wherry undo` for it.
+
+Pure but for its reader.
+"""
 
 import shlex
 from collections.abc import Sequence

@@ -31,7 +31,10 @@ from wherry.explain.workloads.rollout_remedies import recreate_strategy_remedy
 _PATH: Final = re.compile(r"(?<![\w/:.])(/[\w.@+-]+(?:/[\w.@+-]+)*)")
 _VARIABLE: Final = re.compile(r"\b[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)+\b")
 _LACKING: Final = re.compile(
-    r"not set|unset|not defined|undefined|missing|required|must be|must specify|KeyError|not specified|unbound|empty",
+    (
+        r"not set|unset|not defined|undefined|missing|required|must be|must specify|KeyError|not "
+        r"specified|unbound|empty"
+    ),
     re.IGNORECASE,
 )
 _ERROR_CODE: Final = re.compile(r"^ERR?_|_(NOT_FOUND|ERROR|FAILED|DENIED|REQUIRED)$")
@@ -132,7 +135,9 @@ def _clue_for_line(case: _LogLineContext) -> Clue | None:
 
 
 def find_silent_clue(manifest: ContainerManifest) -> Clue | None:
-    """Return a clue for a container that exits without an error: a script that `sh -c` cuts short."""
+    """Return a clue for a container that exits without an error: a script that `sh -c` cuts
+    short.
+    """
     match manifest.command:
         case [shell, "-c", script, _, *_] if shell.endswith("sh") and not re.search(
             r"\$[{@*\d]", script
@@ -191,7 +196,9 @@ def _move_env_first_patch(name: str, names: Sequence[str]) -> Json:
 
 
 def _unresolved_variable_clue(manifest: ContainerManifest, env: Variables) -> Clue | None:
-    """Return a clue for `$(NAME)` without such a variable, or `$NAME` in a command without a shell."""
+    """Return a clue for `$(NAME)` without such a variable, or `$NAME` in a command without a
+    shell.
+    """
     values = " ".join(each.get("value", "") for each in manifest.container.get("env", ()))
     for name in re.findall(r"(?<!\$)\$\(([A-Z][A-Z0-9_]+)\)", values) if env.complete else ():
         if name not in env.names and not re.search(r"_SERVICE_(HOST|PORT)|_PORT$", name):
@@ -259,7 +266,10 @@ def _read_only_clues(case: _LogLineContext) -> Iterator[Clue]:
         at = re.search(r"(?<![\w/])/tmp\b", case.line)
         yield Clue(
             "it writes outside of its volumes, and securityContext.readOnlyRootFilesystem is true",
-            f"mount an emptyDir {'at /tmp' if at else 'where it writes'}, or remove readOnlyRootFilesystem",
+            (
+                f"mount an emptyDir {'at /tmp' if at else 'where it writes'}, or remove "
+                "readOnlyRootFilesystem"
+            ),
             _scratch_volume_fix(manifest, at[0]) if at else None,
         )
 
@@ -398,7 +408,10 @@ def _missing_capability_clues(case: _LogLineContext) -> Iterator[Clue]:
             ),
         )
     elif not needed:
-        helps = "find the capability for that call in capabilities(7), and add it to securityContext.capabilities.add"
+        helps = (
+            "find the capability for that call in capabilities(7), and add it to "
+            "securityContext.capabilities.add"
+        )
         yield Clue(why or "it lacks a capability", helps, is_guess=True)
 
 
@@ -448,7 +461,10 @@ def _missing_file_clues(case: _LogLineContext) -> Iterator[Clue]:
         files = _mounted_file_names(mount, case)
         has = f", which has {', '.join(files)}," if files else ""
         yield Clue(
-            f"volume {mount.name}{has} lacks a needed file, and hides the image's files in {mount.path}",
+            (
+                f"volume {mount.name}{has} lacks a needed file, and hides the image's files in "
+                f"{mount.path}"
+            ),
             "if the file is the image's, mount each of the volume's files by itself with subPath; "
             "otherwise add it to the volume, or correct the path or mountPath"
             if mount.projected
@@ -484,8 +500,8 @@ def _wrong_sub_path_clues(case: _LogLineContext) -> Iterator[Clue]:
         ):
             change = {"volumeMounts": [mount.mount | {"subPath": files[0]}]}
             yield Clue(
-                f"subPath {sub} is not among the files of volume {mount.name} ({', '.join(files)}), "
-                f"so {mount.path} is an empty directory",
+                f"subPath {sub} is not among the files of volume {mount.name} "
+                f"({', '.join(files)}), so {mount.path} is an empty directory",
                 f"set subPath to {' or '.join(files)}",
                 case.manifest.patch_fix(change) if len(files) == 1 else None,
             )
@@ -683,7 +699,10 @@ _FINDERS: Final[Sequence[tuple[str, Callable[[_LogLineContext], Iterator[Clue]]]
     (r"(?i)\bf?lock(ed|file)?\b|another (process|instance|server)", _locked_volume_clues),
     (r"(?i)operation not permitted|EPERM|are you root", _missing_capability_clues),
     (
-        r"(?i)no such file|ENOENT|(file|/[\w.-]+:?) not found|is a directory|directory index|can't open|does not exist",
+        (
+            r"(?i)no such file|ENOENT|(file|/[\w.-]+:?) not found|is a directory|directory "
+            r"index|can't open|does not exist"
+        ),
         _missing_file_clues,
     ),
     (
@@ -694,7 +713,10 @@ _FINDERS: Final[Sequence[tuple[str, Callable[[_LogLineContext], Iterator[Clue]]]
     (r"(?i)exec format error", _exec_format_clues),
     (r"(?i)no space left|ENOSPC", _no_space_clues),
     (
-        r"(?i)(?<!On)(?<!CUDA )out ?of ?memory|SIGKILL|signal 9\b|allocate memory|allowed memory size",
+        (
+            r"(?i)(?<!On)(?<!CUDA )out ?of ?memory|SIGKILL|signal 9\b|allocate memory|allowed "
+            r"memory size"
+        ),
         _out_of_memory_clues,
     ),
     (r"\$[({]?\w", _unexpanded_variable_clues),

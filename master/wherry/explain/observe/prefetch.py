@@ -1,4 +1,6 @@
-"""Tells the reader which evidence a survey is about to ask for, so that it is read side by side. Pure.
+"""Tells the reader which evidence a survey is about to ask for, so that it is read side by side.
+
+Pure.
 
 A wrong guess costs a request, and changes no answer.
 """

@@ -22,8 +22,9 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.references import find_references
 
 _REFUSAL: Final = re.compile(
-    r'system:serviceaccount:([\w.-]+):([\w.-]+)\\*" cannot ([a-z]+) resource \\*"([a-z][a-z0-9/-]*)\\*" in '
-    r'API group \\*"([a-z0-9.-]*)\\*"( at the cluster scope| in the namespace \\*"([a-z0-9-]+))?',
+    r'system:serviceaccount:([\w.-]+):([\w.-]+)\\*" cannot ([a-z]+) resource '
+    r'\\*"([a-z][a-z0-9/-]*)\\*" in API group \\*"([a-z0-9.-]*)\\*"( at the cluster scope| in the '
+    r'namespace \\*"([a-z0-9-]+))?',
     re.ASCII,
 )
 _READS: Final = ["get", "list", "watch"]
@@ -67,8 +68,8 @@ def _explain_mismatched_binding(
 ) -> tuple[str, Remedy] | None:
     """Return how a binding that allows the request misses the pod's account, and the remedy.
 
-    A ClusterRoleBinding counts only if its own subject does not exist: a tenant could name an account
-    after a powerful one.
+    A ClusterRoleBinding counts only if its own subject does not exist: a tenant could name an
+    account after a powerful one.
     """
     home = manifest.pod.namespace
     reader = manifest.reader
@@ -81,7 +82,8 @@ def _explain_mismatched_binding(
             with suppress(ForbiddenError):
                 if reader.get_json(k.SERVICE_ACCOUNT, name, space) is None:
                     return how, Remedy(
-                        f"if it is meant for this workload, {helps}; that grants its role in the whole cluster"
+                        f"if it is meant for this workload, {helps}; "
+                        "that grants its role in the whole cluster"
                     )
         if account == "default" and space == home:
             caution = f"the pod then has all permissions of serviceaccount/{name}"
@@ -103,7 +105,9 @@ def watcher_namespaces(kind: k.Kind, reader: CachedReader) -> list[str]:
 def _bound_service_accounts(
     namespace: str, wanted: Json, reader: CachedReader
 ) -> Iterator[tuple[Ref, tuple[str, str], bool]]:
-    """Yield each binding that holds in `namespace`, a ServiceAccount of it, and whether it allows `wanted`."""
+    """Yield each binding that holds in `namespace`, a ServiceAccount of it, and whether it allows
+    `wanted`.
+    """
     for kind in (
         (k.ROLE_BINDING, k.CLUSTER_ROLE_BINDING) if namespace else (k.CLUSTER_ROLE_BINDING,)
     ):
@@ -157,5 +161,7 @@ def _grant_read_fix(account: Ref, resource: str, group: str, reader: CachedReade
         reader,
         Write("create", Ref(k.ROLE, name, namespace), role, arguments=allowing),
         Write("create", Ref(k.ROLE_BINDING, name, namespace), binding, arguments=binding_it),
-        caution=f"every pod that uses {account} may then read all {resource} in namespace {namespace}",
+        caution=(
+            f"every pod that uses {account} may then read all {resource} in namespace {namespace}"
+        ),
     )

@@ -79,7 +79,9 @@ def _active_pods(ref: Ref, reader: CachedReader) -> list[Pod]:
 
 
 def watched_containers(ref: Ref, reader: CachedReader) -> Iterator[tuple[Pod, str]]:
-    """Yield the pod of a workload whose recent output `check_ready_workload` reads, with each container's name."""
+    """Yield the pod of a workload whose recent output `check_ready_workload` reads, with each
+    container's name.
+    """
     for pod in [each for each in _active_pods(ref, reader) if each.ready][:1]:
         yield from ((pod, each.name) for each in pod.spec.containers[:_MAX_CONTAINERS])
 
@@ -115,7 +117,9 @@ def check_ready_workload(kind: k.Kind, obj: Json, reader: CachedReader) -> Itera
 
 
 def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
-    """Drop a remedy that adds a NetworkPolicy, if a wrong port in an existing one is to be mended."""
+    """Drop a remedy that adds a NetworkPolicy, if a wrong port in an existing one is to be
+    mended.
+    """
     adds = hint.fix and hint.fix.writes[0].about.kind == k.NETWORK_POLICY
     if adds and any(each.reason == "ServicePortInPolicy" for each in mistakes):
         return replace(hint, helps="", fix=None)
@@ -195,7 +199,10 @@ def _logged_error_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
         alarms = container_log.error_level_lines(lines)
         is_harmless = not alarms and container_log.has_recovered(lines)
         if clue is not None and not (is_harmless or (clue.is_guess and _is_over(lines))):
-            cause = f"is ready, but container {name} logs an error{', perhaps' if clue.is_guess else ''} because {clue.text}"
+            cause = (
+                f"is ready, but container {name} logs an "
+                f"error{', perhaps' if clue.is_guess else ''} because {clue.text}"
+            )
             yield replace(hint, cause=cause, helps=clue.advice, fix=clue.fix, evidence=clue.seen)
             return
         if (
@@ -204,7 +211,10 @@ def _logged_error_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
             and not _is_over(lines)
         ):
             clue = find_suspicious_setting(manifest)
-            cause = f"is ready, but container {name} has logged {len(alarms)} errors within five minutes"
+            cause = (
+                f"is ready, but container {name} has logged {len(alarms)} errors within five "
+                "minutes"
+            )
             if clue:
                 yield replace(
                     hint, cause=f"{cause}, and {clue.text}", helps=clue.helps, fix=clue.fix
@@ -247,7 +257,10 @@ def _cpu_throttling_hints(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
                 >= 9 * parse_quantity(limit)
                 > 0
             ):
-                cause = f"is ready, but container {each['name']} is throttled: it uses all of its CPU limit of {limit}"
+                cause = (
+                    f"is ready, but container {each['name']} is throttled: "
+                    f"it uses all of its CPU limit of {limit}"
+                )
                 yield Answer(
                     Ref.of(k.POD, pod.metadata),
                     HINT,
@@ -286,7 +299,10 @@ def _mixed_image_hints(ref: Ref, pods: Sequence[Pod]) -> Iterator[Answer]:
         for each in (s for s in pod.status.container_statuses if "@" in s.image_id):
             builds[each.image].add(each.image_id.rpartition("@")[2])
     for image in [name for name, found in builds.items() if len(found) > 1][:1]:
-        cause = f"runs {len(builds[image])} different builds of {image}: the tag has moved since a node pulled it"
+        cause = (
+            f"runs {len(builds[image])} different builds of {image}: "
+            "the tag has moved since a node pulled it"
+        )
         helps = "give each build its own tag, or set imagePullPolicy to Always and restart the pods"
         yield Answer(ref, HINT, "MixedImages", cause, helps)
 
@@ -402,7 +418,9 @@ def _is_data_change(change: Change) -> bool:
 
 
 def last_write_time(obj: Json, field: str = "") -> float:
-    """Return when an object was last written, except for its status; with `field`, by a manager of it."""
+    """Return when an object was last written, except for its status; with `field`, by a manager of
+    it.
+    """
     meta = obj.get("metadata", {})
     entries = (e for e in meta.get("managedFields", ()) if not e.get("subresource"))
     own = (e.get("time") for e in entries if not field or field in e.get("fieldsV1", ()))

@@ -67,7 +67,10 @@ def check_secret_expiry(kind: k.Kind, obj: Json, reader: CachedReader) -> Iterat
             for c in _parse_certificates(hook["clientConfig"].get("caBundle"))
         ]
         if ends and max(ends) < reader.now:
-            cause = f"trusts a CA that expired at {format_time(max(ends))}: calls of {hook['name']} fail"
+            cause = (
+                f"trusts a CA that expired at {format_time(max(ends))}: "
+                f"calls of {hook['name']} fail"
+            )
             about = Ref(kind, meta["name"], "", meta.get("uid", ""))
             yield Answer(
                 about,
@@ -170,6 +173,9 @@ def _check_certificate_hosts(secret: Json, hosts: Sequence[str]) -> Iterator[Ans
             names = [name.lower() for name in found.get_values_for_type(x509.DNSName)]
         for host in hosts:
             if host not in names and f"*.{host.partition('.')[2]}" not in names:
-                cause = f"has a certificate for {', '.join(names[:5]) or 'no host name'}, and not for {host}"
+                cause = (
+                    f"has a certificate for {', '.join(names[:5]) or 'no host name'}, and not for "
+                    f"{host}"
+                )
                 helps = f"get a certificate with {host} as subjectAltName, or correct spec.tls"
                 yield Answer(_secret_ref(secret), HINT, "CertificateMismatch", cause, helps)

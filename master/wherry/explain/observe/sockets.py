@@ -48,7 +48,8 @@ def sockets_path(pod: Pod) -> str:
 
 
 def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | UnavailableEvidence:
-    """Fetch the sockets on which `pod` listens from its node agent, or return `UnavailableEvidence`.
+    """Fetch the sockets on which `pod` listens from its node agent, or return
+    `UnavailableEvidence`.
 
     The user needs the permission to create `pods/portforward`.
     """
@@ -108,7 +109,10 @@ def explain_not_listening(
     elif other := next(
         (p for p in pod.ports if p.container_port == port and p.protocol != protocol), None
     ):
-        helps = f"the container declares {port}/{other.protocol}: set that protocol for {field}, and {helps}"
+        helps = (
+            f"the container declares {port}/{other.protocol}: "
+            f"set that protocol for {field}, and {helps}"
+        )
     return NotListening(
         state,
         f"{format_sockets(sockets)}, and not on {port}/{protocol}"

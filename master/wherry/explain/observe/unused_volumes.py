@@ -47,7 +47,10 @@ def check_volume_usage(pod: Pod, reader: CachedReader) -> Iterator[Answer]:
         MountedVolume({}, each) for each in spec.get("volumes", ()) if each["name"] not in used
     ):
         if volume.type in ("persistentVolumeClaim", "configMap", "secret"):
-            cause = f"is ready, but no container mounts its {volume.type} volume {volume.volume['name']}"
+            cause = (
+                f"is ready, but no container mounts its {volume.type} volume "
+                f"{volume.volume['name']}"
+            )
             helps = "add it to the container's volumeMounts"
             yield Answer(Ref.of(POD, pod.metadata), HINT, "VolumeNotMounted", cause, helps)
             return
@@ -92,7 +95,10 @@ def _check_written_files(
             size = sum(
                 each.bytes for each in own if f"{each.directory}/".startswith(f"{directory}/")
             )
-            seen = f"is empty, while container {manifest.name} has written {_format_bytes(size)} to {directory}"
+            seen = (
+                f"is empty, while container {manifest.name} has written {_format_bytes(size)} to "
+                f"{directory}"
+            )
             # A volume hides what the image has at its path, which may be the program itself.
             is_data = directory.rpartition("/")[2] == name or _DATA.search(
                 directory.rpartition("/")[2]
@@ -144,7 +150,10 @@ def _misplaced_data_hint(
         f"may lose its data at the next restart: persistentvolumeclaim/{claim.source['claimName']} "
         f"at {claim.path} {seen}"
     )
-    helps = f"mount volume {claim.name} at {directory}, or configure the program to write to {claim.path}"
+    helps = (
+        f"mount volume {claim.name} at {directory}, or configure the program to write to "
+        f"{claim.path}"
+    )
     old = {"mountPath": claim.mount["mountPath"], "$patch": "delete"}
     change = {"volumeMounts": [old, claim.mount | {"mountPath": directory}]}
     found = manifest.patch_fix(change, caution=_LOST.format(directory)) if movable else None

@@ -156,6 +156,7 @@ def _cluster_link_steps(
     )
     helps = (
         f"if it fails in {link.metadata.name}: a NetworkPolicy there must admit the ipBlocks "
-        f"{_TUNNELS} and its gateway nodes' addresses in the pod network, and the pod must not be STRICT"
+        f"{_TUNNELS} and its gateway nodes' addresses in the pod network, and the pod must not be "
+        "STRICT"
     )
     yield Step("link", WAITING, "OtherCluster", text, helps, (ref,), node=gateway)

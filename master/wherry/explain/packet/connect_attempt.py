@@ -18,8 +18,13 @@ STAGE: Final = "connect"
 _NODES: Final = "run wherry status on node {node} and on the server's node"
 _HELPS: Final = {
     "no-dns": "check whether the DNS server of node {node} runs: wherry status there",
-    "unknown-name": "correct the name; if it is right, check whether the DNS server of node {node} is up to date",
-    "refused": f"check whether the program listens there; for a Service, {_NODES}, which shows the proxy",
+    "unknown-name": (
+        "correct the name; if it is right, check whether the DNS server of node {node} is up to "
+        "date"
+    ),
+    "refused": (
+        f"check whether the program listens there; for a Service, {_NODES}, which shows the proxy"
+    ),
     "timeout": f"packets are dropped: check the hosts' firewalls, and {_NODES}",
     "failed": _NODES,
 }

@@ -422,7 +422,10 @@ class _ConnectionTracer:
         step = partial(Step, "service", objects=(ref,), rules=ways[0].rules, node=node)
         asked = join_host_port(to.address, to.port)
         if ways[0].verdict == "drop":
-            text = f"{ref} has internalTrafficPolicy Local and no endpoint on node {node}, which drops the packet"
+            text = (
+                f"{ref} has internalTrafficPolicy Local and no endpoint on node {node}, which "
+                "drops the packet"
+            )
             return step(
                 BROKEN,
                 "NoLocalEndpoints",
@@ -448,7 +451,10 @@ class _ConnectionTracer:
             ), []
         if ways[0].packet.destination == to.address:
             ports = ", ".join(f"{p.port}/{p.protocol}" for p in service.spec.ports)
-            helps = "connect to one of its ports; targetPort and nodePort do not answer on the cluster IP"
+            helps = (
+                "connect to one of its ports; targetPort and nodePort do not answer on the cluster "
+                "IP"
+            )
             return step(
                 BROKEN,
                 "PortNotFound",
@@ -583,7 +589,10 @@ class _ConnectionTracer:
             )
             return step(state, "NotListening", f"{ref} {deaf.text}", deaf.helps, fix=same)
         if lacks_port(pod, port, self._protocol, self._reader):
-            helps = f"correct {field}, or declare the port in the container if the program listens there"
+            helps = (
+                f"correct {field}, or declare the port in the container if the program listens "
+                "there"
+            )
             text = f"{ref} declares {format_declared_ports(pod)}, but not {asked}"
             return step(
                 WAITING,

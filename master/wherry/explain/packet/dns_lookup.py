@@ -98,7 +98,10 @@ def host_alias_overrides(found: LookupResult, pod: Pod, reader: CachedReader) ->
             WAITING,
             SHADOWED,
             f"{name} is {alias.ip} by the pod's hostAliases, and does not lead to {ref}",
-            f"remove {name} from spec.hostAliases, or connect to {ref.name}.{ref.namespace}.svc.{DOMAIN}",
+            (
+                f"remove {name} from spec.hostAliases, or connect to "
+                f"{ref.name}.{ref.namespace}.svc.{DOMAIN}"
+            ),
             ref,
         )
         for alias in whole.spec.host_aliases
@@ -171,7 +174,10 @@ def _look_up_in_cluster(
         return LookupResult(replace(step, fix=publish))
     cause = root_cause(explain_service(service, reader))
     if cause.state == FINE:
-        text = f"{full} does not exist: service/{service.metadata.name} has no ready pod of that host name"
+        text = (
+            f"{full} does not exist: service/{service.metadata.name} has no ready pod of that host "
+            "name"
+        )
         return LookupResult(_dns_step(BROKEN, "NameNotFound", text, _OWN_NAME, *refs))
     text = f"{full} has no address: {cause.kubectl_name} {cause.cause}"
     return LookupResult(

@@ -169,14 +169,19 @@ def _denied_step(
     ports = [{"protocol": each, "port": port} for each in (("UDP", "TCP") if dns else (protocol,))]
     allowing = _allow_policy_fix(stage, pod, peer.pod, ports, reader) if dns or peer.pod else None
     if dns:
-        helps = "allow egress to ports 53/UDP and 53/TCP; a namespaceSelector finds the DNS by kubernetes.io/metadata.name=kube-system"
+        helps = (
+            "allow egress to ports 53/UDP and 53/TCP; a namespaceSelector finds the DNS by "
+            "kubernetes.io/metadata.name=kube-system"
+        )
     return Step(stage, BROKEN, "NetworkPolicyDenies", text, helps, refs, node=node, fix=allowing)
 
 
 def _allow_policy_fix(
     stage: str, own: Pod, peer: Pod | None, ports: list[Json], reader: CachedReader
 ) -> Fix | None:
-    """Return a further NetworkPolicy that allows just this connection; without `peer`, to anywhere."""
+    """Return a further NetworkPolicy that allows just this connection; without `peer`, to
+    anywhere.
+    """
     labels = fix.stable_pod_labels(own.metadata.labels)
     rule = {"ports": ports}
     whom = "any address"
@@ -206,7 +211,10 @@ def _allow_policy_fix(
         "spec": spec,
     }
     direction = "from" if stage == "ingress" else "to"
-    caution = f"this allows {stage} on port {ports[0]['port']} {direction} {whom}, which may be blocked on purpose"
+    caution = (
+        f"this allows {stage} on port {ports[0]['port']} {direction} {whom}, which may be blocked "
+        "on purpose"
+    )
     write = Write("create", Ref(NETWORK_POLICY, name, own.metadata.namespace), body)
     return fix.make_fix(reader, write, caution=caution) if labels else None
 
@@ -244,7 +252,9 @@ def _format_selector(what: str, selector: LabelSelector | None) -> str:
 def _selector_terms(selector: LabelSelector) -> Iterator[str]:
     yield from (f"{key}={value}" for key, value in selector.match_labels.items())
     for each in selector.match_expressions:
-        yield f"{each.key} {each.operator}{f' ({chr(44).join(each.values)})' if each.values else ''}"
+        yield (
+            f"{each.key} {each.operator}{f' ({chr(44).join(each.values)})' if each.values else ''}"
+        )
 
 
 def _denial_remedy(
@@ -259,8 +269,9 @@ def _denial_remedy(
         return f"add a rule with an ipBlock for {peer.address}, which no selector matches{after}"
     meta = peer.pod.metadata
     return (
-        f"add a rule for {peer}, or correct the labels: it has {_format_labels(meta.labels)}, and its "
-        f"namespace {meta.namespace} has {_format_labels(_namespace_labels(meta.namespace, reader))}"
+        f"add a rule for {peer}, or correct the labels: it has {_format_labels(meta.labels)}, and "
+        f"its namespace {meta.namespace} has "
+        f"{_format_labels(_namespace_labels(meta.namespace, reader))}"
     )
 
 

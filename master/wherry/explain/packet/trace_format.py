@@ -58,7 +58,10 @@ def _trace_lines(path: ConnectionTrace, flags: Sequence[str], *, verbose: bool) 
     for helps, fix in {s.helps: s.fix for s in path.steps if s.helps and s.state != FINE}.items():
         yield from remedy_lines(helps, fix, flags)
     if not path.is_wherry:
-        yield "Not checked: a real connection, where pods listen, and whether the CNI plugin enforces policies."
+        yield (
+            "Not checked: a real connection, where pods listen, and whether the CNI plugin "
+            "enforces policies."
+        )
     elif (path.state != BROKEN or verbose) and path.steps[-1].stage != STAGE:
         yield "These are the rules that the nodes would write; --connect tries a real connection."
 

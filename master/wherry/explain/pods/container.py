@@ -61,16 +61,19 @@ _PULL_HELPS: Final = (
     ),
     (
         r"no such host|timeout|timed out|refused|unreachable|dial tcp|i/o|EOF",
-        "check the registry's name in the image, and DNS, routes and proxy settings of node {node}; "
-        "if the image exists only on your machine, {publish}",
+        "check the registry's name in the image, and DNS, routes and proxy settings of node "
+        "{node}; if the image exists only on your machine, {publish}",
     ),
 )
 _EXIT_HELPS: Final = {
     126: "the command is not executable; check its permissions, and its output",
     127: "the command does not exist in the image; correct it, and check its output",
-    132: "the program has used an instruction that this CPU lacks (SIGILL), often AVX; check its output",
-    135: "the program got SIGBUS. If it uses shared memory, mount an emptyDir with medium: Memory at "
-    "/dev/shm, which otherwise has only 64 MiB; check its output",
+    132: (
+        "the program has used an instruction that this CPU lacks (SIGILL), often AVX; "
+        "check its output"
+    ),
+    135: "the program got SIGBUS. If it uses shared memory, mount an emptyDir with medium: Memory "
+    "at /dev/shm, which otherwise has only 64 MiB; check its output",
     139: "the program crashed with a segmentation fault; check its output",
 }
 _STOPPED: Final = (137, 143, 0)
@@ -206,7 +209,10 @@ class ContainerDiagnoser:
         if status.ready:
             return None
         if self._init and not self.is_sidecar:
-            cause = f"{self._name} is still running after {self._uptime_s:.0f} s, and the others wait for it"
+            cause = (
+                f"{self._name} is still running after {self._uptime_s:.0f} s, and the others wait "
+                "for it"
+            )
             helps = (
                 f"see what it waits for: {self._logs_command()}"
                 if self._uptime_s > STARTING_S
@@ -240,7 +246,10 @@ class ContainerDiagnoser:
             allowed_s = Probe.from_event_message("Startup", self._manifest).failure_window_s
             patience_s += allowed_s
             if probe.field == "startupProbe" and self._uptime_s < allowed_s:
-                cause = f"{self._name} has used {self._uptime_s:.0f} of the {allowed_s} s that its startupProbe allows: {strip_runtime_prefixes(said)}"
+                cause = (
+                    f"{self._name} has used {self._uptime_s:.0f} of the {allowed_s} s that its "
+                    f"startupProbe allows: {strip_runtime_prefixes(said)}"
+                )
                 return ContainerProblem("ProbeFailed", cause, "", again, WAITING, name, said)
         state: State = WAITING if self._uptime_s < patience_s else BROKEN
         cause = f"{self._name} {_format_probe_failure(said)}"
@@ -317,7 +326,10 @@ class ContainerDiagnoser:
             passing = False
         return ContainerProblem(
             event.reason,
-            f"{self._name} cannot be created, because {why}: {strip_runtime_prefixes(event.message)}",
+            (
+                f"{self._name} cannot be created, because {why}: "
+                f"{strip_runtime_prefixes(event.message)}"
+            ),
             usual.format(node=node),
             _node_retries_text(node),
             WAITING if passing and self._uptime_s < STARTING_S else BROKEN,
@@ -338,7 +350,10 @@ class ContainerDiagnoser:
             )
             if self._has_default_limit():
                 than += " (the default of a LimitRange)"
-                helps = "set resources.limits.memory of the container, or raise the LimitRange's default"
+                helps = (
+                    "set resources.limits.memory of the container, or raise the LimitRange's "
+                    "default"
+                )
             cause = f"{self._name} is OOMKilled for using more than {than}{how_often}"
             return found("OOMKilled", cause, helps).with_remedy(tiny_memory_limit_remedy(manifest))
         if end.reason in _NEVER_RAN:
@@ -368,8 +383,8 @@ class ContainerDiagnoser:
             return found("ContainerExited", ended, f"{helps}: {self._logs_command()}", state=state)
         if end.exit_code == 0:
             helps = (
-                "keep the command running in the foreground; run one-off work as a Job, or in a pod "
-                "with restartPolicy: OnFailure"
+                "keep the command running in the foreground; "
+                "run one-off work as a Job, or in a pod with restartPolicy: OnFailure"
             )
             return found("ContainerExited", ended, helps)
         if end.reason not in ("", "Error"):

@@ -1,4 +1,7 @@
-"""Looks up the fields of one container in its pod's whole spec, for remedies that name them. Pure."""
+"""Looks up the fields of one container in its pod's whole spec, for remedies that name them.
+
+Pure.
+"""
 
 from dataclasses import dataclass
 from typing import Any, Self

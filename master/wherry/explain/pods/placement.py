@@ -366,7 +366,10 @@ def _daemon_sibling_uids(pod: Pod, reader: CachedReader) -> list[str]:
 def _explain_blocked_surge_pod(answer: Answer, pod: Pod, reader: CachedReader) -> Answer:
     """Explain a DaemonSet's surge pod that needs what the old pod on its node holds."""
     daemons = owner_chain(Ref.of(POD, pod.metadata), reader)[-1]
-    cause = f"{answer.cause}. The old pod of {daemons} is in its way, and stays until the new one is ready"
+    cause = (
+        f"{answer.cause}. The old pod of {daemons} is in its way, and stays until the new one is "
+        "ready"
+    )
     helps = (
         f"set spec.updateStrategy.rollingUpdate.maxUnavailable to 1 and maxSurge to 0 in {daemons}"
     )
@@ -457,7 +460,9 @@ def summarize_obstacles(found: Mapping[str, Sequence[Obstacle]]) -> str:
 def _keep_selected_nodes(
     found: Mapping[str, Sequence[Obstacle]],
 ) -> Mapping[str, Sequence[Obstacle]]:
-    """Keep the nodes that nodeSelector and affinity allow, if any: the others are beside the point."""
+    """Keep the nodes that nodeSelector and affinity allow, if any: the others are beside the
+    point.
+    """
     allowed = {
         n: each for n, each in found.items() if all(o.plugin != "NodeAffinity" for o in each)
     }
@@ -499,7 +504,9 @@ def _format_reason_with_nodes(what: str, on: Mapping[str, Obstacle], total: int)
 
 
 def _count_pending_replicas(pod: Pod, reader: CachedReader) -> int:
-    """Count the pods like `pod` that need a node: those that wait, and those still to be created."""
+    """Count the pods like `pod` that need a node: those that wait, and those still to be
+    created.
+    """
     owner = pod.metadata.controller
     if owner is None or owner.kind == DAEMON_SET.kind:
         return 1
@@ -551,7 +558,9 @@ def _unschedulable_remedy(
 def _suggest_fewer_replicas(
     best: str, found: Mapping[str, Sequence[Obstacle]], pod: Pod, reader: CachedReader
 ) -> Remedy:
-    """Add to the remedy `best` that a Deployment which keeps its pods apart may run fewer of them."""
+    """Add to the remedy `best` that a Deployment which keeps its pods apart may run fewer of
+    them.
+    """
     above = owner_chain(Ref.of(POD, pod.metadata), reader)
     is_apart = any(
         o.plugin in ("InterPodAffinity", "NodePorts") for each in found.values() for o in each

@@ -85,7 +85,10 @@ def _explain_terminating(pod: Pod, reader: CachedReader) -> Answer:
             about,
             BROKEN,
             "NodeNotReady",
-            f"is being deleted, but its node {node} {silent}, and cannot confirm that it has stopped",
+            (
+                f"is being deleted, but its node {node} {silent}, and cannot confirm that it has "
+                "stopped"
+            ),
             "start the machine again; if it is off for good, delete its Node",
             "the pod is removed when the node answers or is deleted; a StatefulSet replaces it "
             "only then",
@@ -97,7 +100,10 @@ def _explain_terminating(pod: Pod, reader: CachedReader) -> Answer:
     end = parse_time(meta.deletion_timestamp or "1970-01-01T00:00:00Z")
     grace_s = meta.deletion_grace_period_seconds or 0
     if end + _OVERDUE_S > reader.now:
-        left = f"its containers have {max(end - reader.now, 0):.0f} s left of their grace period of {grace_s} s"
+        left = (
+            f"its containers have {max(end - reader.now, 0):.0f} s left of their grace period of "
+            f"{grace_s} s"
+        )
         return Answer(
             about,
             WAITING,

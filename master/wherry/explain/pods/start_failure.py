@@ -76,7 +76,10 @@ def tiny_memory_limit_remedy(manifest: ContainerManifest) -> Remedy | None:
         limit = own.memory_limit
         if limit and 0 < parse_quantity(limit) < _MIN_MEMORY_BYTES:
             unit = "m means thousandths of a byte" if limit.endswith("m") else "it counts bytes"
-            helps = f"raise resources.limits.memory of container {each['name']}, which is {limit}: {unit}"
+            helps = (
+                f"raise resources.limits.memory of container {each['name']}, which is {limit}: "
+                f"{unit}"
+            )
             if digits := re.fullmatch(r"(\d{2,4})m?", limit):
                 meant = {"resources": {"limits": {"memory": f"{digits[1]}Mi"}}}
                 return Remedy(

@@ -97,7 +97,9 @@ def _unprogrammed_condition(gateway: Gateway, ref: Json) -> Json | None:
 
 
 def explain_class_address(answer: Answer, ingress: Json, reader: CachedReader) -> Answer | None:
-    """Say that the class of an Ingress lacks its own address or shares one; None if neither is so."""
+    """Say that the class of an Ingress lacks its own address or shares one; None if neither is
+    so.
+    """
     meta = ingress["metadata"]
     name = ingress["spec"].get("ingressClassName") or (meta.get("annotations") or {}).get(
         OLD_CLASS, ""

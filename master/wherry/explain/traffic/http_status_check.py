@@ -1,4 +1,6 @@
-"""Judges an Ingress or HTTPRoute by the status codes of its recent requests. Pure but for its reader.
+"""Judges an Ingress or HTTPRoute by the status codes of its recent requests.
+
+Pure but for its reader.
 
 Only requests since the last change of the route, its Services and their pods count, so a repair
 ends the finding at once. A route is broken if three requests or more have failed, the failures go
@@ -56,16 +58,19 @@ _LIMITED: Final = re.compile(r"limiting (requests|connections)")
 """How nginx logs a rate limit at work, which it answers with 503."""
 _ASSET: Final = re.compile(r"\.(js|css|png|svg|woff2?)$")
 _OF_CONTROLLER: Final = {
-    403: f"the client's address is {{client}}: add it to the annotation {PREFIX}allowlist-source-range "
-    "or whitelist-source-range. If that is a node's address, the controller's Service needs "
-    "externalTrafficPolicy: Local",
+    403: "the client's address is {client}: add it to the annotation "
+    f"{PREFIX}allowlist-source-range or whitelist-source-range. If that is a node's address, "
+    "the controller's Service needs externalTrafficPolicy: Local",
     413: f"the request is too large: raise the annotation {PREFIX}proxy-body-size",
     429: f"raise the annotations {PREFIX}limit-rps, limit-rpm or limit-connections",
     500: f"check the server in the annotation {PREFIX}auth-url",
-    502: "most likely the pod closes the connection: look for a crash in its log. If there is none, "
-    "check that targetPort is a port that speaks HTTP",
+    502: "most likely the pod closes the connection: look for a crash in its log. "
+    "If there is none, check that targetPort is a port that speaks HTTP",
     503: "the controller cannot connect to a pod: check targetPort, and where the program listens",
-    504: f"the pod answers too slowly: speed it up, or raise the annotation {PREFIX}proxy-read-timeout",
+    504: (
+        "the pod answers too slowly: speed it up, or raise the annotation "
+        f"{PREFIX}proxy-read-timeout"
+    ),
 }
 """The remedy for a status that the controller gives itself."""
 _RESPONSE_REFUSED: Final = (
@@ -226,7 +231,10 @@ class _RouteDiagnoser:
                     "if the program redirects to HTTPS, make it trust X-Forwarded-Proto, or turn "
                     "that redirect off; also check its base URL"
                 )
-                cause = f"redirects {recent[-1].path} in a loop: {_format_status_counts(recent[-_LOOP:])}"
+                cause = (
+                    f"redirects {recent[-1].path} in a loop: "
+                    f"{_format_status_counts(recent[-_LOOP:])}"
+                )
                 # Only a client that follows the redirects sends them all on one connection.
                 ports = {each.client_port for each in recent[-_LOOP:]}
                 is_followed = len(ports) == 1 and all(ports) and recent[-1].by_pod
@@ -325,9 +333,13 @@ class _RouteDiagnoser:
         return Remedy(
             {
                 400: "if the program speaks TLS, the controller must use HTTPS. If not, it probably "
-                "refuses the host name or the proxy: check its allowed hosts and trusted proxies",
+                "refuses the host name or the proxy: check its allowed hosts and trusted "
+                "proxies",
                 403: "check the program's allowed hosts, its access rules and its files",
-                404: "check that the program serves this path, and that the rule names the right Service",
+                404: (
+                    "check that the program serves this path, and that the rule names the right "
+                    "Service"
+                ),
             }.get(
                 status, "if that status is not intended, check the program and what it depends on"
             )
@@ -341,14 +353,16 @@ class _RouteDiagnoser:
         if not backend.prefix:
             return None
         helps = (
-            f"the pods get the path with {backend.prefix} in front. If the program serves / instead, "
-            "strip that prefix with rewrite-target, or set the program's base path"
+            f"the pods get the path with {backend.prefix} in front. If the program serves / "
+            "instead, strip that prefix with rewrite-target, or set the program's base path"
         )
         is_root = _is_root(request.path, backend.prefix)
         return Remedy(helps, self._strip_prefix_fix(backend) if is_root else None)
 
     def _strip_prefix_fix(self, backend: _Backend) -> Fix | None:
-        """Return the fix that strips a path's prefix, unless the annotation would hit other paths."""
+        """Return the fix that strips a path's prefix, unless the annotation would hit other
+        paths.
+        """
         paths = [
             p
             for rule in self._whole["spec"]["rules"]
@@ -369,8 +383,8 @@ class _RouteDiagnoser:
 
     def _backend_tls_remedy(self, backend: _Backend) -> Remedy:
         helps = (
-            f"port {backend.port.name or backend.port.port} looks like TLS, and the controller sends "
-            f"plain HTTP: set the annotation {_PROTOCOL} to HTTPS"
+            f"port {backend.port.name or backend.port.port} looks like TLS, and the controller "
+            f"sends plain HTTP: set the annotation {_PROTOCOL} to HTTPS"
         )
         is_alone = all(each.looks_encrypted for each in self._backends)
         return Remedy(helps, self._annotation_fix(_PROTOCOL, "HTTPS") if is_alone else None)
@@ -400,7 +414,10 @@ class _RouteDiagnoser:
             if is_asset or len(unrouted) > len(own):
                 helps = "add a rule for that path, or correct spec.rules"
                 if is_asset:
-                    helps = f"set the program's base path, since its pages link to files outside the rule; or {helps}"
+                    helps = (
+                        "set the program's base path, since its pages link to files outside the "
+                        f"rule; or {helps}"
+                    )
                 yield Answer(self._ref, HINT, "NoMatchingRule", cause, helps)
                 return
 
@@ -420,7 +437,10 @@ class _RouteDiagnoser:
         groups = max((int(each) for each in re.findall(r"\$(\d)", target)), default=0)
         for each in self._backends:
             if each.looks_encrypted and _PROTOCOL not in self._notes and not requests:
-                cause = f"sends plain HTTP to port {each.port.port} of service/{each.service.metadata.name}"
+                cause = (
+                    f"sends plain HTTP to port {each.port.port} of "
+                    f"service/{each.service.metadata.name}"
+                )
                 remedy = self._backend_tls_remedy(each)
                 yield Answer(
                     self._ref, HINT, "SuspiciousSetting", cause, remedy.text, fix=remedy.fix
@@ -431,7 +451,10 @@ class _RouteDiagnoser:
                 cause = (
                     f"has the path {path}, which is compared literally, so it matches no request"
                 )
-                helps = f"use the path {each.prefix.rstrip('/.') or '/'} with pathType Prefix, or set the annotation {PREFIX}use-regex"
+                helps = (
+                    f"use the path {each.prefix.rstrip('/.') or '/'} with pathType Prefix, or set "
+                    f"the annotation {PREFIX}use-regex"
+                )
                 yield Answer(self._ref, HINT, "SuspiciousSetting", cause, helps)
                 return
             is_collapsed = (
@@ -440,7 +463,10 @@ class _RouteDiagnoser:
             if is_collapsed or groups > path.count("("):
                 cause = f"sends every request below {path} to one path: rewrite-target is {target}"
                 cause += f", and the path has no group for ${groups}" if groups else ""
-                helps = f"to keep the rest of the path, use the path {each.prefix}(/|$)(.*) and the target /$2"
+                helps = (
+                    f"to keep the rest of the path, use the path {each.prefix}(/|$)(.*) and the "
+                    "target /$2"
+                )
                 found = self._strip_prefix_fix(each) if re.fullmatch(r"/(\$\d)?", target) else None
                 if not each.prefix:
                     helps = f"remove the annotation {_REWRITE}: the path / needs no rewriting"

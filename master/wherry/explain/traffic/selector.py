@@ -1,4 +1,7 @@
-"""Finds the selector that a Service was meant to have, if its own matches too few or too many. Pure."""
+"""Finds the selector that a Service was meant to have, if its own matches too few or too many.
+
+Pure.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -93,7 +96,10 @@ def find_pod_with_target_port(service: Service, pods: Sequence[Pod]) -> NearMatc
     for pod in fitting[:1]:
         labels = stable_pod_labels(pod.metadata.labels)
         is_alone = all(stable_pod_labels(each.metadata.labels) == labels for each in fitting)
-        text = f"pod/{pod.metadata.name} has its targetPort, and the labels {format_labels(labels) or '(none)'}"
+        text = (
+            f"pod/{pod.metadata.name} has its targetPort, and the labels "
+            f"{format_labels(labels) or '(none)'}"
+        )
         return NearMatch(text, labels if is_alone else None)
     return None
 
@@ -143,7 +149,9 @@ def narrow_selector_remedy(
 def mixed_workloads_hint(
     service: Service, samples: Sequence[Pod], reader: CachedReader
 ) -> Answer | None:
-    """Return a hint if a Service spreads its requests over workloads that are not versions of one."""
+    """Return a hint if a Service spreads its requests over workloads that are not versions of
+    one.
+    """
     if len(samples) < 2 or service.spec.cluster_ip == "None":
         return None
     refs = (Ref.of(POD, pod.metadata) for pod in samples)
@@ -154,7 +162,10 @@ def mixed_workloads_hint(
     if not any(_is_unrelated(first, one, other, pod) for other, pod in rest):
         return None
     names = " and ".join(sorted(map(str, by_workload)))
-    cause = f"spreads its requests over different programs: its selector ({format_labels(service.spec.selector or {})}) matches {names}"
+    cause = (
+        "spreads its requests over different programs: "
+        f"its selector ({format_labels(service.spec.selector or {})}) matches {names}"
+    )
     servers = {ref: pod for ref, pod in by_workload.items() if ref.kind not in (JOB, CRON_JOB)}
     meant = [
         pod

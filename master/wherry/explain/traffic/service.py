@@ -73,7 +73,10 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
     spec = service.spec
     about = Ref.of(SERVICE, meta)
     if spec.type == "ExternalName" and parse_address(spec.external_name):
-        cause = f"has the IP address {spec.external_name} as externalName, which DNS treats as a host name"
+        cause = (
+            f"has the IP address {spec.external_name} as externalName, which DNS treats as a host "
+            "name"
+        )
         helps = "use a Service without selector, and an EndpointSlice with that address"
         return Answer(about, HINT, "ExternalName", cause, helps)
     if spec.type == "ExternalName":
@@ -164,7 +167,10 @@ def _explain_with_endpoints(service: Service, ready: int, reader: CachedReader) 
             return dead_end
     for port in service.spec.ports if service.spec.cluster_ip == "None" else ():
         if isinstance(port.target_port, int) and port.target_port not in (0, port.port):
-            cause = f"is headless, so port {port.port} is not translated to targetPort {port.target_port}"
+            cause = (
+                f"is headless, so port {port.port} is not translated to targetPort "
+                f"{port.target_port}"
+            )
             helps = f"connect to port {port.target_port}, or use a Service that has a cluster IP"
             return Answer(about, HINT, "SuspiciousSetting", cause, helps)
     if waits := _explain_pending_address(service, reader):
@@ -173,7 +179,10 @@ def _explain_with_endpoints(service: Service, ready: int, reader: CachedReader) 
         f"{port.port}" for each in slices_of(service, reader) for port in each.ports if port.port
     }
     to = f", port {', '.join(sorted(ports))}" if ports else ""
-    cause = f"has {ready} ready endpoint{'s' if ready > 1 else ''}{to}{_describe_mixed_workloads(service, reader)}"
+    cause = (
+        f"has {ready} ready endpoint{'s' if ready > 1 else ''}{to}"
+        f"{_describe_mixed_workloads(service, reader)}"
+    )
     why = heard.why if isinstance(heard, UnavailableEvidence) else ""
     unchecked = (f"whether its pods listen there ({why})",) if why else ()
     return Answer(about, FINE, "Ready", cause, unchecked=unchecked)
@@ -227,7 +236,9 @@ def _set_port_fix(
 def _local_traffic_policy_hint(
     service: Service, found: Sequence[Backend], reader: CachedReader
 ) -> Answer | None:
-    """Return a hint if a traffic policy Local drops what arrives at nodes without one of the pods."""
+    """Return a hint if a traffic policy Local drops what arrives at nodes without one of the
+    pods.
+    """
     spec = service.spec
     about = Ref.of(SERVICE, service.metadata)
     is_external = spec.type == "NodePort" and spec.external_traffic_policy == "Local"
@@ -241,7 +252,10 @@ def _local_traffic_policy_hint(
     if not without or (owner and owner.kind == DAEMON_SET.kind):
         return None
     field = "externalTrafficPolicy" if is_external else "internalTrafficPolicy"
-    cause = f"drops connections on {', '.join(without[:3])}: {field} is Local, and none of its pods runs there"
+    cause = (
+        f"drops connections on {', '.join(without[:3])}: "
+        f"{field} is Local, and none of its pods runs there"
+    )
     caution = "the pods then see a node's address instead of the client's" if is_external else ""
     return Answer(
         about,
@@ -295,7 +309,8 @@ def _explain_not_listening(
 ) -> Answer | UnavailableEvidence | None:
     """Return a NotListening answer if a Service's backend does not listen on `targetPort`.
 
-    Return None if all sampled pods listen, and `UnavailableEvidence` if their sockets cannot be read.
+    Return None if all sampled pods listen, and `UnavailableEvidence` if their sockets cannot be
+    read.
     """
     if (
         not reader.can_fetch_evidence or service.spec.cluster_ip == "None"
@@ -336,7 +351,8 @@ def _explain_not_listening(
             state = HINT  # charts list ports of features that are off
             taken = {n for p, _, n in found if p is not port}
             remedy = Remedy(
-                f"if port {port.port} is needed, turn that feature on in the program, or correct targetPort"
+                f"if port {port.port} is needed, turn that feature on in the program, or correct "
+                "targetPort"
             )
             if hearing and why.port and why.port not in taken:
                 remedy = Remedy(why.helps)
@@ -352,7 +368,9 @@ def _explain_not_listening(
 def _is_spare_port(
     service: Service, pod: Pod, number: int, working: int, reader: CachedReader
 ) -> bool:
-    """Tell whether `pod` declares port `number` beside a working one, which another Service serves."""
+    """Tell whether `pod` declares port `number` beside a working one, which another Service
+    serves.
+    """
     declared_ports = {each.container_port for each in pod.ports}
     is_metrics = (
         "metrics" in f"{service.metadata.name} {[each.name for each in service.spec.ports]}"
@@ -480,7 +498,8 @@ def _explain_no_endpoints(
         about,
         WAITING,
         "NoEndpoints",
-        f"has no ready endpoints, because {'none of its pods' if len(pods) > 1 else 'its only pod'} "
+        "has no ready endpoints, because "
+        f"{'none of its pods' if len(pods) > 1 else 'its only pod'} "
         f"{'is' if len(pods) > 1 else 'is not'} ready",
         next="the EndpointSlice controller adds pods as soon as they are ready",
         because=explain_unhealthy_pods(pods, reader),
@@ -490,7 +509,10 @@ def _explain_no_endpoints(
 def _explain_no_matching_pods(
     service: Service, selector: Mapping[str, str], reader: CachedReader
 ) -> Answer:
-    """Explain a selector that matches no pod. It is a fault if it seems meant for a pod that exists."""
+    """Explain a selector that matches no pod.
+
+    It is a fault if it seems meant for a pod that exists.
+    """
     meta = service.metadata
     wanted = selectors.format_labels(selector)
     about = Ref.of(SERVICE, meta)
@@ -640,13 +662,19 @@ def _explain_blocked_by_policy(
     ports = ", ".join(dict.fromkeys(f"{number}/{port.protocol}" for port, _, number in found))
     names = ", ".join(str(each.ref) for each in isolating)
     if other := foreign_policy(about.namespace, reader):
-        cause = f"is isolated by {names}, which allows no ingress to {ports}; {other} may allow it, and was not evaluated"
+        cause = (
+            f"is isolated by {names}, which allows no ingress to {ports}; "
+            f"{other} may allow it, and was not evaluated"
+        )
         return Answer(about, HINT, "NetworkPolicyDenies", cause)
     return Answer(
         about,
         BROKEN,
         "NetworkPolicyDenies",
-        f"has ready endpoints, but no pod can reach them: they are isolated by {names}, and no rule allows ingress to {ports}",
+        (
+            "has ready endpoints, but no pod can reach them: "
+            f"they are isolated by {names}, and no rule allows ingress to {ports}"
+        ),
         "add an ingress rule for the clients; a policy sees the pod's port, not the Service's",
         culprit=isolating[0].ref,
     )
@@ -667,7 +695,10 @@ def _explain_wrong_target_port(
         len(pod.ports) == len(service.spec.ports) == 1
         and (only := pod.ports[0]).container_port != number
     ):
-        helps = f"if the program listens on the port that it declares, set targetPort to {only.container_port}"
+        helps = (
+            "if the program listens on the port that it declares, set targetPort to "
+            f"{only.container_port}"
+        )
         found = _set_port_fix(service, port, "targetPort", only.container_port, reader)
     for protocol in (p.protocol for p in pod.ports if p.container_port == number):
         helps = f"set the protocol of the Service's port to {protocol}"
@@ -678,7 +709,10 @@ def _explain_wrong_target_port(
             and theirs != selector
             and any(p.container_port == number for p in other.ports)
         ):
-            helps = f"correct the selector ({selectors.format_labels(selector)}): pod/{other.metadata.name} has that port, and {selectors.format_labels(theirs)}"
+            helps = (
+                f"correct the selector ({selectors.format_labels(selector)}): "
+                f"pod/{other.metadata.name} has that port, and {selectors.format_labels(theirs)}"
+            )
             found = None
             break
     return Answer(Ref.of(SERVICE, meta), HINT, "PortNotDeclared", cause, helps, fix=found)

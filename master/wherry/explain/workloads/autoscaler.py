@@ -28,7 +28,10 @@ _CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
         "missing request for",
         BROKEN,
         "MissingRequest",
-        "give every container of {target} a request for that resource, or scale by a metric of type ContainerResource or by averageValue",
+        (
+            "give every container of {target} a request for that resource, or scale by a metric of "
+            "type ContainerResource or by averageValue"
+        ),
     ),
     (
         "ScalingDisabled",
@@ -52,7 +55,10 @@ _CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
         "ResourceMetric",
         BROKEN,
         "NoMetrics",
-        "check that the cluster serves metrics.k8s.io, as metrics-server does; new pods have metrics after a minute",
+        (
+            "check that the cluster serves metrics.k8s.io, as metrics-server does; "
+            "new pods have metrics after a minute"
+        ),
     ),
     ("Metric", BROKEN, "NoMetrics", _ADAPTER),
 )

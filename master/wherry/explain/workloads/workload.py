@@ -222,7 +222,10 @@ def _admission_refusal_remedy(
     The culprit is the ResourceQuota or webhook configuration, or None.
     """
     if quota := re.search(r"exceeded quota: ([^,]+)", refusal):
-        helps = f"delete what is not needed, request less, or raise spec.hard of resourcequota/{quota[1]}"
+        helps = (
+            "delete what is not needed, request less, or raise spec.hard of "
+            f"resourcequota/{quota[1]}"
+        )
         return helps, Ref(RESOURCE_QUOTA, quota[1], namespace)
     if re.search(r"failed quota: \S+ must specify", refusal):
         return "give every container these resources, or create a LimitRange with defaults", None
@@ -230,7 +233,10 @@ def _admission_refusal_remedy(
         return failure
     if "insufficient quota to match these scopes" in refusal:
         return (
-            "create a ResourceQuota with that scope in the namespace, or use another priorityClassName",
+            (
+                "create a ResourceQuota with that scope in the namespace, or use another "
+                "priorityClassName"
+            ),
             None,
         )
     if re.search(r"(metadata\.labels|spec\.hostname): Invalid value.* no more than 63", refusal):
@@ -379,7 +385,10 @@ def _explain_refused_rollout(r: _Rollout, refusal: str) -> Answer:
 
 
 def _explain_unfinished_rollout(r: _Rollout) -> Answer:
-    """Explain a rollout that waits for pods. It is broken past its deadline, unless they still start."""
+    """Explain a rollout that waits for pods.
+
+    It is broken past its deadline, unless they still start.
+    """
     deadline_s = r.deployment.spec.progress_deadline_seconds or 0
     late = find(r.deployment.status.conditions, "Progressing")
     because = explain_unhealthy_pods(r.fresh, r.reader) or explain_unhealthy_pods(r.stale, r.reader)
@@ -411,15 +420,24 @@ def _describe_progress(r: _Rollout, since: str) -> str:
     wanted = r.deployment.replicas
     min_ready_s = r.deployment.spec.min_ready_seconds
     if r.stale:
-        return f"is rolling out{since}: {r.ready_count} of {wanted} new pods are ready, and old pods left: {len(r.stale)}"
+        return (
+            f"is rolling out{since}: {r.ready_count} of {wanted} new pods are ready, and old pods "
+            f"left: {len(r.stale)}"
+        )
     text = f"has made no progress{since}" if since else "is not fully available"
     if r.ready_count == wanted and min_ready_s:
-        return f"{text}: {r.availability_text}; pods have to be ready for {min_ready_s} s (minReadySeconds)"
+        return (
+            f"{text}: {r.availability_text}; pods have to be ready for {min_ready_s} s "
+            "(minReadySeconds)"
+        )
     return f"{text}: {r.availability_text}"
 
 
 def _longer_deadline_remedy(r: _Rollout, needed_s: int) -> Remedy:
-    helps = f"wait, and set spec.progressDeadlineSeconds to {needed_s}: its startupProbe allows more time than the deadline"
+    helps = (
+        f"wait, and set spec.progressDeadlineSeconds to {needed_s}: "
+        "its startupProbe allows more time than the deadline"
+    )
     return Remedy(
         helps, fix.patch_fix(r.ref, {"spec": {"progressDeadlineSeconds": needed_s}}, r.reader)
     )
@@ -436,7 +454,9 @@ def _rollback_remedy(r: _Rollout) -> Remedy | None:
 
 
 def _has_same_requests(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> bool:
-    """Tell whether a new pod asks for the same resources as the old ones, so that it fits in for one."""
+    """Tell whether a new pod asks for the same resources as the old ones, so that it fits in for
+    one.
+    """
     running = [rs for rs in sets if rs is new or rs.status.replicas]
     specs = (rs.spec.template.get("spec", {}) for rs in running)
     return (
@@ -581,7 +601,10 @@ def _explain_no_matching_nodes(ds: DaemonSet, reader: CachedReader) -> Answer:
     """Explain a DaemonSet that matches no node. One for another OS or CPU is idle on purpose."""
     selector = ds.spec.template.get("spec", {}).get("nodeSelector", {})
     wants = ",".join(f"{key}={value}" for key, value in selector.items())
-    cause = f"has no pods, because no node matches its nodeSelector{f' ({wants})' if wants else ''}, affinity and tolerations"
+    cause = (
+        f"has no pods, because no node matches its nodeSelector{f' ({wants})' if wants else ''}, "
+        "affinity and tolerations"
+    )
     if selector and all(pair in _OTHER_PLATFORMS for pair in selector.items()):
         return build_workload_answer(
             DAEMON_SET, ds.metadata, reader, (), FINE, "NoMatchingNode", cause
@@ -638,7 +661,10 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
         cause = f"has failed: {ended.message or ended.reason} ({counts})"
         helps = "correct the cause and create the Job again: a failed Job is not retried"
         if not pods and reader.is_wherry:
-            helps += f"; its pods are deleted, and wherry logs -n {meta.namespace} job/{meta.name} has their output"
+            helps += (
+                f"; its pods are deleted, and wherry logs -n {meta.namespace} job/{meta.name} has "
+                "their output"
+            )
         if ended.reason == "DeadlineExceeded":
             because = ()  # the controller has stopped them
             helps = (

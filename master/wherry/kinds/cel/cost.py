@@ -1,7 +1,7 @@
 """The cost of CEL expressions, in Kubernetes' units: about one per operation. Pure.
 
-`PRICES` is used twice. When a CustomResourceDefinition is written, `estimate_cost` prices its rules for
-the largest values that the schema allows. When an expression runs, it pays for the actual sizes
+`PRICES` is used twice. When a CustomResourceDefinition is written, `estimate_cost` prices its rules
+for the largest values that the schema allows. When an expression runs, it pays for the actual sizes
 before each operation. Source: cel-go `checker/cost.go`, kubernetes `pkg/cel/library/cost.go`.
 
 At run time, a nested list or map counts only by its outermost length.

@@ -1,7 +1,8 @@
 """Templates for `has(a.f)`, `a.?f` and `a[?k]`, which follow cel-go. Pure.
 
-In cel-go, a value that is neither a map nor a list has no fields: on a create, `has(oldObject.spec)`
-is false. cel-cpp fails instead. It also finds an element past the end of a list in an optional.
+In cel-go, a value that is neither a map nor a list has no fields: on a create,
+`has(oldObject.spec)` is false. cel-cpp fails instead. It also finds an element past the end of a
+list in an optional.
 
 Source: cel-go `interpreter/attributes.go`.
 """

@@ -132,9 +132,15 @@ class ValidationRule:
         elif isinstance(error, CompileError):
             detail = f"rule compile error: {error}"
         elif isinstance(error, CostError):
-            detail = f"'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {self}"
+            detail = (
+                f"'{error}': no further validation rules will be run due to call cost exceeds "
+                f"limit for rule: {self}"
+            )
         elif str(error) == "no such overload":
-            detail = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {self}"
+            detail = (
+                f"'{error}': call arguments did not match a supported operator, function or macro "
+                f"signature for rule: {self}"
+            )
         else:
             detail = f"{error} evaluating rule: {self}"
         return fields.invalid(_format_path(path), self.type.schema.get("type", ""), detail)

@@ -3,8 +3,8 @@
 Equality ignores their order. `+` is a union, in which the items of the left list keep their places
 and an item on the right replaces the one with the same keys.
 
-In Kubernetes a list knows its type at run time. The engine's lists do not, so `infer_list_types` follows them
-through the expression when it is compiled.
+In Kubernetes a list knows its type at run time. The engine's lists do not, so `infer_list_types`
+follows them through the expression when it is compiled.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -86,7 +86,9 @@ def _list_types(typ: CelType) -> list[object]:
 
 
 def unordered_operand_type(function: str, types: Sequence[CelType]) -> CelType | None:
-    """Return the type for `apply_unordered` if a call with such operands involves a `set` or `map` list."""
+    """Return the type for `apply_unordered` if a call with such operands involves a `set` or `map`
+    list.
+    """
     if function == "_+_":
         return types[0] if types[0].list_type != "atomic" else None
     if function in ("_==_", "_!=_"):

@@ -254,7 +254,10 @@ def _check_root(path: str, schema: Schema) -> Iterator[Cause]:
     meta = schema.get("properties", {}).get("metadata", {})
     words = {word for word, value in meta.items() if value} - {"type", "properties", "default"}
     if words or meta.get("properties", {}).keys() - {"name", "generateName"}:
-        detail = "must not specify anything other than name and generateName, but metadata is implicitly specified"
+        detail = (
+            "must not specify anything other than name and generateName, but metadata is "
+            "implicitly specified"
+        )
         yield fields.forbidden(f"{path}.properties[metadata]", detail)
 
 

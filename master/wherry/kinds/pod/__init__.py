@@ -10,7 +10,8 @@ spec           validates the whole spec, and templates; it uses
 annotations    annotations with a meaning for pods
 warnings       what is allowed and probably a mistake
 feature_gates  fields that are dropped, because their feature gates are off
-status, update which changes of an existing pod are allowed; container_status: users and devices in a status
+status, update which changes of an existing pod are allowed; container_status: users and devices in
+a status
 columns        what `kubectl get pods` shows
 """
 
@@ -72,7 +73,9 @@ class PodStrategy(Strategy):
             new["spec"][_GRACE] = 1
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Keep `qosClass` and `observedGeneration` if a status update omits them; default the IPs."""
+        """Keep `qosClass` and `observedGeneration` if a status update omits them; default the
+        IPs.
+        """
         new_status = new.setdefault("status", {})
         qos = old.get("status", {}).get("qosClass")
         if qos and not new_status.get("qosClass"):

@@ -16,7 +16,10 @@ _WORD = "[a-zA-Z0-9]++(?:-++[a-zA-Z0-9]++)*+"
 _PART = "[a-z0-9]++(?:(?:__|[._]|-++)[a-z0-9]++)*+"
 _HOST = re.compile(rf"(?:{_WORD}(?:\.{_WORD})*+|\[[a-fA-F0-9:]++])(?::[0-9]++)?")
 _PATH = re.compile(f"{_PART}(?:/{_PART})*+")
-"""An image's name is `[HOST/]PATH[:TAG][@DIGEST]`. Source: the grammar of `distribution/reference`."""
+"""An image's name is `[HOST/]PATH[:TAG][@DIGEST]`.
+
+Source: the grammar of `distribution/reference`.
+"""
 _IMAGE_ID = re.compile("[a-f0-9]{64}")
 _MAX_PATH = 255
 

@@ -1,7 +1,8 @@
 """Drops the fields of pods whose feature gates are off in Kubernetes 1.36, and that Wherry lacks.
 
-An object that an earlier release stored with such a field may keep it: otherwise a change of a label
-would start a rollout, or be refused as a change of a pod's spec. Source: `DropDisabledPodFields`.
+An object that an earlier release stored with such a field may keep it: otherwise a change of a
+label would start a rollout, or be refused as a change of a pod's spec. Source:
+`DropDisabledPodFields`.
 """
 
 from wherry.api import Object

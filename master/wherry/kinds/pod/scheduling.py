@@ -175,7 +175,10 @@ def validate_toleration(path: str, toleration: Object) -> list[Cause]:
     if key:
         wrong += names.check(f"{path}.key", key, names.qualified_name_errors)
     elif operator != "Exists":
-        detail = 'operator must be Exists when `key` is empty, which means "match all values and all keys"'
+        detail = (
+            'operator must be Exists when `key` is empty, which means "match all values and all '
+            'keys"'
+        )
         wrong.append(fields.invalid(f"{path}.operator", operator, detail))
     if toleration.get("tolerationSeconds") is not None and effect != "NoExecute":
         detail = "effect must be 'NoExecute' when `tolerationSeconds` is set"

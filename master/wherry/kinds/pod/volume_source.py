@@ -76,7 +76,10 @@ _LONG_PORTAL = (
     "iscsi.initiatorName is specified."
 )
 _PAIRS = "must be a host:port pair or multiple pairs separated by commas"
-_MANAGED = "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}"
+_MANAGED = (
+    "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/"
+    "{disk-id}"
+)
 _BLOB = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd"
 
 

@@ -81,7 +81,10 @@ def validate_host_process(
             wrong.append(fields.invalid(where, own, f"{detail}, was {str(of_pod).lower()}"))
         chosen.add(bool(of_pod if own is None else own))
     if chosen == {True, False}:
-        detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers"
+        detail = (
+            "If pod contains any hostProcess containers then all containers must be HostProcess "
+            "containers"
+        )
         wrong.append(fields.invalid(path, "", detail))
     if True in chosen and not spec.get("hostNetwork"):
         detail = "hostNetwork must be true if pod contains any hostProcess containers"

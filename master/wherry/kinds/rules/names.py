@@ -99,8 +99,8 @@ _SUBDOMAIN_TEXT = _regex_error_message(
     "example.com",
 )
 _SEARCH_TEXT = _regex_error_message(
-    "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or "
-    "'.', and must start and end with an alphanumeric character",
+    "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' "
+    "or '.', and must start and end with an alphanumeric character",
     _SEARCH,
     "example.com",
 )

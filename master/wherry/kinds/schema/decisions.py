@@ -1,4 +1,6 @@
-"""What Wherry does with the kinds and fields that came after Kubernetes 1.36, and with exceptions. Pure.
+"""What Wherry does with the kinds and fields that came after Kubernetes 1.36, and with exceptions.
+
+Pure.
 
 A test fails for a kind or field that is neither here nor in `scripts/schemalib/baseline.txt`. A
 client that sends a field without effect gets its `warning`; the kind's strategy does the dropping.

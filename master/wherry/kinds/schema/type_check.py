@@ -4,8 +4,9 @@
 stored and notes in the report what it found on the way: wrong types (`problems`) and fields
 that the type does not have (`unknown`). Normalising means what decoding into Go structs
 does upstream: nulls and unknown fields disappear, numbers become quantities, times become
-UTC, zero values go or come (`zero_values.py`). An entry of a struct's table is `(accepted type, check)`:
-values of exactly the accepted Python type need no call, which is most of them.
+UTC, zero values go or come (`zero_values.py`). An entry of a struct's table is
+`(accepted type, check)`: values of exactly the accepted Python type need no call, which is most of
+them.
 """
 
 from collections.abc import Callable, Sequence

@@ -9,7 +9,8 @@ would write it:
     replicas    *int32                0 and absent differ        not listed
 
 The right column is the form of `data/zeros.txt`, which `scripts/schema` generates. Go writes a list
-without `omitempty` as null where it is absent; Wherry stores no nulls, so such a list stays as it came.
+without `omitempty` as null where it is absent; Wherry stores no nulls, so such a list stays as it
+came.
 """
 
 from collections.abc import Mapping

@@ -133,7 +133,10 @@ async def restore_etcd(
 
 
 async def mark_etcd_abandoned(datastore: Datastore) -> None:
-    """Tell later plans that this etcd's objects are an old copy. A broken etcd is left all the same."""
+    """Tell later plans that this etcd's objects are an old copy.
+
+    A broken etcd is left all the same.
+    """
     with suppress(WherryError):
         async with etcd_key_copy.open_etcd(datastore) as etcd:
             if await etcd_key_copy.read_record(etcd):

@@ -1,4 +1,6 @@
-"""Asks the old cluster's masters before a restore whether they have a quorum, and what they hold."""
+"""Asks the old cluster's masters before a restore whether they have a quorum, and what they
+hold.
+"""
 
 import asyncio
 import tempfile
@@ -35,7 +37,9 @@ def old_masters(directory: Path, saved: Mapping[str, bytes]) -> ClusterFile:
 
 @dataclass(frozen=True, slots=True)
 class OldCluster:
-    """The content of the living masters' stores; the other fields are those of `RestoreEnvironment`."""
+    """The content of the living masters' stores; the other fields are those of
+    `RestoreEnvironment`.
+    """
 
     majority: str
     other_authority: Sequence[str]

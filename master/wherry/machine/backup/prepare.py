@@ -1,4 +1,6 @@
-"""The part of a restore that changes nothing: reads the backup and the present, and makes the plan."""
+"""The part of a restore that changes nothing: reads the backup and the present, and makes the
+plan.
+"""
 
 import asyncio
 from collections.abc import Sequence

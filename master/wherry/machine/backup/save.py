@@ -1,4 +1,6 @@
-"""Saves the store and every key, token and setting of a running or stopped master to one archive."""
+"""Saves the store and every key, token and setting of a running or stopped master to one
+archive.
+"""
 
 import asyncio
 import importlib.metadata

@@ -221,5 +221,6 @@ async def _wait_until_serving(
                 await asyncio.sleep(_LOOK_S)
     if waiting:
         raise ConfigError(
-            f"the cluster has moved, but {', '.join(sorted(waiting))} is not ready yet: run 'wherry status' there"
+            f"the cluster has moved, but {', '.join(sorted(waiting))} is not ready yet: "
+            "run 'wherry status' there"
         )

@@ -87,8 +87,8 @@ def _check_default_runtime(config: Table) -> None:
     if name is not None and _get_path(config, (*_CONTAINERD, "runtimes", str(name))) is None:
         table = ".".join(map(_format_toml_key, (*_CONTAINERD, "runtimes", str(name))))
         raise ConfigError(
-            f"a file in {paths.DROP_INS} sets default_runtime_name = {_format_toml_value(name)}, and none "
-            f"defines that runtime: add the table [{table}], or correct the name"
+            f"a file in {paths.DROP_INS} sets default_runtime_name = {_format_toml_value(name)}, "
+            f"and none defines that runtime: add the table [{table}], or correct the name"
         )
 
 

@@ -36,7 +36,9 @@ _DEFAULT_DNS = "10.96.0.10"
 
 
 def _installed_flags() -> Values:
-    """Return the installation's flags: `config.yaml`, and a unit of the old provisioning scripts."""
+    """Return the installation's flags: `config.yaml`, and a unit of the old provisioning
+    scripts.
+    """
     own = _legacy_unit_flags() | read_if_present(paths.SETTINGS)
     for flag in NOT_KEPT:
         if flag in own and (flag, own[flag]) != ("runtime", "cri"):

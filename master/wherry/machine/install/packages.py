@@ -40,7 +40,10 @@ _OF_ADDONS: Final = {"backup": "restic", "acme": "lego", "helm": "helm"}
 PROGRAMS: Final = tuple(_PACKAGES)
 _OPTIONAL: Final = ("wg", VENV, AUTHORITIES, DBUS, "modprobe", *_OF_ADDONS.values())
 _BY_HAND: Final = {
-    DBUS: "without it, the limits of whole pods are not enforced, and a shutdown does not wait for pods",
+    DBUS: (
+        "without it, the limits of whole pods are not enforced, and a shutdown does not wait for "
+        "pods"
+    ),
     "restic": "the add-on backup needs it in /usr/local/bin, from https://restic.net",
     "lego": "the add-on acme needs lego 4 in /usr/local/bin, from https://github.com/go-acme/lego/releases",
     "helm": "the add-on helm needs Helm 4 in /usr/local/bin, from https://helm.sh/docs/intro/install/",

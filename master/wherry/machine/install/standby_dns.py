@@ -3,9 +3,9 @@
 Without one, the kernel refuses each query, and resolvers give up at once instead of retrying.
 
 The node's DNS has its sockets on port 10253, and an nftables table leads port 53 there
-(`wherry.dns.redirect`). It removes that table when it stops, and writes it again when it starts. The
-standby listens on port 53 itself, so it gets queries exactly while the table is missing. It changes
-no rule of that table, and nothing is left to repair if the installer is killed.
+(`wherry.dns.redirect`). It removes that table when it stops, and writes it again when it starts.
+The standby listens on port 53 itself, so it gets queries exactly while the table is missing. It
+changes no rule of that table, and nothing is left to repair if the installer is killed.
 """
 
 import asyncio

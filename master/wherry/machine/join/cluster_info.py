@@ -42,7 +42,9 @@ class JoinTarget(Protocol):
         ...
 
     def certificate_client(self, ca: bytes, certificate: Path, key: Path) -> CreateGetApi:
-        """Return a client that verifies the server by `ca`, and authenticates with a certificate."""
+        """Return a client that verifies the server by `ca`, and authenticates with a
+        certificate.
+        """
         ...
 
 
@@ -55,7 +57,8 @@ class ClusterInfo:
 
 
 async def fetch_cluster_info(server: JoinTarget) -> ClusterInfo:
-    """Read cluster-info from an unverified server: the caller checks the authority by the token's hash.
+    """Read cluster-info from an unverified server: the caller checks the authority by the token's
+    hash.
 
     Raises:
         ConfigError: the server has no such ConfigMap, or does not show it.

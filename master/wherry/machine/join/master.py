@@ -7,9 +7,10 @@
     4  the store's members: all must be up, and none have this name or address
     5  cluster.yaml, machine.yaml; DIR/join.unfinished is removed
 
-`wherry up` then makes the store a learner and, when it has everything, a voter (`learner_promotion.py`);
-it refuses to start while `join.unfinished` is there, for it would begin a cluster of its own.
-Every step writes the same files again, so a run that was killed is completed by the next one.
+`wherry up` then makes the store a learner and, when it has everything, a voter
+(`learner_promotion.py`); it refuses to start while `join.unfinished` is there, for it would begin a
+cluster of its own. Every step writes the same files again, so a run that was killed is completed by
+the next one.
 """
 
 import base64
@@ -173,8 +174,8 @@ class JoinMaster:
         have = self._read("pki/ca.crt")
         if have and not self._token.matches_ca(have):
             raise ConfigError(
-                f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate ca': "
-                f"move {self._directory / 'pki'} aside and join again, or choose another data "
+                f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate "
+                f"ca': move {self._directory / 'pki'} aside and join again, or choose another data "
                 "directory. The rest of the directory may hold volumes, and can stay"
             )
         self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())

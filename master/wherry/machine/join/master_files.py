@@ -30,8 +30,9 @@ OPTIONAL: Final = (ENCRYPTION_FILE,)
 FURTHER_KEYS_FILE: Final = "pki/sa-further.pub"
 """The public keys of `--service-account-key-file`."""
 SHARED: Final = "shared.json"
-"""The entry with the masters' shared flags and names (`wherry.machine.shared.inherited_settings`); it is
-not written as a file."""
+"""The entry with the masters' shared flags and names (`wherry.machine.shared.inherited_settings`);
+it is not written as a file.
+"""
 MANIFESTS: Final = "manifests"
 PUBLIC: Final = frozenset({"pki/ca.crt"})
 """The files that every user may read; all others are written for root alone."""

@@ -55,6 +55,7 @@ def why_name_taken(node: Mapping[str, Any]) -> str:
         return ""
     addresses = [a["address"] for a in status.get("addresses") or () if a["type"] == "InternalIP"]
     return (
-        f"a node {name} is Ready already, at {', '.join(addresses) or 'an unknown address'}: choose "
-        f"another --name or, if that machine is gone, delete its Node: kubectl delete node {name}"
+        f"a node {name} is Ready already, at {', '.join(addresses) or 'an unknown address'}: "
+        "choose another --name or, if that machine is gone, delete its Node: "
+        f"kubectl delete node {name}"
     )

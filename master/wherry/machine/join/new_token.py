@@ -1,8 +1,8 @@
 """Creates a token for `wherry join` that expires, for a node or for a master.
 
 As with kubeadm, a token is a Secret in kube-system: `kubectl -n kube-system delete secret
-bootstrap-token-ID` revokes it, and the controller manager deletes it when it has expired. The Secret
-of a master's token also holds the keys that masters share, encrypted (`master_files.py`).
+bootstrap-token-ID` revokes it, and the controller manager deletes it when it has expired. The
+Secret of a master's token also holds the keys that masters share, encrypted (`master_files.py`).
 """
 
 import asyncio

@@ -26,7 +26,9 @@ from wherry.store.members.membership import (
 
 
 class MemberStatus(Enum):
-    """A master's Raft status when `next_membership_change` has no change to make: voter, or removed."""
+    """A master's Raft status when `next_membership_change` has no change to make: voter, or
+    removed.
+    """
 
     VOTER = "voter"
     REMOVED = "removed"
@@ -99,8 +101,8 @@ def why_no_voter(members: Sequence[MemberInfo], host: ClusterHost, refusal: Memb
     learners = [m for m in members if m.learner and m.name != host.name]
     if refusal == TOO_MANY_LEARNERS and learners:
         why = (
-            f"{_format_members(learners)} is still a learner, and masters join one at a time; start it, or "
-            f"remove it for good: {_removal_advice(learners)}"
+            f"{_format_members(learners)} is still a learner, and masters join one at a time; "
+            f"start it, or remove it for good: {_removal_advice(learners)}"
         )
     elif refusal == UNHEALTHY:
         why = (
@@ -164,8 +166,9 @@ def why_unhealthy(
     up = len(voters) - len(silent)
     if up <= len(voters) // 2:
         return (
-            f"the masters have no quorum: {up} of {len(voters)} answer, not {_format_members(silent)}; "
-            "start what is down, or see 'wherry docs emergencies#the-majority-is-lost'"
+            f"the masters have no quorum: {up} of {len(voters)} answer, not "
+            f"{_format_members(silent)}; start what is down, or see 'wherry docs "
+            "emergencies#the-majority-is-lost'"
         )
     others = [m for m in silent if m.name != host.name]
     if not any(m.name == host.name or _peer_host(m.peer) == host.address for m in members):
@@ -173,8 +176,8 @@ def why_unhealthy(
     if not others:
         return ""
     return (
-        f"{_format_members(others)} does not answer, and a master can only be added while all others are "
-        f"up: start it, or remove it for good: {_removal_advice(others)}"
+        f"{_format_members(others)} does not answer, and a master can only be added while all "
+        f"others are up: start it, or remove it for good: {_removal_advice(others)}"
     )
 
 

@@ -49,8 +49,8 @@ def peer_problem(
         command = f"wherry store member remove {member.id:x} --socket {shlex.quote(str(socket))}"
         remove = f", or remove it for good: '{command}'"
     keep = (
-        f"decide which cluster to keep (see {_JOIN_AGAIN}); for this one, stop {master.name} and join "
-        f"it again{remove}"
+        f"decide which cluster to keep (see {_JOIN_AGAIN}); "
+        f"for this one, stop {master.name} and join it again{remove}"
     )
     if answer is ProbeFailure.OTHER_AUTHORITY:
         return (
@@ -156,7 +156,9 @@ class PeerMasterChecker:
 
 
 def make_peer_checker(machine: MachineConfig, network: Network) -> PeerMasterChecker:
-    """Return a `PeerMasterChecker` that probes the other masters listed in `machine`'s `cluster.yaml`."""
+    """Return a `PeerMasterChecker` that probes the other masters listed in `machine`'s
+    `cluster.yaml`.
+    """
 
     def other_masters() -> list[ClusterHost]:
         masters = read_masters(machine.directory).masters

@@ -45,7 +45,9 @@ Stamps = frozenset[tuple[Path, int, int]]
 
 
 class ProgramWatcher:
-    """Keeps the installation in `directory` on the packaged programs; `problems` is for the status."""
+    """Keeps the installation in `directory` on the packaged programs; `problems` is for the
+    status.
+    """
 
     def __init__(self, directory: Path, *, has_containerd: bool) -> None:
         self._directory = directory

@@ -97,8 +97,8 @@ async def newest_archive(recovery: RecoveryFile) -> ResticSnapshot:
     if found := await list_snapshots(recovery.masters_secret_data):
         return found[-1]
     raise ConfigError(
-        f"{redact_location(recovery.location)} has no archive of the masters yet: while the cluster runs, "
-        "'wherry volume backup --all' saves one"
+        f"{redact_location(recovery.location)} has no archive of the masters yet: "
+        "while the cluster runs, 'wherry volume backup --all' saves one"
     )
 
 
@@ -126,8 +126,8 @@ def prepare_master(
         if each.is_future(now)
     ]:
         say(
-            f"warning: archive {ahead[-1].id[:8]} is dated {format_time(ahead[-1].at)}, in the future, "
-            f"and counts as the oldest; this machine's clock says {format_time(now)}"
+            f"warning: archive {ahead[-1].id[:8]} is dated {format_time(ahead[-1].at)}, in the "
+            f"future, and counts as the oldest; this machine's clock says {format_time(now)}"
         )
     scratch = (directory / ARCHIVE).parent
     try:

@@ -164,10 +164,11 @@ async def _open_or_init_repository(restic: Restic) -> None:
         except ResticError as error:
             if "ciphertext verification failed" in str(error):  # the password has opened a key
                 raise ConfigError(
-                    f"{redact_location(restic.repository)} is damaged, or was copied over another repository: "
-                    f"copy the location's two folders into an empty one, and name that ({error})"
+                    f"{redact_location(restic.repository)} is damaged, or was copied over another "
+                    "repository: copy the location's two folders into an empty one, and name that "
+                    f"({error})"
                 ) from error
             raise ConfigError(
-                f"{redact_location(restic.repository)} exists, and this cluster cannot open it: give "
-                f"each cluster its own location ({error})"
+                f"{redact_location(restic.repository)} exists, and this cluster cannot open it: "
+                f"give each cluster its own location ({error})"
             ) from error

@@ -108,7 +108,8 @@ async def restore_volumes(
             else:
                 allow = f"{meta.name} -n {meta.namespace} {backup.ALLOW_EMPTY}=true"
                 say(
-                    f"PVC {key} has no backup with files. To start without: kubectl annotate pvc {allow}"
+                    f"PVC {key} has no backup with files. To start without: "
+                    f"kubectl annotate pvc {allow}"
                 )
         say(f"wait for the backups of {len(tasks)} PVCs")
         restored = [await _await_restore_task(api, task, say) for task in tasks]

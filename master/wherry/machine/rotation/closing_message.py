@@ -33,7 +33,10 @@ def format_closing_message(
     result = ""
     match credential:
         case RotatedCredential.TOKEN:
-            result = f"Every master refuses the old join token. The new one is in {directory}/join.token."
+            result = (
+                "Every master refuses the old join token. "
+                f"The new one is in {directory}/join.token."
+            )
             tasks.append("After a leak, look for Nodes that are not yours: kubectl get nodes")
         case RotatedCredential.SERVICE_ACCOUNT:
             result = "Every master refuses the tokens of the old key."

@@ -1,8 +1,8 @@
 """Leads a rotation through its steps: the work of `wherry rotate`.
 
-Each pass reads the state, the masters' reports and the Nodes, and makes one change. The command keeps
-nothing else, so it can be killed at any time and run again on any master. While it does not run, the
-machines finish the step that they were given and then wait.
+Each pass reads the state, the masters' reports and the Nodes, and makes one change. The command
+keeps nothing else, so it can be killed at any time and run again on any master. While it does not
+run, the machines finish the step that they were given and then wait.
 """
 
 import asyncio

@@ -1,7 +1,8 @@
 """What the steps of a rotation do to a machine's files.
 
 Each function may be repeated, and continues where a crash has left off. None of them brings back an
-entry that a later step has removed, because each starts from the files and the new credential alone.
+entry that a later step has removed, because each starts from the files and the new credential
+alone.
 """
 
 import base64

@@ -66,7 +66,8 @@ async def check_objects(
         )
     if not os.access(socket, os.W_OK):
         raise ConfigError(
-            f"cannot use {socket}: run this on a master, with the user and --data-dir of 'wherry up'"
+            f"cannot use {socket}: run this on a master, with the user and --data-dir of 'wherry "
+            "up'"
         )
     store = StoreClient([f"unix://{socket}"], SocketNetwork(), SystemRandom())
     try:

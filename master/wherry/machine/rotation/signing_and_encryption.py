@@ -2,11 +2,11 @@
 
 Whoever holds a leaked `admin.kubeconfig` can read and write the store while the rotation runs.
 
-* That holder must not bring in another authority. So the state and the masters' reports are signed with
-  `ca.key`, and a machine follows only what an authority in its `ca.crt` has signed.
-* That holder must not read the new key. So each master makes an X25519 key for this one rotation, and the new
-  credential is encrypted for each of these. The masters delete them at the end: afterwards not
-  even the old `ca.key` and a copy of the store reveal anything.
+* That holder must not bring in another authority. So the state and the masters' reports are signed
+  with `ca.key`, and a machine follows only what an authority in its `ca.crt` has signed.
+* That holder must not read the new key. So each master makes an X25519 key for this one rotation,
+  and the new credential is encrypted for each of these. The masters delete them at the end:
+  afterwards not even the old `ca.key` and a copy of the store reveal anything.
 """
 
 import base64

@@ -131,7 +131,9 @@ class RotationState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def step_requirements(self) -> StepRequirements:
-        """Return the `StepRequirements` of the current step: processes to restart, and whether nodes act."""
+        """Return the `StepRequirements` of the current step: processes to restart, and whether
+        nodes act.
+        """
         return STEPS[self.credential][self.step]
 
     @property
@@ -291,7 +293,9 @@ def nodes_allowed_to_act(
 
 
 def next_for_nodes(state: RotationState, nodes: Sequence[NodeProgress]) -> RotationWait | None:
-    """Return a `RotationWait` naming the nodes that have not completed the step; None if all have."""
+    """Return a `RotationWait` naming the nodes that have not completed the step; None if all
+    have.
+    """
     reasons = []
     pending = [
         n for n in nodes if n.done != state.completion_marker and n.name not in state.skipped

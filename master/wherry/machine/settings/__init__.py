@@ -2,7 +2,8 @@
 
 `wherry up` reads DATA-DIR/machine.yaml, then the file of `--config`, then its command line, and the
 later one wins. A machine has one file to edit: /etc/wherry/config.yaml if it is installed, and
-machine.yaml otherwise. An installation leaves only the identity of a joined machine in machine.yaml.
+machine.yaml otherwise. An installation leaves only the identity of a joined machine in
+machine.yaml.
 
 flag_merging.py      flags as a file has them, and how two sets are merged
 flags.py             `MachineSettings`, the typed value, and the one function that builds it

@@ -1,4 +1,6 @@
-"""Reads a machine's settings files, and moves what `join` and `restore` write into the right one."""
+"""Reads a machine's settings files, and moves what `join` and `restore` write into the right
+one.
+"""
 
 import logging
 import os

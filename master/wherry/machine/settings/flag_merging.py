@@ -1,6 +1,7 @@
 """Flags of `wherry up` as a settings file has them, and how two sets of them are merged. Pure.
 
-`overlay_flags` merges two files. `merge_given_flags` applies the flags of `wherry install` to the saved ones:
+`overlay_flags` merges two files. `merge_given_flags` applies the flags of `wherry install` to the
+saved ones:
 
 kept                     given                     result
 enable: [ingress]        --enable dashboard        enable: [ingress, dashboard]

@@ -1,4 +1,6 @@
-"""What a master's token carries beside the keys: shared flags, names, encryption keys, manifests."""
+"""What a master's token carries beside the keys: shared flags, names, encryption keys,
+manifests.
+"""
 
 import logging
 from collections.abc import Sequence

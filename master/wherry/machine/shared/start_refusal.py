@@ -100,8 +100,9 @@ def _key_conflict_error(
             ):
                 return (
                     f"this master would write {what}, which {name} cannot read, so the API server "
-                    f"of {name} would stop: {_same_encryption_advice(name, other)}; to change keys, add the new "
-                    "one at the end of the list on all masters first (see 'wherry docs encryption')"
+                    f"of {name} would stop: {_same_encryption_advice(name, other)}; to change "
+                    "keys, add the new one at the end of the list on all masters first (see "
+                    "'wherry docs encryption')"
                 )
         for what in find_unreadable_resources(other.encryption, own.encryption):
             could = before is None or what.key in keys_for(before.encryption, what.resource)

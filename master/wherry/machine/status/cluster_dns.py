@@ -1,7 +1,7 @@
 """Asks the address at which this node's pods resolve names, for `wherry status`.
 
-A ready DNS process does not show that queries arrive: a Service proxy or a firewall may refuse them.
-With `--disable dns` there is no process to ask at all.
+A ready DNS process does not show that queries arrive: a Service proxy or a firewall may refuse
+them. With `--disable dns` there is no process to ask at all.
 """
 
 from collections.abc import Callable

@@ -36,20 +36,29 @@ def etcd_rows(etcd: EtcdStatus | None) -> Iterator[StatusRow]:
     total = max((each.members for each in up), default=0)
     for each in etcd.members:
         if each.failure:
-            text = f"{each.address} does not answer ({each.failure}): start that member, or check the network"
+            text = (
+                f"{each.address} does not answer ({each.failure}): "
+                "start that member, or check the network"
+            )
             yield StatusRow("etcd", Severity.WARNING, text)
     if not total:
         text = "it has no quorum, so no API server is ready: start those that are down"
         yield StatusRow("etcd", Severity.CRITICAL, text)
     elif len(up) < total and len(up) == len(etcd.members):
-        text = f"it has {total} members, and only {len(up)} are used and checked: add the others to --datastore-endpoint"
+        text = (
+            f"it has {total} members, and only {len(up)} are used and checked: "
+            "add the others to --datastore-endpoint"
+        )
         yield StatusRow("etcd", Severity.WARNING, text)
     if total:
         names = (f"{each.name or each.address}{' (leader)' if each.leads else ''}" for each in up)
         size = format_size(max(each.size_bytes for each in up))
         yield StatusRow("etcd", Severity.OK, f"{', '.join(names)}; {size}")
     for alarm in sorted({alarm for each in up for alarm in each.alarms}):
-        text = f"the alarm {alarm} is raised, and writes are refused: see 'wherry docs etcd#when-etcd-is-full'"
+        text = (
+            f"the alarm {alarm} is raised, and writes are refused: "
+            "see 'wherry docs etcd#when-etcd-is-full'"
+        )
         yield StatusRow("etcd alarms", Severity.CRITICAL, text)
     if etcd.open_to_nodes:
         text = (

@@ -28,7 +28,10 @@ def latency_rows(stores: Mapping[str, StoreLatency]) -> Iterator[StatusRow]:
         "fsync",
         {name: each.fsync_s for name, each in stores.items()},
         SLOW_FSYNC_S,
-        "writes wait for the disk of {}: move the data directory to a faster disk, or other load away from it",
+        (
+            "writes wait for the disk of {}: move the data directory to a faster disk, or other "
+            "load away from it"
+        ),
     )
     links = {
         " to ".join(sorted((name, other))): seconds

@@ -91,8 +91,9 @@ def master_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[
         return
     if moved := next((one for one in masters if one.uses_etcd), None):
         text = (
-            f"{moved.name} runs another cluster, on etcd. If this master is a copy from before 'wherry "
-            f"datastore move', do not recover its store: stop it, and join it again ({_OTHER_CLUSTER})"
+            f"{moved.name} runs another cluster, on etcd. If this master is a copy from before "
+            "'wherry datastore move', do not recover its store: "
+            f"stop it, and join it again ({_OTHER_CLUSTER})"
         )
         yield StatusRow("cluster id", Severity.CRITICAL, text)
         return
@@ -196,7 +197,10 @@ def _voter_rows(
             and _has_leader(voting)
             and any(one.name == here.name for one in voting)
         ):
-            text += f"; if {silent[0].name} is lost for good, run {_member_remove_command(silent[0], here)}"
+            text += (
+                f"; if {silent[0].name} is lost for good, run "
+                f"{_member_remove_command(silent[0], here)}"
+            )
         yield StatusRow("members", Severity.WARNING, text)
     elif missing:
         yield StatusRow("members", Severity.WARNING, f"{count}: see the other lines")
@@ -233,8 +237,9 @@ def _replication_rows(
         text = f"{len(voting)} of {voters} voters answer, and have no leader: {port}"
         if len(voting) < voters:
             text += (
-                "; but a store that was just made or restored elects only once all its members have "
-                "started: start the others, or restore it again with an --initial-cluster without them"
+                "; but a store that was just made or restored elects only once all its members "
+                "have started: start the others, or restore it again with an --initial-cluster "
+                "without them"
             )
         yield StatusRow("members", Severity.CRITICAL, text)
         return

@@ -45,7 +45,9 @@ CATCH_UP_S: Final = 5.0
 """How long a store member gets to catch up; an election and replication take less."""
 _AGAIN_S: Final = 0.25
 _OTHER_ISSUER: Final = (2, 7, 19, 20, 21)
-"""OpenSSL's `X509_V_ERR_*` for an unknown issuer or a wrong signature, but not for dates or names."""
+"""OpenSSL's `X509_V_ERR_*` for an unknown issuer or a wrong signature, but not for dates or
+names.
+"""
 
 
 async def probe_masters(
@@ -249,7 +251,9 @@ async def probe_readiness(directory: Path, address: str) -> EndpointProbe:
 
 
 async def fetch_store_members(directory: Path, address: str) -> set[str]:
-    """Return the members of the store behind the API server at `address`; none if it cannot tell."""
+    """Return the members of the store behind the API server at `address`; none if it cannot
+    tell.
+    """
     with suppress(WherryError, TimeoutError, msgspec.DecodeError):
         async with (
             asyncio.timeout(2 * ANSWER_S),

@@ -311,8 +311,8 @@ def _why_stopped(facts: StatusFacts) -> str:
 def _problem_rows(facts: StatusFacts, reported: Collection[str]) -> Iterator[StatusRow]:
     """Yield a warning row for each distinct problem that the processes report.
 
-    `reported` has the topics that already have a warning or worse; a disk, quota or clock problem among
-    them is skipped.
+    `reported` has the topics that already have a warning or worse; a disk, quota or clock problem
+    among them is skipped.
     """
     said: set[str] = set()
     for process in (ProcessStatus("wherry up", problems=facts.problems), *facts.processes):
@@ -484,8 +484,8 @@ def _backup_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     )
     if late:
         text += (
-            f"; nothing was saved for {_format_duration(facts.now_s - since_s)}: run 'wherry backup FILE', "
-            "and see logs/store.log"
+            f"; nothing was saved for {_format_duration(facts.now_s - since_s)}: "
+            "run 'wherry backup FILE', and see logs/store.log"
         )
     yield StatusRow("last snapshot", Severity.WARNING if late else Severity.OK, text)
 
@@ -499,7 +499,8 @@ def _daily_backup_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     if daily.failure:
         yield StatusRow("daily backup", Severity.WARNING, f"has failed ({daily.failure}): {again}")
     elif not daily.scheduled:
-        # A failed `wherry install` has left the timer disabled, and `start` would not outlast a boot.
+        # A failed `wherry install` has left the timer disabled, and `start` would not outlast a
+        # boot.
         start = "sudo systemctl enable --now wherry-backup.timer"
         text = f"wherry-backup.timer is stopped: run '{start}'"
         yield StatusRow("daily backup", Severity.WARNING, text)

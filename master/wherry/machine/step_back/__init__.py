@@ -7,5 +7,6 @@ revocations.py        the writes that keep removed users out of a restored store
 plan_format.py        a plan and its refusals as text
 store_state.py        reads a store into a state, and writes revocations into one
 current_state.py      reads the present, as far as it can be read
-snapshot_restore_plan.py, rollback.py, purge.py, ../backup/prepare.py: the two states of each command
+snapshot_restore_plan.py, rollback.py, purge.py, ../backup/prepare.py: the two states of each
+command
 """

@@ -143,7 +143,8 @@ def read_newest_store_copy(
 def choose_current_store(
     found: Iterable[StoreState | None], saved: StoreState
 ) -> StoreState | None:
-    """Return the best witness of what has happened since `saved`; the first of `found` is preferred.
+    """Return the best witness of what has happened since `saved`; the first of `found` is
+    preferred.
 
     A member that was behind when the backup was made knows nothing of that. Another cluster's
     store is returned only if there is no other, since a restore replaces it too.

@@ -58,7 +58,8 @@ _EXPLANATIONS: Final = {
         "that release neither restores nor erases it, even if the disk fills"
     ),
     (PlanEffect.PROTECTION_ENDS, PlanTopic.OWN_ADDRESSES): (
-        "that release has one address for all Gateways and IngressClasses, so delete private ones first"
+        "that release has one address for all Gateways and IngressClasses, so delete private ones "
+        "first"
     ),
     (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
 }
@@ -128,8 +129,9 @@ _MESSAGES: Final = {
         "sudo wherry install {removals}"
     ),
     RefusalReason.NO_POLICY_SWITCH: (
-        "Wherry {0} always enforces NetworkPolicies, and would not start. First take network-policy "
-        "off the list 'disable' in /etc/wherry/config.yaml, and run 'sudo wherry install'"
+        "Wherry {0} always enforces NetworkPolicies, and would not start. First take "
+        "network-policy off the list 'disable' in /etc/wherry/config.yaml, and run 'sudo wherry "
+        "install'"
     ),
     RefusalReason.UNSUPPORTED_TOKEN_SETTINGS: (
         "Wherry {0} does not support {1}. First take such flags out of kube-apiserver-arg, and "

@@ -99,7 +99,9 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
 
 
 def _operator_status_digest(body: Json) -> bytes:
-    """Return b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status anew."""
+    """Return b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status
+    anew.
+    """
     group = str(body.get("apiVersion", "")).rpartition("/")[0]
     if group in _BUILT_IN_GROUPS or group.endswith(".wherry.io"):
         return b""

@@ -87,7 +87,9 @@ def _role_rank(binding: StoredObject) -> int:
 
 
 def keys_to_report(edits: Edits) -> list[str]:
-    """Return the keys of `edits` for the plan; a removed user's account stands for all of theirs."""
+    """Return the keys of `edits` for the plan; a removed user's account stands for all of
+    theirs.
+    """
 
     def is_implied(key: str) -> bool:
         if key.startswith(USER_TOKENS):

@@ -7,8 +7,8 @@ failed attempt is repeated.
 
 A network plug-in that looks each pod up in the API refuses that sandbox. So after a refusal by CNI
 the agent runs a static pod, which takes the whole way of a real one, and only that decides. Without
-the overlay, the static pod is the only one, and its failure is a warning: the owner's plug-in may be
-half installed or half removed, and going back would not mend that.
+the overlay, the static pod is the only one, and its failure is a warning: the owner's plug-in may
+be half installed or half removed, and going back would not mend that.
 """
 
 import asyncio
@@ -42,7 +42,9 @@ _PULL_FAILED: Final = re.compile(
     r"failed to (resolve (reference|image)|do request|authorize|copy|fetch)|pull access denied"
     r"|failed to (get sandbox|pull) image.*context (deadline exceeded|canceled)"
 )
-"""How containerd reports that a registry did not deliver; an image that cannot be unpacked differs."""
+"""How containerd reports that a registry did not deliver; an image that cannot be unpacked
+differs.
+"""
 
 
 class _NetworkRefusedError(ConfigError):
@@ -192,7 +194,8 @@ async def _diagnose_sandbox_error(
     _resolve_cluster_dns(trial, netns="")
     return (
         "no pod was tried, and none can start until this node has the sandbox's image: give "
-        f"--registry-mirror, or load it with 'wherry image load' (see 'wherry docs registries'); {error}"
+        "--registry-mirror, or load it with 'wherry image load' (see 'wherry docs registries'); "
+        f"{error}"
     )
 
 

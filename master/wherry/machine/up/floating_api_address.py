@@ -113,8 +113,8 @@ class FloatingApiAddress:
         """Return why this master cannot take the address, None if it can."""
         if self._yields:
             return (
-                f"this master was restored, and leaves --api-address {self._machine.api_address} to "
-                f"its former masters: {self._yields}; decide which cluster to keep (see 'wherry "
+                f"this master was restored, and leaves --api-address {self._machine.api_address} "
+                f"to its former masters: {self._yields}; decide which cluster to keep (see 'wherry "
                 "docs emergencies#a-master-runs-another-cluster')"
             )
         why = self._floating.problem

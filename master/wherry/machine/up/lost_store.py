@@ -52,8 +52,8 @@ def refuse_lost_store(machine: MachineConfig) -> None:
     restore = shlex.join(["wherry", "restore", "FILE", "--data-dir", str(directory)])
     allow = shlex.join(["touch", str(directory / START_EMPTY)])
     raise ConfigError(
-        f"{_store_directory(machine)} is missing or empty, and no other master has the cluster's objects: "
-        f"{stop}restore a backup with '{restore}', or a snapshot (see 'wherry docs "
+        f"{_store_directory(machine)} is missing or empty, and no other master has the cluster's "
+        f"objects: {stop}restore a backup with '{restore}', or a snapshot (see 'wherry docs "
         f"emergencies#restore-one-master'). To begin again without any objects, run '{allow}'"
     )
 

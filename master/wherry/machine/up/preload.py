@@ -1,6 +1,7 @@
 """Imports, before `wherry up` forks, the large modules that several of its processes need.
 
-The processes then share one copy (ADR 135). pyroute2 alone takes 9 MB in each of overlay, proxy and dns.
+The processes then share one copy (ADR 135). pyroute2 alone takes 9 MB in each of overlay, proxy and
+dns.
 """
 
 import importlib

@@ -23,8 +23,8 @@ def refuse_installed(directory: Path, config: Path | None) -> None:
     if is_installed(directory) and (config is None or config.resolve() != paths.SETTINGS.resolve()):
         raise ConfigError(
             f"{directory} belongs to the installed service: start that with "
-            f"'{service_of(directory).command('start')}', or change its flags with 'sudo wherry install'; another "
-            "cluster needs its own --data-dir and --ports-from"
+            f"'{service_of(directory).command('start')}', or change its flags with 'sudo wherry "
+            "install'; another cluster needs its own --data-dir and --ports-from"
         )
 
 

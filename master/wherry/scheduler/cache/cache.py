@@ -5,8 +5,8 @@ the next decision does not give the same room away twice. The watch confirms it;
 that fails is forgotten. Decisions run between two changes, never during one, so what they
 see is one consistent snapshot without a copy.
 
-Pods are also counted by `PodGroupKey` (equal namespace, controller and labels), so an affinity or spread
-rule about a thousand replicas looks at one group and its nodes, not at a thousand pods.
+Pods are also counted by `PodGroupKey` (equal namespace, controller and labels), so an affinity or
+spread rule about a thousand replicas looks at one group and its nodes, not at a thousand pods.
 """
 
 from collections import Counter

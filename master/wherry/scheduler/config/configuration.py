@@ -14,8 +14,8 @@ A profile says how the pods are scheduled that name it in `spec.schedulerName`:
       - name: NodeResourcesFit
         args: {scoringStrategy: {type: MostAllocated}}
 
-What each plugin's args mean is in `wherry.scheduler.config.profiles`. Messages are those of upstream's
-scheduler.
+What each plugin's args mean is in `wherry.scheduler.config.profiles`. Messages are those of
+upstream's scheduler.
 """
 
 import logging

@@ -163,7 +163,9 @@ class Allocator:
         return offer.selected[text]
 
     def _search(self, requests: Sequence[Sequence[_Option]]) -> Picks | None:
-        """Search depth-first for devices for all requests; stack entry n covers the first n requests."""
+        """Search depth-first for devices for all requests; stack entry n covers the first n
+        requests.
+        """
         stack: list[Iterator[Picks]] = [iter([()])]
         while stack:
             picks = next(stack[-1], None)

@@ -136,7 +136,9 @@ def taint_text(taint: Taint) -> str:
 
 
 def propose_lower_request(name: str, requested: int, lacking: int) -> ProposedChange:
-    """Propose to lower the pod's request `requested` of resource `name` by `lacking`, rounded up."""
+    """Propose to lower the pod's request `requested` of resource `name` by `lacking`, rounded
+    up.
+    """
     step = max(1, _display_unit(name, lacking)[0] // 100)
     less = min(requested, -(-lacking // step) * step)
 
@@ -169,7 +171,10 @@ def propose_lower_request(name: str, requested: int, lacking: int) -> ProposedCh
         return propose_lower_request(name, requested, requested - (requested - lacking) // count)
 
     what = "CPU" if name == CPU else name
-    text = f"lower the {what} request from {amount_text(name, requested)} to {_format_rounded_down(name, requested - less)}"
+    text = (
+        f"lower the {what} request from {amount_text(name, requested)} to "
+        f"{_format_rounded_down(name, requested - less)}"
+    )
     if less == requested:
         text = f"remove the {what} request"
     caution = f"the pod is then guaranteed less {what} than its author asked for"
@@ -358,8 +363,8 @@ def propose_one_pod_fewer(name: str, pods: int) -> ProposedChange:
 def propose_node_label(name: str, requirement: LabelSelectorRequirement) -> ProposedChange:
     """Propose a node like `name` that meets `requirement`.
 
-    There is no command: a label may stand for a node's group or hardware, and other pods rely on it.
-    Propose to drop the requirement instead if its operator is neither In nor Exists, or if the
+    There is no command: a label may stand for a node's group or hardware, and other pods rely on
+    it. Propose to drop the requirement instead if its operator is neither In nor Exists, or if the
     label is under `kubernetes.io` or `k8s.io` and so states a fact about the node.
     """
     domain, _, _ = requirement.key.rpartition("/")

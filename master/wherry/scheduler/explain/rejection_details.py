@@ -1,7 +1,7 @@
 """Details of why a plugin rejects a node, each with a change that would help. Pure.
 
-Only the plugins decide. `find_obstacles` looks up the facts behind a rejection. Where several parts of
-the pod could be the cause, it runs the plugin again on each part.
+Only the plugins decide. `find_obstacles` looks up the facts behind a rejection. Where several parts
+of the pod could be the cause, it runs the plugin again on each part.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -33,7 +33,9 @@ class NodeAffinity:
     wakes: ClusterEvent = NODE_LOCAL
 
     def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
-        """Reject a node that misses a label of nodeSelector, or meets none of the required terms."""
+        """Reject a node that misses a label of nodeSelector, or meets none of the required
+        terms.
+        """
         enforced = (
             compile_node_selector(self.added.required)
             if self.added and self.added.required

@@ -39,7 +39,9 @@ class NodeResourcesFit:
     wakes: ClusterEvent = NODE_LOCAL
 
     def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
-        """Reject a node that lacks room for any of the pod's requests, naming each such resource."""
+        """Reject a node that lacks room for any of the pod's requests, naming each such
+        resource.
+        """
         asked = pod.requests
         cpu = asked.cpu_millicores
         memory = asked.memory_bytes

@@ -298,7 +298,9 @@ def _pod_constraints(pod: PodInfo, when: str) -> list[SpreadConstraint]:
 
 
 def _pod_group_predicate(constraint: TopologySpreadConstraint) -> Callable[[PodGroupKey], bool]:
-    """Return a test of which pods a constraint counts; as upstream, an empty selector counts none."""
+    """Return a test of which pods a constraint counts; as upstream, an empty selector counts
+    none.
+    """
     if constraint.label_selector is None or not (selector := constraint.label_selector.compiled()):
         return lambda _: False
     return lambda group: not group.deleting and selector.matches(dict(group.labels))

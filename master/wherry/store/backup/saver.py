@@ -33,7 +33,9 @@ from wherry.store.tools import snapshot_file
 
 log = logging.getLogger(__name__)
 _LOOK_S: Final = 60.0
-"""How often the saver checks whether a snapshot is due; the first check waits up to twice as long."""
+"""How often the saver checks whether a snapshot is due; the first check waits up to twice as
+long.
+"""
 _MAX_PAUSE_S: Final = 3600.0  # after failures
 
 
@@ -145,7 +147,9 @@ class ScheduledSnapshots:
         return path
 
     def _check_space(self) -> None:
-        """Raise `ConfigError` if a snapshot would leave too little disk space for the member's log."""
+        """Raise `ConfigError` if a snapshot would leave too little disk space for the member's
+        log.
+        """
         replica = self._replica
         size_bytes = replica.state.size_bytes
         needed = size_bytes + size_bytes // 2

@@ -8,8 +8,9 @@ surely was not proposed goes elsewhere, too. Reads, renewals and watches can be 
 A member that answers with another cluster id counts as one that does not answer.
 
 The content was replaced if all members show a new id, if the revision has gone back, or if the
-record (`cluster_identity_key.py`) was rewritten. Every watch then ends with `FutureRevisionError`, and until it
-has, reads and writes wait: their answers would not fit the caches that the watches feed.
+record (`cluster_identity_key.py`) was rewritten. Every watch then ends with `FutureRevisionError`,
+and until it has, reads and writes wait: their answers would not fit the caches that the watches
+feed.
 
     frozen or cut off     noticed by                          after
     at rest               the read before the next write      1.5 s
@@ -69,8 +70,10 @@ _NOT_PROPOSED: Final = ("etcdserver: no leader", "etcdserver: too many requests"
 _CHECK: Final = rpc_pb2.RangeRequest(key=b"\0", count_only=True)  # a key that nobody has
 _BY_REQUEST: Final = -1  # the watch id of progress that was asked for
 _LAG: Final = 50
-"""A watch that is so many revisions behind is begun anew. etcd sends a running watch one message for
-each revision, and a busy event loop reads only one in each turn; a new one gets them in batches."""
+"""A watch that is so many revisions behind is begun anew. etcd sends a running watch one message
+for each revision, and a busy event loop reads only one in each turn; a new one gets them in
+batches.
+"""
 Channel = grpc.aio.Channel
 
 
@@ -207,7 +210,10 @@ class EtcdStore:
             except grpc.aio.AioRpcError as error:
                 if error.code() not in _ELSEWHERE:
                     raise _to_store_error(error) from error
-                why = f"{endpoint.address}: {explain_connection_error(error.details() or '', self._endpoints.tls)}"
+                why = (
+                    f"{endpoint.address}: "
+                    f"{explain_connection_error(error.details() or '', self._endpoints.tls)}"
+                )
             else:
                 if agreed:
                     endpoint.record_quorum_reply(loop.time())
@@ -250,7 +256,9 @@ class EtcdStore:
                 return reply
 
     async def _endpoint_with_quorum(self, deadline: float) -> EtcdEndpoint:
-        """Return a member that has just answered with a quorum; concurrent callers share one probe."""
+        """Return a member that has just answered with a quorum; concurrent callers share one
+        probe.
+        """
         loop = asyncio.get_running_loop()
         endpoint = self._endpoints.current
         if endpoint.had_quorum_within(_AGREED_S, loop.time()):

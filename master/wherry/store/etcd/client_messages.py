@@ -1,7 +1,7 @@
 """Converts the store's types to and from etcd's messages, for a client of etcd. Pure.
 
-`offset` is what the store's revisions have more than etcd's (`cluster_identity_key.py`). Revision 0 means "none"
-or "now" on both sides.
+`offset` is what the store's revisions have more than etcd's (`cluster_identity_key.py`). Revision 0
+means "none" or "now" on both sides.
 """
 
 from collections.abc import Iterable, Sequence
@@ -142,5 +142,8 @@ def parse_event(message: kv_pb2.Event, offset: int = 0) -> Event:
 
 
 def _to_etcd_revision(revision: int, offset: int) -> int:
-    """Return etcd's number for a revision. One from before the offset becomes 1, which no key has."""
+    """Return etcd's number for a revision.
+
+    One from before the offset becomes 1, which no key has.
+    """
     return max(revision - offset, 1) if revision > 0 else revision

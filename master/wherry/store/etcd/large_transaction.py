@@ -9,7 +9,8 @@ Three levels of 42 therefore hold 74,088 operations, which is more than there ar
 Compares cannot be nested, since they guard the whole. But the many are always "this key does not
 exist", for keys of one directory. The client reads that directory at a revision R, sees that they
 hold, and sends one compare instead: no key of the directory was created after R. That also fails if
-another key was created there meanwhile, and the API server then tries again, as after any lost race.
+another key was created there meanwhile, and the API server then tries again, as after any lost
+race.
 """
 
 from collections import Counter

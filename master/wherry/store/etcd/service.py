@@ -115,7 +115,9 @@ class EtcdBackend:
         self._has_caught_up = asyncio.Event()
 
     async def run(self) -> None:
-        """Catch up with the cluster once, and end streams that lose their leader; until cancelled."""
+        """Catch up with the cluster once, and end streams that lose their leader; until
+        cancelled.
+        """
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._cut_off.run(self._end_streams_requiring_leader))
             while not self._has_caught_up.is_set():

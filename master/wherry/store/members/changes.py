@@ -1,7 +1,8 @@
 """Changes of members from a replica's side: any member accepts them, the leader performs them.
 
-A leader that is to be removed first transfers leadership, and the new leader removes it; so no member
-leads a cluster to which it does not belong. A change during another one is refused (`NoResult.BUSY`).
+A leader that is to be removed first transfers leadership, and the new leader removes it; so no
+member leads a cluster to which it does not belong. A change during another one is refused
+(`NoResult.BUSY`).
 """
 
 from collections.abc import Callable
@@ -54,7 +55,9 @@ class MembershipChanges:
 
     @property
     def has_pending_changes(self) -> bool:
-        """Whether a leader transfer or a member removal is pending, so `continue_pending` must be called."""
+        """Whether a leader transfer or a member removal is pending, so `continue_pending` must be
+        called.
+        """
         return bool(self._leaving or self._moving)
 
     def request_change(
@@ -88,7 +91,9 @@ class MembershipChanges:
     def _retrying_reply(
         self, command: RemoveMember, reply: MembersReply, deadline: float
     ) -> MembersReply:
-        """Wrap `reply` so that a lost member removal, which is idempotent, is retried until `deadline`."""
+        """Wrap `reply` so that a lost member removal, which is idempotent, is retried until
+        `deadline`.
+        """
 
         def on_reply(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:
             if isinstance(got, NoResult) and self._clock.monotonic() < deadline:

@@ -9,8 +9,8 @@ it uses it, and so asks once.
 * A learner is told its id.
 * So is a voter that was added without a name: naming it is a change of members that happens once,
   so no other disk was ever told that id.
-* Any other voter may have been a member before, on a disk that is lost, and what it promised then is
-  forgotten. It is told no id, and the leader makes it a learner under a new one
+* Any other voter may have been a member before, on a disk that is lost, and what it promised then
+  is forgotten. It is told no id, and the leader makes it a learner under a new one
   (`raft/core.py`).
 """
 

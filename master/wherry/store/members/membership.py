@@ -7,8 +7,8 @@
 
 A configuration is written whole, never as a difference, so the last one in the log is sufficient. A
 learner receives the log and does not count in majorities. An id is never used twice: a member that
-lost its disk returns under another one, and ids of removed members are kept for ever. Rules and error
-texts are etcd's (`--strict-reconfig-check`), because clients match on them.
+lost its disk returns under another one, and ids of removed members are kept for ever. Rules and
+error texts are etcd's (`--strict-reconfig-check`), because clients match on them.
 """
 
 import hashlib

@@ -1,9 +1,9 @@
 """Deadlines of leases, kept in the leader's memory. Pure.
 
-The replicated state has the leases and their TTLs. Only the leader knows when each was last renewed,
-on its own monotonic clock, so a renewal costs no log entry. A new leader gives every lease its full
-TTL again. When a lease ends, the leader proposes `Expire` with the serial number of the grant, so
-that a lease which was granted again meanwhile survives.
+The replicated state has the leases and their TTLs. Only the leader knows when each was last
+renewed, on its own monotonic clock, so a renewal costs no log entry. A new leader gives every lease
+its full TTL again. When a lease ends, the leader proposes `Expire` with the serial number of the
+grant, so that a lease which was granted again meanwhile survives.
 """
 
 import heapq
@@ -62,7 +62,9 @@ class Lessor:
         return None
 
     def expired_leases(self, now: float) -> list[tuple[int, int]]:
-        """Return (lease, serial) of every expired lease; each call repeats those not yet revoked."""
+        """Return (lease, serial) of every expired lease; each call repeats those not yet
+        revoked.
+        """
         over: list[tuple[float, int, int]] = []
         while (deadline := self.next_deadline()) is not None and deadline <= now:
             over.append(heapq.heappop(self._queue))

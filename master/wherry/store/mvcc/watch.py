@@ -1,9 +1,9 @@
 """Watchers of a state machine in the same process.
 
-A watcher is a position in the state's event log and has no buffer, so a slow watcher costs no memory.
-Once compaction (or `max_lag` revisions) has passed its position, it gets an error and must list
-again. `WatchHub.notify_watchers` wakes a watcher only for events in its range. Watchers of the same range at
-the same position get the same batch object, which is built and encoded once.
+A watcher is a position in the state's event log and has no buffer, so a slow watcher costs no
+memory. Once compaction (or `max_lag` revisions) has passed its position, it gets an error and must
+list again. `WatchHub.notify_watchers` wakes a watcher only for events in its range. Watchers of the
+same range at the same position get the same batch object, which is built and encoded once.
 """
 
 import asyncio

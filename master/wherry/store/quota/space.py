@@ -7,10 +7,10 @@
     the disk is full, and that segment nearly so       commands without puts
 
 A member refuses a command *before* it is proposed. The replicated state knows nothing of it, so
-members with different quotas, disks or versions cannot diverge, and the refusal ends with its cause.
-A member that the others can spare refuses nothing for its disk: it stops when that is full.
-Each follower reports its `DiskSpaceLevel` to the leader, which refuses in the place of one that the majority
-needs: a write that arrives at another member fills that disk as well.
+members with different quotas, disks or versions cannot diverge, and the refusal ends with its
+cause. A member that the others can spare refuses nothing for its disk: it stops when that is full.
+Each follower reports its `DiskSpaceLevel` to the leader, which refuses in the place of one that the
+majority needs: a write that arrives at another member fills that disk as well.
 
 The store cannot tell what is essential, for values may be encrypted: the deletion of a pod begins
 with a put. The client says so by the comparison `ESSENTIAL`, which always holds. Older members

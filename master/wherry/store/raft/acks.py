@@ -13,7 +13,9 @@ from wherry.store.raft.message import Ack
 
 @dataclass(frozen=True, slots=True)
 class UnsyncedAck:
-    """A follower's log matches up to before `next_index`, but was durable only to `durable_index`."""
+    """A follower's log matches up to before `next_index`, but was durable only to
+    `durable_index`.
+    """
 
     leader: str
     term: int

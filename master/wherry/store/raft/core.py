@@ -53,14 +53,14 @@ it is fresh until it has caught up; if its id was replaced meanwhile, it also as
 Until a leader has reached the member nobody can know, so `timers.RollbackGuard` covers the time
 after a start. `divergence.py` handles the rest.
 
-**Replication.** `log_matching.py` decides what a follower does with entries. A follower acknowledges only
-what is durable, and names the term, so that a late acknowledgement of an old term is ignored. A
-follower commits only entries that it has compared with the leader's.
+**Replication.** `log_matching.py` decides what a follower does with entries. A follower
+acknowledges only what is durable, and names the term, so that a late acknowledgement of an old term
+is ignored. A follower commits only entries that it has compared with the leader's.
 
-**Slow links and disks** (ADR 190). A `Ping` overtakes entries, and the bytes of an incomplete message
-count as contact. On a slow disk the log is synced in a thread, while heartbeats and their answers go
-on. Terms and votes are always synced at once. The core only carries out what `latency.py` (the
-election timeout), `health.py` (handing over, readiness) and `timers.py` decide.
+**Slow links and disks** (ADR 190). A `Ping` overtakes entries, and the bytes of an incomplete
+message count as contact. On a slow disk the log is synced in a thread, while heartbeats and their
+answers go on. Terms and votes are always synced at once. The core only carries out what
+`latency.py` (the election timeout), `health.py` (handing over, readiness) and `timers.py` decide.
 
 **Members** change one at a time, by entries of the log:
 
@@ -657,7 +657,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def _longest_election_s(self) -> float:
-        """Return the longest election timeout of all voters: as measured, or as before the start."""
+        """Return the longest election timeout of all voters: as measured, or as before the
+        start.
+        """
         measured_s = self._latencies.longest_election_s(self._other_voter_names)
         return max(measured_s, self._wal.election_s)
 
@@ -1110,7 +1112,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def members_catching_up(self) -> tuple[str, ...]:
-        """Return the members that do not count for the majority because their disk is new or rolled back."""
+        """Return the members that do not count for the majority because their disk is new or rolled
+        back.
+        """
         now = self.configuration
         if not self.is_leader:
             behind = (self._wal.fresh and self.term) or self.member_id in now.returning

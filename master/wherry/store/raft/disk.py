@@ -104,7 +104,9 @@ class Disk(DiskReader, Protocol):
         ...
 
     def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
-        """Open for appending at `end`: later bytes are discarded, earlier bytes are made durable."""
+        """Open for appending at `end`: later bytes are discarded, earlier bytes are made
+        durable.
+        """
         ...
 
     def replace(self, name: str, new_name: str) -> None:

@@ -8,12 +8,12 @@ and in two situations a member then commits entries that its cluster does not ha
   ids do: they are never used twice, so a committed configuration only ever adds to what is known.
   An only voter takes part in every commit, so it knows every committed configuration, unless its
   disk went back (`lacks_membership_change`).
-* The member with the older copy and one that was behind elected a leader, while the only member with
-  the newest entries was down. That one finds the leader's log in conflict with entries that it has
-  committed (`first_conflict_index`).
+* The member with the older copy and one that was behind elected a leader, while the only member
+  with the newest entries was down. That one finds the leader's log in conflict with entries that it
+  has committed (`first_conflict_index`).
 
-Applied entries cannot be taken back, so the member stops with `DivergedError`. Its directory is kept
-under another name, and it returns as a member with a new disk (`tools/diverged_directory.py`).
+Applied entries cannot be taken back, so the member stops with `DivergedError`. Its directory is
+kept under another name, and it returns as a member with a new disk (`tools/diverged_directory.py`).
 """
 
 import zlib

@@ -14,11 +14,12 @@ up the time that it is late, and hands over when that exceeds what an election w
     2 ms        hangs             0.1 s        after 1.6 s
     3 s         3 s               9.1 s        no
 
-**A slow link or CPU** delays a probe that the leader sends behind its entries. But so do the entries
-themselves on a narrow link, and only the leader sends any. So a leader whose probe took over 0.5 s asks
-the followers for a *trial*: each sends the others 32 KB, and tells how long that took. The leader
-scales that to the bytes that were ahead of its probe. It hands over if two of its last five probes took
-three times as long, plus 0.5 s. A longer configured election timeout takes the place of these 0.5 s.
+**A slow link or CPU** delays a probe that the leader sends behind its entries. But so do the
+entries themselves on a narrow link, and only the leader sends any. So a leader whose probe took
+over 0.5 s asks the followers for a *trial*: each sends the others 32 KB, and tells how long that
+took. The leader scales that to the bytes that were ahead of its probe. It hands over if two of its
+last five probes took three times as long, plus 0.5 s. A longer configured election timeout takes
+the place of these 0.5 s.
 
     the leader's probes   bytes ahead   trial    limit    hands over
     2 s                   0             3 ms     0.51 s   yes: its link or its CPU is slow
@@ -169,7 +170,8 @@ class DiskHealth:
 
 
 def _acknowledgements_needed(voters: Sequence[Voter], quorum: int, election_s: float) -> int:
-    """Return how many followers must have an entry to show that a quorum is fast without the leader.
+    """Return how many followers must have an entry to show that a quorum is fast without the
+    leader.
 
     A voter that the leader does not hear counts as fast if another follower reaches it, because a
     successor could use it. If none does, the next leader would wait for this disk as well, and an
@@ -201,7 +203,9 @@ class LinkHealth:
         self.probed_index = 0  # the log's last entry at the last probe
 
     def record_probe(self, bytes_ahead: int, now: float, heartbeat_at: float = 0.0) -> None:
-        """Record a probe. If the heartbeat that was due at `heartbeat_at` is late, that time counts.
+        """Record a probe.
+
+        If the heartbeat that was due at `heartbeat_at` is late, that time counts.
 
         A process that gets the CPU in rare slices, as under a quota, sends a probe and receives the
         answer within one slice. Its round trip looks fast, and only the late heartbeat shows it.
@@ -249,7 +253,9 @@ class LinkHealth:
 
 
 def _quorum_s(times_s: Collection[float], quorum: int) -> float:
-    """Return how long a member waits for a quorum that includes itself, if the others take so long."""
+    """Return how long a member waits for a quorum that includes itself, if the others take so
+    long.
+    """
     ascending = [0.0, *sorted(times_s)]
     return ascending[quorum - 1] if len(ascending) >= quorum else math.inf
 
@@ -296,7 +302,9 @@ class NotReady(Enum):
 
 
 def judge_follower(*, behind_s: float, unanswered_s: float, evidence_s: float) -> NotReady | None:
-    """Judge a follower that was current `behind_s` ago, and has waited `unanswered_s` for its leader."""
+    """Judge a follower that was current `behind_s` ago, and has waited `unanswered_s` for its
+    leader.
+    """
     if behind_s > evidence_s:
         return NotReady.CATCHING_UP
     return NotReady.UNANSWERED if unanswered_s > evidence_s else None

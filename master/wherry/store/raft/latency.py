@@ -3,7 +3,8 @@
     election timeout = 10 round trips + 5 fsyncs, each of the slowest voter
 
 It stays between the configured timeout and `MAX_ELECTION_S`. Ten round trips is etcd's advice, and
-an election has four fsyncs in a row: the candidate's vote, a voter's term and vote, the first entry.
+an election has four fsyncs in a row: the candidate's vote, a voter's term and vote, the first
+entry.
 
     round trip   fsync     timeout
     0.3 ms       2 ms      0.5 s    the lower bound
@@ -11,8 +12,9 @@ an election has four fsyncs in a row: the candidate's vote, a voter's term and v
     0.3 ms       300 ms    1.5 s
 
 One pause of a process or a disk must not make the next failover slow. So a round trip is the lowest
-of the last three, and an fsync time the median of the last nine. The timeout rises at once and falls
-slowly, so that no running election timer is much longer than the timeout that the others were told.
+of the last three, and an fsync time the median of the last nine. The timeout rises at once and
+falls slowly, so that no running election timer is much longer than the timeout that the others were
+told.
 """
 
 import math
@@ -124,7 +126,9 @@ class Latencies:
         }
 
     def unanswered_s(self, member: str, now: float) -> float:
-        """Return how long the oldest probe to `member` has waited; infinite without a connection."""
+        """Return how long the oldest probe to `member` has waited; infinite without a
+        connection.
+        """
         peer = self._peers.get(member)
         if peer is None:
             return math.inf
@@ -143,7 +147,9 @@ class Latencies:
             self._peers[member].trials_s = trials_s
 
     def trials_of(self, member: str) -> Mapping[str, float]:
-        """Return how long `member` has lately needed to send `TRIAL_BYTES` to each of the others."""
+        """Return how long `member` has lately needed to send `TRIAL_BYTES` to each of the
+        others.
+        """
         return self._peers[member].trials_s if member in self._peers else {}
 
     def adapt(self, voters: Collection[str], now: float) -> None:

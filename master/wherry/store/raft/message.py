@@ -1,9 +1,10 @@
 """The Raft messages between members of the store; an unknown message ends the connection.
 
-Every message is a msgpack array, whose first element is its type. Raft's own carry the sender's term,
-acknowledgements too, so that a late message of an old term is ignored. New fields go to the end and
-have a default: members of older releases ignore them, but end the connection at an unknown type. So
-`Ping`, `Probe` and `ProbeReply` go only to members that have a control connection (`rpc/peer.py`).
+Every message is a msgpack array, whose first element is its type. Raft's own carry the sender's
+term, acknowledgements too, so that a late message of an old term is ignored. New fields go to the
+end and have a default: members of older releases ignore them, but end the connection at an unknown
+type. So `Ping`, `Probe` and `ProbeReply` go only to members that have a control connection
+(`rpc/peer.py`).
 """
 
 from enum import IntEnum
@@ -69,8 +70,8 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Raft's AppendEntries: the entries after (prev_index, prev_term); with none, a heartbeat.
 
     `read` numbers the leader's ReadIndex rounds; acknowledgements return it. `held` is an index
-    that the receiver's log is known to have reached. `prev_checksum` is `divergence.entry_checksum` of the
-    entry at `prev_index`, sent until the receiver has acknowledged something; 0: not given.
+    that the receiver's log is known to have reached. `prev_checksum` is `divergence.entry_checksum`
+    of the entry at `prev_index`, sent until the receiver has acknowledged something; 0: not given.
     """
 
     term: int
@@ -167,7 +168,8 @@ class Payload(msgspec.Struct, frozen=True, array_like=True, tag=12):
 class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Tells the receiver that the member `id` was permanently removed from the cluster.
 
-    `replaced`: a member of that name goes on under a newer id, so the receiver's disk is an old one.
+    `replaced`: a member of that name goes on under a newer id, so the receiver's disk is an old
+    one.
     """
 
     id: int

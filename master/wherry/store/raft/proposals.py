@@ -48,7 +48,9 @@ class Proposals(Generic[R]):
         return batch
 
     def finish(self, index: int, term: int, result: R | NoResult) -> None:
-        """Answer with the result of an applied entry, unless another leader has replaced that entry."""
+        """Answer with the result of an applied entry, unless another leader has replaced that
+        entry.
+        """
         if index in self._appended:
             appended_in, reply = self._appended.pop(index)
             reply(result if appended_in == term else NoResult.UNKNOWN)

@@ -2,7 +2,8 @@
 
 A read may be answered at the commit index that the leader had when it began, once a majority has
 shown that the leader still led afterwards. Each message of the leader carries the number of the
-newest round, and each acknowledgement returns it. So one round confirms all reads that came before it.
+newest round, and each acknowledgement returns it. So one round confirms all reads that came before
+it.
 """
 
 from collections import deque

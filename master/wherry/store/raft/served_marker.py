@@ -3,7 +3,8 @@
 A log cannot show that its own end is missing: an emptied first segment looks like a new disk, and
 zeros in the place of the last entries look like reserved space. So a member that is ready records
 beside the log how far the log reaches at least, and `wal.py` refuses a log that falls short of it.
-The file is brought up to date once a minute and when the member stops; it is never ahead of the log.
+The file is brought up to date once a minute and when the member stops; it is never ahead of the
+log.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
 """The snapshots of one member: decides when to take one, takes it, installs a received one.
 
-Snapshots are taken, received and installed one at a time, while Raft goes on. Chunks are produced in
-the event loop, for the state has one owner; checksums and fsync run in a thread.
-Two are kept, and the log back to the older one (`snapshot.py`).
+Snapshots are taken, received and installed one at a time, while Raft goes on. Chunks are produced
+in the event loop, for the state has one owner; checksums and fsync run in a thread. Two are kept,
+and the log back to the older one (`snapshot.py`).
 """
 
 import asyncio

@@ -224,7 +224,10 @@ class CoreOwner(Protocol[R_co]):
 
 
 class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
-    """PySyncObj's `SyncObj` on Wherry's log. Each message that it sends passes `handle_outgoing`."""
+    """PySyncObj's `SyncObj` on Wherry's log.
+
+    Each message that it sends passes `handle_outgoing`.
+    """
 
     # PySyncObj's own fields, as far as they are used here.
     _SyncObj__raftState: int

@@ -13,8 +13,9 @@ _MEASURING_S: Final = 30.0  # after a start, until the round trips are sure to b
 class PingTimer:
     """Decides when the leader sends one follower a `Ping`, which overtakes entries.
 
-    A follower needs one when its heartbeats wait behind entries or behind a lost packet. It may then
-    be silent. Or it acknowledges one old message after another, and cannot tell that they are old.
+    A follower needs one when its heartbeats wait behind entries or behind a lost packet. It may
+    then be silent. Or it acknowledges one old message after another, and cannot tell that they are
+    old.
     """
 
     def __init__(self, heartbeat_s: float, now: float) -> None:
@@ -36,7 +37,10 @@ class PingTimer:
 
 @dataclass(slots=True)
 class LeadershipTransfer:
-    """A transfer under way. The leader appends nothing until `successor` leads, or until `ends_at`."""
+    """A transfer under way.
+
+    The leader appends nothing until `successor` leads, or until `ends_at`.
+    """
 
     successor: str
     ends_at: float
@@ -83,7 +87,8 @@ class RollbackGuard:
         return not self.is_caught_up and now < self._started_at + 2 * longest_s
 
     def timeout_to_store(self, measured_s: float, stored_s: float, now: float) -> float:
-        """Return the longest election timeout that the log should keep; 0 stands for the configured one.
+        """Return the longest election timeout that the log should keep; 0 stands for the configured
+        one.
 
         A lower one is stored only when a distant leader has had the time to tell its own.
         """

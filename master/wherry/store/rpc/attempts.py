@@ -36,7 +36,9 @@ class OverdueAttempts:
         self._pending[endpoint] = answer
 
     def record_refusal(self) -> None:
-        """Return sooner to a store that refused during an election: the next may be the sick one."""
+        """Return sooner to a store that refused during an election: the next may be the sick
+        one.
+        """
         self.patience_s = _PATIENCE_AFTER_REFUSAL_S
 
     async def race(self, attempt: Coroutine[Any, Any, Attempted]) -> Attempted:

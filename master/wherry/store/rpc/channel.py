@@ -95,7 +95,8 @@ class Channel:
 
         It gets `TimeoutError` soon after `deadline` (loop time), unless a large frame is still
         moving, behind which it may wait. In the same way, it gets `OverdueError` after an earlier
-        `overdue_at`. All requests share one timer, because a timer per request costs an eighth of a put.
+        `overdue_at`. All requests share one timer, because a timer per request costs an eighth of a
+        put.
         """
         self._number += 1
         number = self._number
@@ -316,7 +317,9 @@ class StoreEndpoints:
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
     def pick_other(self, now: float, besides: Collection[str]) -> str | None:
-        """Return the first endpoint that is neither skipped nor in `besides`; None if there is none."""
+        """Return the first endpoint that is neither skipped nor in `besides`; None if there is
+        none.
+        """
         others = (endpoint for endpoint in self._endpoints if endpoint not in besides)
         return next((one for one in others if self._barred.get(one, 0.0) <= now), None)
 

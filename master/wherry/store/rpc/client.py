@@ -3,9 +3,9 @@
 Requests are pipelined on one connection to the first endpoint that answers (the local one
 comes first in the list). What fails is tried again, there or elsewhere, with a growing pause,
 until it succeeds or `timeout_s` is over. A command keeps its (session, seq) while it is
-tried again, so that it is applied once however often it arrives. The answer to an earlier attempt still
-counts (`attempts.py`). A large command is not sent again while its store answers and has a leader: on
-a slow link, the copy would only queue behind it.
+tried again, so that it is applied once however often it arrives. The answer to an earlier attempt
+still counts (`attempts.py`). A large command is not sent again while its store answers and has a
+leader: on a slow link, the copy would only queue behind it.
 
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
 store fails, the watch continues at another endpoint, after the last revision that it saw.

@@ -1,7 +1,7 @@
 """Requests that a follower sends to the leader, and their answers.
 
-The answer comes by callback, or never. So every request has a deadline, and when the leader changes,
-requests to the old one are given up; what they asked for may or may not have happened.
+The answer comes by callback, or never. So every request has a deadline, and when the leader
+changes, requests to the old one are given up; what they asked for may or may not have happened.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """The messages between clients and stores, and among stores.
 
-Requests carry an `id` that the answer repeats; answers come in any order. A follower forwards requests
-that only the leader can answer, over the members' own link.
+Requests carry an `id` that the answer repeats; answers come in any order. A follower forwards
+requests that only the leader can answer, over the members' own link.
 """
 
 import msgspec

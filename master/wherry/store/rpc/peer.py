@@ -1,23 +1,23 @@
 """Connections between members: `PeerLink` over a `Network`.
 
 Every member dials every other and sends on that connection only; it receives on those that
-the others dialled. So each direction fails by itself, and a lost connection loses messages but never
-repeats them. Members dial those in the configuration. A removed member is not dialled
-again, but open connections stay, so that it can be told.
+the others dialled. So each direction fails by itself, and a lost connection loses messages but
+never repeats them. Members dial those in the configuration. A removed member is not dialled again,
+but open connections stay, so that it can be told.
 
 A second connection, the control connection, carries all that must not wait behind entries and
-snapshots: pings, acknowledgements, votes and small forwarded requests. The two end together. Members of
-earlier releases do not offer one, and get all that they understand on the first.
+snapshots: pings, acknowledgements, votes and small forwarded requests. The two end together.
+Members of earlier releases do not offer one, and get all that they understand on the first.
 
-A connection begins with `Hello`. Each side checks that the other's certificate names the member that
-it claims to be, and that both belong to the same cluster; other certificates of the cluster (a
+A connection begins with `Hello`. Each side checks that the other's certificate names the member
+that it claims to be, and that both belong to the same cluster; other certificates of the cluster (a
 kubelet's, an administrator's) are refused. A member that comes under a removed id is told so and
-refused, unless it is an older disk of a member that still belongs, at that member's address. An unknown
-member with the right certificate may have been added by an entry that this log has not reached yet: it
-is accepted, and dialled at the address that it names.
+refused, unless it is an older disk of a member that still belongs, at that member's address. An
+unknown member with the right certificate may have been added by an entry that this log has not
+reached yet: it is accepted, and dialled at the address that it names.
 
-`Hello` carries the sender's committed members, by which a member that was rolled back to its time as
-the only voter learns of the others (`raft/divergence.py`). So a lone member listens too.
+`Hello` carries the sender's committed members, by which a member that was rolled back to its time
+as the only voter learns of the others (`raft/divergence.py`). So a lone member listens too.
 
 A new member begins with `Join` instead: see `join.py`.
 """
@@ -263,7 +263,9 @@ class NetworkLink:
     def _check_answer(
         self, answer: Answer, connection: Connection, member: str, receiver: LinkReceiver
     ) -> Hello:
-        """Return the `Hello` with which `member` has accepted a connection, or raise `ValueError`."""
+        """Return the `Hello` with which `member` has accepted a connection, or raise
+        `ValueError`.
+        """
         if isinstance(answer, Refused) and answer.removed:
             receiver.on_removed()
         if not isinstance(answer, Hello):

@@ -149,7 +149,9 @@ class ClientConnection:
             self._backup.cancel()
 
     def cancel_watches(self) -> None:
-        """Fail this client's watches with "no leader", so that it resumes them on another member."""
+        """Fail this client's watches with "no leader", so that it resumes them on another
+        member.
+        """
         watches = self._watches
         self._watches = {}
         for number, push in watches.items():
@@ -307,7 +309,9 @@ class ClientConnection:
         self._send(why)
 
     async def _send_snapshot(self, number: int) -> None:
-        """Send a snapshot; a client that stalls is dropped, because an open snapshot pins memory."""
+        """Send a snapshot; a client that stalls is dropped, because an open snapshot pins
+        memory.
+        """
         try:
             async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
                 async for data in pieces:
@@ -412,7 +416,9 @@ class WatchSender:
 
 
 def may_use_store(identity: PeerIdentity) -> bool:
-    """Whether a certificate's identity may use the store: API servers, stores and `system:masters`."""
+    """Whether a certificate's identity may use the store: API servers, stores and
+    `system:masters`.
+    """
     return (
         identity.user in ("system:apiserver", "system:store") or "system:masters" in identity.groups
     )

@@ -1,15 +1,15 @@
 """The store's newest revision in shared memory, for API servers of the same machine.
 
-A store that is the only voter of its cluster knows every acknowledged write. It stores its revision in
-a memory-mapped file beside its socket *before* it acknowledges a write, and API servers on the same
-machine read it there instead of asking.
+A store that is the only voter of its cluster knows every acknowledged write. It stores its revision
+in a memory-mapped file beside its socket *before* it acknowledges a write, and API servers on the
+same machine read it there instead of asking.
 
       0    8    process id of the store
       8    8    the revision; 0: ask the store
 
-That is linearizable (ADR 9): a reader looks at the page after its request arrived, and only while its
-connection to that very process is open and silent. The connection of a dead store is closed before
-another store can take its place.
+That is linearizable (ADR 9): a reader looks at the page after its request arrived, and only while
+its connection to that very process is open and silent. The connection of a dead store is closed
+before another store can take its place.
 """
 
 import contextlib

@@ -11,6 +11,6 @@
     command.py, recover_command.py, rejoin_command.py: the subcommands of `wherry store`;
     `snapshot restore` is in cli/maintain/store.py
 
-Nothing here runs in a member. The tools only read a member's directory, except `recover` and `rejoin`,
-which put a new one in its place and keep the old one beside it.
+Nothing here runs in a member. The tools only read a member's directory, except `recover` and
+`rejoin`, which put a new one in its place and keep the old one beside it.
 """

@@ -59,7 +59,9 @@ class SourceState:
 
 
 def first_session_id(cluster: str) -> int:
-    """Return a cluster's first session id, derived from its id so that clusters' sessions differ."""
+    """Return a cluster's first session id, derived from its id so that clusters' sessions
+    differ.
+    """
     return (int(cluster[:8], 16) << _SESSION_BITS) | 1
 
 

@@ -28,8 +28,8 @@ def move_diverged_aside(path: Path, name: str, why: DivergedError) -> ConfigErro
         raise ConfigError(f"{why}, and its directory cannot be set aside: {error}") from error
     return ConfigError(
         f"{why}, so it has stopped. Its data, with the writes that the cluster does not have, is "
-        f"kept in {kept}. It rejoins with an empty log at its next start; the API servers that used "
-        "it must be restarted too"
+        f"kept in {kept}. It rejoins with an empty log at its next start; "
+        "the API servers that used it must be restarted too"
     )
 
 

@@ -2,8 +2,9 @@
 
 Without a majority it is unknown which writes were acknowledged. Entries beyond a survivor's commit
 index may or may not have been, and all of them are kept. Entries that only the missing members had
-are lost, and cannot be counted: an entry is acknowledged when *any* majority has it. So the best survivor is the one that would win an election among them: the
-highest term of a last entry, then the highest index.
+are lost, and cannot be counted: an entry is acknowledged when *any* majority has it. So the best
+survivor is the one that would win an election among them: the highest term of a last entry, then
+the highest index.
 
 The new directory is complete before it gets its name. A kill leaves one of these:
 

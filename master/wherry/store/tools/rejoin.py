@@ -1,8 +1,9 @@
 """Prepares a member's directory to rejoin a cluster that was recovered without it.
 
-The command asks the running members for the cluster and this member's new id, and writes an empty log
-with them. The old directory is kept beside it and not used, because it may hold entries that the
-cluster never had. After its start the member is a learner, until the leader has sent it everything.
+The command asks the running members for the cluster and this member's new id, and writes an empty
+log with them. The old directory is kept beside it and not used, because it may hold entries that
+the cluster never had. After its start the member is a learner, until the leader has sent it
+everything.
 """
 
 from collections.abc import Mapping

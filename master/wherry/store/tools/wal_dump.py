@@ -103,7 +103,9 @@ def _format_record(kind: int, a: int, b: int, payload: bytes) -> str:
     if kind == ENTRY:
         return f"entry {a} of term {b}: {describe_command(payload)}"
     return {
-        HARD: f"term {a}, vote for {payload.decode(errors='replace') or 'nobody'}, committed to {b}",
+        HARD: (
+            f"term {a}, vote for {payload.decode(errors='replace') or 'nobody'}, committed to {b}"
+        ),
         CUT: f"the entries from {a} on came from another leader: discarded",
         FIRST: f"the entries before {a} are in a snapshot: no longer needed",
         RESET: f"a snapshot replaced all entries up to {a} of term {b}",

@@ -31,7 +31,10 @@ class EnvtestFlags:
     ] = None
     ignore_flag: Annotated[
         tuple[str, ...],
-        "A flag that the suite gives to kube-apiserver and that Wherry refuses; repeat for several.",
+        (
+            "A flag that the suite gives to kube-apiserver and that Wherry refuses; "
+            "repeat for several."
+        ),
         Flag(metavar="NAME"),
     ] = ()
 

@@ -207,7 +207,9 @@ def open_harness(setup: HarnessFlags) -> Iterator[Harness]:
 
 @contextmanager
 def _self_cleaning_directory() -> Iterator[Path]:
-    """Yield a private directory for sockets, which `process_cleanup.py` removes when this process ends."""
+    """Yield a private directory for sockets, which `process_cleanup.py` removes when this process
+    ends.
+    """
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_DIRECTORY_BYTES
     directory = Path(tempfile.mkdtemp(prefix="wherry-", dir=None if is_short else "/tmp"))  # noqa: S108
     with subprocess.Popen(  # noqa: S603

@@ -1,4 +1,7 @@
-"""Turns the command line that envtest gives kube-apiserver into that of `wherry apiserver`. Pure."""
+"""Turns the command line that envtest gives kube-apiserver into that of `wherry apiserver`.
+
+Pure.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

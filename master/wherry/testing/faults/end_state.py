@@ -313,7 +313,10 @@ def field_differences(
             yield f"{'.'.join(path)} is not set"
         elif len(expected) == 1 and value not in expected:
             other = expected.pop()
-            yield f"{'.'.join(path)} is {_shorten_to_difference(value, other)}, {contrast} {_shorten_to_difference(other, value)}"
+            yield (
+                f"{'.'.join(path)} is {_shorten_to_difference(value, other)}, {contrast} "
+                f"{_shorten_to_difference(other, value)}"
+            )
 
 
 def _shorten_to_difference(value: str | None, other: str | None) -> str:

@@ -138,7 +138,9 @@ class OperatorSupervisor:
     # -- killing and starting ---------------------------------------------------------------
 
     def kill(self, user: str = "") -> None:
-        """Kill the operators that run as `user` (all if ""), and keep them down until `restart_killed`."""
+        """Kill the operators that run as `user` (all if ""), and keep them down until
+        `restart_killed`.
+        """
         for name, process in self._wanted_processes().items():
             if user in ("", process.user):
                 self._startup_progress(process)
@@ -160,7 +162,9 @@ class OperatorSupervisor:
         self.restart_killed()
 
     async def restart_exited(self) -> None:
-        """Restart operators that exit, as a kubelet would: exiting on an error is correct behaviour."""
+        """Restart operators that exit, as a kubelet would: exiting on an error is correct
+        behaviour.
+        """
         while True:
             await asyncio.sleep(_RESTART_S)
             for name, process in self._wanted_processes().items():

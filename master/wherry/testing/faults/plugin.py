@@ -12,7 +12,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--wherry-sweep",
         action="store_true",
-        help="run each test that uses wherry_cluster again with a fault at each write of its operator",
+        help=(
+            "run each test that uses wherry_cluster again with a fault at each write of its "
+            "operator"
+        ),
     )
     group.addoption(
         "--wherry-sweep-only",

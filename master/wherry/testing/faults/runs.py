@@ -138,7 +138,8 @@ class SweepVerdict:
 class SweepSeries:
     """All runs of one test in a fault sweep.
 
-    For each run the caller calls `start_run`, runs the test, calls `finish_run` if it passed, and then `add`.
+    For each run the caller calls `start_run`, runs the test, calls `finish_run` if it passed, and
+    then `add`.
 
     Attributes:
         obstacle: Why no fault is tried: something is wrong even without one.
@@ -269,7 +270,10 @@ class SweepSeries:
             if run.outcome.busy and not self.obstacle:
                 lines = [
                     f"without any fault, {never_idle_message(run.outcome)}",
-                    "if it is meant to write so often, have the sweep ignore the fields that change",
+                    (
+                        "if it is meant to write so often, have the sweep ignore the fields that "
+                        "change"
+                    ),
                 ]
                 self.obstacle = _with_report("\n  ".join(lines), run)
 

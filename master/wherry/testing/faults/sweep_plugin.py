@@ -73,7 +73,8 @@ class SweepPlugin:
             return (yield)
         except KeyboardInterrupt:
             self._summaries.append(
-                f"{item.nodeid}: {test.series.format_failures_so_far(_replay_command_builder(item))}"
+                f"{item.nodeid}: "
+                f"{test.series.format_failures_so_far(_replay_command_builder(item))}"
             )
             raise
         finally:

@@ -1,9 +1,10 @@
 """Finds what went wrong in a run with a fault, compared with the clean runs. Pure.
 
-Most bugs leave other objects behind than the clean runs do (`end_state.py`, `generated_values_check.py`). Some leave the
-same, and have destroyed something on the way: a claim that was deleted and created again is empty,
-and a replaced password locks its users out. What a correct operator may also do, such as creating a
-pod too many and deleting it again, is only a remark.
+Most bugs leave other objects behind than the clean runs do (`end_state.py`,
+`generated_values_check.py`). Some leave the same, and have destroyed something on the way: a claim
+that was deleted and created again is empty, and a replaced password locks its users out. What a
+correct operator may also do, such as creating a pod too many and deleting it again, is only a
+remark.
 """
 
 import re
@@ -105,7 +106,10 @@ def _deleted_too_often(
         kept = all(key in each.state for each in clean)
         passing = effect not in _OLD_DATA and all(each[key] for each in counts[1:])
         if count > most and (passing or kept) and key not in run.destroyed:
-            yield f"the operator deleted {key} {_format_times(count)}, and without a fault {_format_times(most)}"
+            yield (
+                f"the operator deleted {key} {_format_times(count)}, and without a fault "
+                f"{_format_times(most)}"
+            )
 
 
 def _rolled_too_often(clean: Sequence[RunOutcome], run: RunOutcome) -> Iterator[str]:
@@ -119,7 +123,8 @@ def _rolled_too_often(clean: Sequence[RunOutcome], run: RunOutcome) -> Iterator[
             )
             yield (
                 f"the operator replaced the pods of {key} {_format_times(count)} by changing "
-                f"{', '.join(sorted(own - usual or own))}, and without a fault {_format_times(most)}"
+                f"{', '.join(sorted(own - usual or own))}, and without a fault "
+                f"{_format_times(most)}"
             )
 
 

@@ -31,7 +31,9 @@ _FLAGS: Final = {"stdin": "input", "stdout": "output", "stderr": "error", "resiz
 
 @dataclass(frozen=True, slots=True)
 class StandIn:
-    """A rule of `Cluster.stand_in`: which pods, their ports and program, and the test's environment."""
+    """A rule of `Cluster.stand_in`: which pods, their ports and program, and the test's
+    environment.
+    """
 
     match: ContainerMatch
     ports: dict[int, int]

@@ -176,7 +176,8 @@ class NodeRegistries:
         )
         if files and not directory:
             raise ConfigError(
-                "containerd's configuration shows no registry.config_path; see --registry-config-path"
+                "containerd's configuration shows no registry.config_path; "
+                "see --registry-config-path"
             )
         # Until an API server has answered, the files that came from the Secret stay.
         complete = self._secrets.synced.is_set()

@@ -37,7 +37,10 @@ MAX_GRANTS: Final = 100
 
 
 class _Grant(msgspec.Struct, frozen=True):
-    """A login that the registry has accepted. A copy of the Secret matches, as does a new password."""
+    """A login that the registry has accepted.
+
+    A copy of the Secret matches, as does a new password.
+    """
 
     secret_uid: str
     login_hash: str

@@ -122,7 +122,8 @@ class ImagePuller:
             "Normal",
             "Pulled",
             f'Successfully pulled image "{name}" in {_go_duration(now - began)} '
-            f"({_go_duration(now - asked)} including waiting). Image size: {image.size_bytes} bytes.",
+            f"({_go_duration(now - asked)} including waiting). Image size: "
+            f"{image.size_bytes} bytes.",
         )
         return image
 

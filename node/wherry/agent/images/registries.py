@@ -134,7 +134,8 @@ def render(registries: Registries, read: Callable[[str], bytes]) -> dict[str, by
             lines.append(f"ca = {copy_tls_file(tls.ca_file, 'ca')}")
         if tls.cert_file:
             lines.append(
-                f"client = [[{copy_tls_file(tls.cert_file, 'cert')}, {copy_tls_file(tls.key_file, 'key')}]]"
+                f"client = [[{copy_tls_file(tls.cert_file, 'cert')}, "
+                f"{copy_tls_file(tls.key_file, 'key')}]]"
             )
         return lines
 

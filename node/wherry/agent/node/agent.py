@@ -60,7 +60,8 @@ FIRST_LIST_S: Final = 3.0
 SETTLE_S: Final = 30.0
 """How long a starting node may lack its pod network before that is a problem."""
 START_SLOTS: Final = 12
-"""How many sandboxes are made at the same time, and how many containers; more would make each slower.
+"""How many sandboxes are made at the same time, and how many containers; more would make each
+slower.
 
 The queues are separate, so that a pod's container does not wait for the sandboxes of later pods.
 """

@@ -1,8 +1,9 @@
 """Keeps Node objects, their status and their Leases up to date.
 
-One `HeartbeatScheduler` serves every node of a process, each on its own ticks: every 10 s the Lease is
-renewed and the status computed. The status is written if it has changed or is 5 minutes old. A node
-that is not Ready is looked at between its ticks too, and sends a heartbeat as soon as it is Ready.
+One `HeartbeatScheduler` serves every node of a process, each on its own ticks: every 10 s the Lease
+is renewed and the status computed. The status is written if it has changed or is 5 minutes old. A
+node that is not Ready is looked at between its ticks too, and sends a heartbeat as soon as it is
+Ready.
 
 An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
 stays away; the heartbeat resumes only if somebody creates it again.

@@ -170,5 +170,6 @@ class ReferenceCache:
 def _require_synced(found: ConfigMap | Secret | None, kind: Kind, name: str) -> None:
     if found is None:
         raise UnavailableError(
-            f'failed to sync {kind.kind.lower()} cache for "{name}": timed out waiting for the condition'
+            f'failed to sync {kind.kind.lower()} cache for "{name}": '
+            "timed out waiting for the condition"
         )

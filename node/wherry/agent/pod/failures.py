@@ -89,7 +89,9 @@ class PodFailures:
         return failure is not None
 
     def failed_pulls(self) -> Iterator[tuple[str, str, float]]:
-        """Yield (container name, image, time to switch to ImagePullBackOff) for each ErrImagePull."""
+        """Yield (container name, image, time to switch to ImagePullBackOff) for each
+        ErrImagePull.
+        """
         for name, failure in self.by_container.items():
             if failure.reason == "ErrImagePull":
                 image, failed_at = self._failed_pulls[name]

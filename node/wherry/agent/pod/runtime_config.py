@@ -119,8 +119,8 @@ def sandbox_config(
     if spec.set_hostname_as_fqdn and (full := domain_name(pod, settings.cluster_domain)):
         if len(full) > MAX_NODENAME and not spec.host_network:
             raise SandboxError(
-                f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too "
-                f"long ({MAX_NODENAME} characters is the max, {len(full)} characters requested)"
+                f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is "
+                f"too long ({MAX_NODENAME} characters is the max, {len(full)} characters requested)"
             )
         name = full
     resources, overhead = sandbox_resources(pod)

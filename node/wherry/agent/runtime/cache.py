@@ -33,7 +33,9 @@ class RuntimeCache:
         self._made.append(new_id)
 
     def invalidate_after_actions(self, actions: int) -> None:
-        """Invalidate the cache after a plan of `actions` steps, unless `record_created` covered each step."""
+        """Invalidate the cache after a plan of `actions` steps, unless `record_created` covered
+        each step.
+        """
         if actions != len(self._made):
             self.invalidate()
 

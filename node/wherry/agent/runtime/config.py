@@ -8,7 +8,9 @@ from typing import Final
 from wherry.agent.spec.views import Pod
 
 BACKOFF_ANNOTATION: Final = "wherry.io/restart-backoff-seconds"
-"""On a container: how many seconds the next attempt waits after its end (see `pod/lifecycle/restart.py`)."""
+"""On a container: how many seconds the next attempt waits after its end (see
+`pod/lifecycle/restart.py`).
+"""
 GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
 """On a container: its pod's grace period, used when the agent knows nothing else of the pod."""
 IMAGE_ANNOTATION: Final = "wherry.io/image"
@@ -173,7 +175,9 @@ class SecurityConfig:
     drop_capabilities: tuple[str, ...] = ()
     seccomp: str = "RuntimeDefault"
     apparmor: str = ""
-    """RuntimeDefault, Unconfined, `localhost/NAME`, or "" for the default where there is AppArmor."""
+    """RuntimeDefault, Unconfined, `localhost/NAME`, or "" for the default where there is
+    AppArmor.
+    """
     selinux: SeLinuxLabel | None = None
     run_as_username: str = ""
     strict_groups: bool = False

@@ -88,7 +88,8 @@ class LogFiles:
         self._linked.pop(uid, None)
         for directory in self.root.glob(f"*_{uid}"):
             self._remove_symlinks_to(directory)
-            # A collector may write here, so only a link like those of `link_former_directories` is followed.
+            # A collector may write here, so only a link like those of `link_former_directories` is
+            # followed.
             if (real := directory.resolve()).name == directory.name:
                 for file in sorted(real.glob("*/*.log*"), key=lambda f: (f.suffix == ".log", f)):
                     self._keep(file)

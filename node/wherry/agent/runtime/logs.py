@@ -199,7 +199,8 @@ def _seek_tail(files: list[BinaryIO], lines: int) -> None:
 def _open_newer_files(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
     """Open the files of a log that are newer than `last`, oldest first."""
     known = os.fstat(last.fileno()).st_ino if last is not None else None
-    # The current file is opened before the listing: a rotation in between shows it twice, not never.
+    # The current file is opened before the listing: a rotation in between shows it twice, not
+    # never.
     current = _open_existing([path])
     opened = current if known in dict(current) else [*_open_existing(rotated_files(path)), *current]
     files = dict(opened)

@@ -6,7 +6,8 @@
     restore          the same, and &id
 
 With `directories`, the list also has every volume's directory, and the API server leaves out those
-in use. The API server has decided whose files they are; any other client needs `create` on `nodes/proxy`.
+in use. The API server has decided whose files they are; any other client needs `create` on
+`nodes/proxy`.
 """
 
 import asyncio

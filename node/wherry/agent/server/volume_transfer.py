@@ -286,7 +286,9 @@ class VolumeFiles:
     async def _receive(
         self, transfer: _Transfer, source: Channel, incoming: IncomingTree
     ) -> TreeTotals:
-        """Receive a volume's files from `source` and sync them; return the sender's `TreeTotals`."""
+        """Receive a volume's files from `source` and sync them; return the sender's
+        `TreeTotals`.
+        """
         transfer.progress = Progress("copying", incoming.writer.tally)
         sent = await source.receive_tree(incoming.write, transfer.thread)
         transfer.progress = Progress("syncing", incoming.writer.tally)

@@ -102,7 +102,8 @@ def _charge_size_limit(room: int, *texts: str) -> int:
     if room < 0:
         raise ContainerConfigError(
             f"the environment variables or arguments have more than {MAX_TEXT >> 20} MiB once "
-            "$(NAME) is expanded, and Linux starts no program with so much: mount large values as files"
+            "$(NAME) is expanded, and Linux starts no program with so much: "
+            "mount large values as files"
         )
     return room
 

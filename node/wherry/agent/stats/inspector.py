@@ -1,7 +1,8 @@
 # ruff: noqa: ARG002 - the arguments are for the subclass
 """Measures pods' resource usage.
 
-`StatsInspector` uses only the runtime's stats; `LinuxStatsInspector` also reads the kernel and the disk.
+`StatsInspector` uses only the runtime's stats; `LinuxStatsInspector` also reads the kernel and the
+disk.
 """
 
 import asyncio

@@ -18,7 +18,9 @@ Labels = Mapping[str, str]
 
 
 class _MetricsPage:
-    """A Prometheus page being built; names ending in `_total_requests` are counters, others gauges."""
+    """A Prometheus page being built; names ending in `_total_requests` are counters, others
+    gauges.
+    """
 
     def __init__(self, at: float | None = None) -> None:
         self._at = at

@@ -1,1 +1,3 @@
-"""The volumes of pods: `pod_volume_directories.py` chooses a driver for each, from `drivers/` or `csi/`."""
+"""The volumes of pods: `pod_volume_directories.py` chooses a driver for each, from `drivers/` or
+`csi/`.
+"""

@@ -48,7 +48,9 @@ class Loss:
 
 
 def needs_backup_add_on(loss: Loss) -> bool:
-    """Tell whether the add-on must refill the volume, or note that its dumps have lost their source."""
+    """Tell whether the add-on must refill the volume, or note that its dumps have lost their
+    source.
+    """
     if not loss.has_backup:
         return False
     if backup.has_only_dumps(loss.claim):

@@ -7,9 +7,9 @@ if the directory of a used local-path volume is missing:
     2. or the add-on `backup` refills it (`wherry.api.volumes.backup`)
     3. or the pod waits, and its Event says what else there is (`lost_volume_message.py`)
 
-An empty directory may be all that a program has left. Its pod waits only if the volume has a backup,
-or its disk is not mounted. The agent knows the disks from /etc/fstab, and from the mount points on
-which it has seen volumes.
+An empty directory may be all that a program has left. Its pod waits only if the volume has a
+backup, or its disk is not mounted. The agent knows the disks from /etc/fstab, and from the mount
+points on which it has seen volumes.
 """
 
 import asyncio
@@ -43,7 +43,10 @@ _FSTAB: Final = Path("/etc/fstab")
 
 
 class KnownMountPoints:
-    """The mount points that have held volumes, which are remembered in `file`. The methods block."""
+    """The mount points that have held volumes, which are remembered in `file`.
+
+    The methods block.
+    """
 
     def __init__(self, file: Path, fstab: Path = _FSTAB) -> None:
         self._file = file

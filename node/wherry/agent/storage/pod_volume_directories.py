@@ -320,7 +320,8 @@ class Volumes:
                     f'of container "{container.name}": {_format_error(error)}'
                 ) from error
         elif ready.request.is_outside_agent_dir:
-            # The runtime would block on a dead share, in one of the few slots that all pods start in.
+            # The runtime would block on a dead share, in one of the few slots that all pods start
+            # in.
             await self._threads.call(top, os.path.exists, top)
         return Mount(
             mount.path,

@@ -140,7 +140,9 @@ def check_size(pod: Pod, sources: ProjectionSources) -> None:
 
 
 def _estimated_file_sizes(pod: Pod, sources: ProjectionSources) -> Iterator[int]:
-    """Yield about the size of each file of the rendered volumes, and of each object that is read."""
+    """Yield about the size of each file of the rendered volumes, and of each object that is
+    read.
+    """
     references = sources.references
 
     @cache

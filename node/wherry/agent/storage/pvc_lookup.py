@@ -41,7 +41,9 @@ async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> Persi
 
 
 async def read_bound_volume(api: Api, pod: Pod, volume: Volume) -> bytes:
-    """Ask the API for the PersistentVolume, and raise `MountError` unless the pod may use it now."""
+    """Ask the API for the PersistentVolume, and raise `MountError` unless the pod may use it
+    now.
+    """
     meta = pod.metadata
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, volume.claim_name(meta.name), meta.namespace)
     claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)

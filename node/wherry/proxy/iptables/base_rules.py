@@ -71,11 +71,17 @@ def fixed_chains(settings: RuleSettings) -> dict[Chain, tuple[Rule, ...]]:
             f"-m mark ! --mark {MARK}/{MARK} -j RETURN",
             # The mark is removed, so that a packet that passes twice is masqueraded once.
             f"-j MARK --set-xmark {MARK}/0x0",
-            f"{comment_match('kubernetes service traffic requiring SNAT')} -j MASQUERADE --random-fully",
+            (
+                f"{comment_match('kubernetes service traffic requiring SNAT')} -j MASQUERADE "
+                "--random-fully"
+            ),
         ),
         Chain("filter", "KUBE-FORWARD"): (
             "-m conntrack --ctstate INVALID -j DROP",
-            f"{comment_match('kubernetes forwarding rules')} -m mark --mark {MARK}/{MARK} -j ACCEPT",
+            (
+                f"{comment_match('kubernetes forwarding rules')} -m mark --mark {MARK}/{MARK} -j "
+                "ACCEPT"
+            ),
             f"{comment_match('kubernetes forwarding conntrack rule')} "
             "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
         ),

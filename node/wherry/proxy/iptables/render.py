@@ -162,7 +162,8 @@ class ServicePortRules:
         rules = []
         if pods := self._settings.cluster_cidr:
             rules.append(
-                f"! -s {pods} {self._destination_match(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}"
+                f"! -s {pods} {self._destination_match(portal.cluster_ip, 'cluster IP')} -j "
+                f"{MARK_MASQ}"
             )
         endpoint_rules = [self._add_endpoint_chain(backend) for backend in backends]
         if portal.affinity_s:

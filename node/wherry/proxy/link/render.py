@@ -48,7 +48,9 @@ class DnatFrontend(NamedTuple):
 
 
 class DnatTargets(NamedTuple):
-    """The DNAT targets of a `DnatFrontend`; with `sticky`, the client's address selects the target."""
+    """The DNAT targets of a `DnatFrontend`; with `sticky`, the client's address selects the
+    target.
+    """
 
     backends: tuple[ServiceBackend, ...]
     sticky: bool = False
@@ -175,7 +177,8 @@ def stale_link_flows(
 ) -> list[Flow]:
     """Return the conntrack `flows` to a link gateway's DNAT address whose target is gone.
 
-    `old` and `new` are the DNAT mappings; `wherry.proxy.stale_conntrack` explains why such flows linger.
+    `old` and `new` are the DNAT mappings; `wherry.proxy.stale_conntrack` explains why such flows
+    linger.
     """
     allowed = {front[1:]: new.get(front, DnatTargets(())).backends for front in (*old, *new)}
     return [

@@ -1,9 +1,9 @@
 """Runs one WireGuard tunnel to a linked cluster, and exchanges exported Services through it.
 
 Every two seconds the dialing side connects to the listening side through the tunnel, sends a
-`GatewayMessage` and reads one. That carries the exports both ways, keeps a router's NAT entry alive, and
-shows both sides that the path works. When answers stop, the dialer tries the peer's endpoints in
-turn.
+`GatewayMessage` and reads one. That carries the exports both ways, keeps a router's NAT entry
+alive, and shows both sides that the path works. When answers stop, the dialer tries the peer's
+endpoints in turn.
 
 A token's key serves once:
 

@@ -79,8 +79,9 @@ def _map_lookup_chains(ip: str, settings: RuleSettings) -> dict[str, tuple[str, 
             *(f"{match} vmap @no-endpoint-nodeports" for match in node_ports),
         ),
         "reject-chain": ("reject",),
-        # The cluster DNS has a cluster IP that is local. Further ServiceCIDRs are left out: one that
-        # covered the masters' addresses by mistake would keep the node from learning of its deletion.
+        # The cluster DNS has a cluster IP that is local. Further ServiceCIDRs are left out: one
+        # that covered the masters' addresses by mistake would keep the node from learning of its
+        # deletion.
         "cluster-ips-check": (
             f"{ip} daddr {settings.service_cidr} fib daddr type != local goto unserved-ports",
         ),

@@ -1,7 +1,7 @@
 """Renders one allow list of NetworkPolicies to an nftables chain that accepts or returns. Pure.
 
-A verdict map takes no ranges that overlap. Cutting them into pieces would copy each rule's peers into
-every piece, which grows with the square. Overlapping ranges go into further maps instead:
+A verdict map takes no ranges that overlap. Cutting them into pieces would copy each rule's peers
+into every piece, which grows with the square. Overlapping ranges go into further maps instead:
 
     A on 80-90, B on 85, C on 443   ->   tcp dport vmap { 80-90 : jump A, 443 : jump C }
                                          tcp dport vmap { 85 : jump B }
@@ -21,8 +21,9 @@ PortRange = tuple[int, int]
 FAMILIES: Final = {4: "ip", 6: "ip6"}
 _PEER: Final = {EGRESS: "daddr", INGRESS: "saddr"}
 _INLINE_RANGES: Final = 4
-"""Up to this many ranges are matched one by one; the time to load sets and maps grows with the square
-of their number."""
+"""Up to this many ranges are matched one by one; the time to load sets and maps grows with the
+square of their number.
+"""
 
 
 class AllowChain(NamedTuple):

@@ -60,7 +60,8 @@ class PolicySource:
                 page = await self._api.list(kinds.NETWORK_POLICY, namespace)
             listed = [_decode(raw).metadata for raw in page.items]
         except (TimeoutError, UnavailableError, StatusError) as error:
-            # The masters of an older release forbid the list, and pods must start during an upgrade.
+            # The masters of an older release forbid the list, and pods must start during an
+            # upgrade.
             if not remembered and not isinstance(error, ForbiddenError):
                 return False
             listed = [p.metadata for p in self._policies.values()]

@@ -14,8 +14,9 @@ Service's DNAT and before its masquerading, so they see pods' own addresses with
 backend; br_netfilter sends packets between pods of one bridge through `forward`, too. The node's
 own packets, such as probes, pass neither hook on their way to its pods.
 
-Chains and sets below the entry chains are named by a hash of their content. Equal ones are shared and
-none is ever edited: an update adds the new ones, rewrites the entry chains, and deletes the rest.
+Chains and sets below the entry chains are named by a hash of their content. Equal ones are shared
+and none is ever edited: an update adds the new ones, rewrites the entry chains, and deletes the
+rest.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

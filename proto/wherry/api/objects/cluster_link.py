@@ -4,8 +4,8 @@
     status.gateway, exports, imports   the controller: which node forwards what
     status.report, peer                the gateway: how the tunnel is, and what the peer exports
 
-`Offer` and `Peer` come from the other cluster. Their types are the validation: what decodes is fit for
-an object's name, a port of a Service and a rule of nftables.
+`Offer` and `Peer` come from the other cluster. Their types are the validation: what decodes is fit
+for an object's name, a port of a Service and a rule of nftables.
 """
 
 from ipaddress import IPv4Address
@@ -55,7 +55,9 @@ PortKey = tuple[str, str, int]
 
 
 class Offer(View, frozen=True, kw_only=True):
-    """A port of an exported Service, which answers on `link_port` of its cluster's tunnel address."""
+    """A port of an exported Service, which answers on `link_port` of its cluster's tunnel
+    address.
+    """
 
     namespace: Label
     service: Label

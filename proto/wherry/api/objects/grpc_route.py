@@ -1,4 +1,7 @@
-"""Reads a GRPCRoute as the HTTPRoute with the same meaning: a call's path is /SERVICE/METHOD. Pure."""
+"""Reads a GRPCRoute as the HTTPRoute with the same meaning: a call's path is /SERVICE/METHOD.
+
+Pure.
+"""
 
 import re
 from typing import Final

@@ -1,8 +1,8 @@
 """The record of the Gateways and IngressClasses that have, or had, an address of their own. Pure.
 
 A router forwards to an address, whoever has it. So the record outlives its objects: the ingress
-controller writes it, and never puts a recorded name on the shared address; the load balancer reads it,
-and gives a name its former address.
+controller writes it, and never puts a recorded name on the shared address; the load balancer reads
+it, and gives a name its former address.
 """
 
 from collections.abc import Mapping
@@ -15,12 +15,16 @@ RECORD_NAME: Final = "wherry-ingress-addresses"
 RECORD_KEY: Final = f"kube-system/{RECORD_NAME}"
 """The ConfigMap, with a key for each Service's name."""
 OWNER_ANNOTATION: Final = "wherry.io/address-of"
-"""Marks a Service that must not get the nodes' addresses; the value is as `Gateway/home/internal`."""
+"""Marks a Service that must not get the nodes' addresses; the value is as
+`Gateway/home/internal`.
+"""
 _MAX_LIFETIMES: Final = 8
 
 
 class AddressRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The last address of a name, the lifetime of its latest object, and those of `earlier` ones."""
+    """The last address of a name, the lifetime of its latest object, and those of `earlier`
+    ones.
+    """
 
     address: str = ""
     since_s: float = 0

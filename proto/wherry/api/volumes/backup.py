@@ -31,7 +31,9 @@ VOLUMES_SECRET: Final = "wherry-backup"  # noqa: S105
 MASTERS_SECRET: Final = "wherry-backup-masters"  # noqa: S105
 """Opens the repository of the masters' archive. No pod names it."""
 STATE: Final = "wherry-backup-state"
-"""A ConfigMap: for each of the controller's own jobs, `NAME` (its last success) and `NAME-problem`."""
+"""A ConfigMap: for each of the controller's own jobs, `NAME` (its last success) and
+`NAME-problem`.
+"""
 
 INCLUDE: Final = "k8up.io/backup"
 """On a claim: "false" leaves its files out."""
@@ -62,7 +64,9 @@ REFILLED: Final = "backup.wherry.io/refilled"
 EMPTIED: Final = "backup.wherry.io/emptied"
 """On a claim that has only dumps, until its owner removes it: when its files were found lost."""
 STOPPED: Final = "backup.wherry.io/stopped"
-"""On a claim, from a backup's stop until its pod is Ready: the uids of its controller and budgets."""
+"""On a claim, from a backup's stop until its pod is Ready: the uids of its controller and
+budgets.
+"""
 OF_THE_LOCATION: Final = (LAST, COPY, BYTES, FILES, VERIFIED, VERIFY_PROBLEM)
 """The annotations of a claim that describe what the backup location holds."""
 NOTES: Final = (*OF_THE_LOCATION, PROBLEM, UNCOVERED, SET, DATABASE, REFILLED, EMPTIED, STOPPED)
@@ -272,8 +276,8 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
     if at := notes.get(REFILLED):
         yield Finding(
             "VolumeRefilled",
-            f"had lost its directory at {at}, and is restored from its last backup: what was written "
-            "after that backup is not in it",
+            f"had lost its directory at {at}, and is restored from its last backup: "
+            "what was written after that backup is not in it",
             f"check the data, and then run: kubectl annotate pvc {named} {REFILLED}-",
         )
     if failure := notes.get(VERIFY_PROBLEM):
@@ -288,7 +292,9 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
 
 
 def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
-    """Return the finding on a database that is copied while it runs, unless the owner has chosen."""
+    """Return the finding on a database that is copied while it runs, unless the owner has
+    chosen.
+    """
     refused = claim.annotations.get(STOP, "").strip().lower() in ("false", "f", "0")
     if refused or is_true(claim.annotations, STOP) or left_out(claim.annotations):
         return None
@@ -296,8 +302,8 @@ def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
         "LiveDatabaseCopy",
         f"holds files of {database} and is copied while its pod runs, so its backups may be "
         "unusable",
-        f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops the "
-        "pod for each copy; =false accepts the risk)",
+        f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops "
+        "the pod for each copy; =false accepts the risk)",
     )
 
 

@@ -180,11 +180,11 @@ class AsyncClient:
     ) -> Objects:
         """Apply objects as `kubectl apply --server-side --force-conflicts`; return them as stored.
 
-        A source is YAML or JSON text, the path of a file or a directory, a dict, or a list of dicts.
-        Namespaces and definitions come first and webhook configurations last; a definition is
-        served when the call returns. `namespace` is for objects that name none. An object with
-        only a `generateName` is created. `owner` becomes the objects' controller, and its
-        namespace their default.
+        A source is YAML or JSON text, the path of a file or a directory, a dict, or a list of
+        dicts. Namespaces and definitions come first and webhook configurations last; a definition
+        is served when the call returns. `namespace` is for objects that name none. An object with
+        only a `generateName` is created. `owner` becomes the objects' controller, and its namespace
+        their default.
 
         A field that the same field manager has applied before is removed if the object lacks it.
 
@@ -938,7 +938,8 @@ class AsyncClient:
             uid = meta.get("uid") or ""
             if namespace and kind.namespaced and within != namespace:
                 raise ConfigError(
-                    f"{kind.kind} {name} is in namespace {within}, but namespace={namespace!r} was given"
+                    f"{kind.kind} {name} is in namespace {within}, but namespace={namespace!r} was "
+                    "given"
                 )
             if not name and not unnamed_ok:
                 raise ConfigError(f"this {kind.kind} has no metadata.name")

@@ -258,7 +258,8 @@ class Client:
         labels: Labels = "",
         timeout: float = WAIT_S,
     ) -> Any:
-        """Return `get(what)` once `until` holds: `create`, `delete`, `condition=TYPE` or a function.
+        """Return `get(what)` once `until` holds: `create`, `delete`, `condition=TYPE` or a
+        function.
 
         The function runs in the caller's thread, and may call this client.
         """

@@ -1,8 +1,8 @@
 """Gives a controller a field manager of its own, and takes over what it has applied before.
 
 An apply removes the fields that its manager applied earlier and now leaves out. So under one shared
-name, a controller that applies a label would erase the data that a script has applied. The writes of
-a controller's functions therefore carry the controller's name, unless the client was given one.
+name, a controller that applies a label would erase the data that a script has applied. The writes
+of a controller's functions therefore carry the controller's name, unless the client was given one.
 
 Controllers of 0.5.0 applied under the shared name, and their objects still record that. Nothing
 says whether such fields came from this controller or from a script, so the rules are:

@@ -148,7 +148,9 @@ def _complete(result: Future[object], function: Callable[[], object]) -> None:
 
 @contextmanager
 def on_termination(callback: Callable[[], None]) -> Iterator[None]:
-    """In the main thread, call `callback` at the first SIGTERM or SIGINT; a second acts as usual."""
+    """In the main thread, call `callback` at the first SIGTERM or SIGINT; a second acts as
+    usual.
+    """
     with ExitStack() as handlers:
 
         def handle(*_: object) -> None:

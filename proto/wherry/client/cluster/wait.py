@@ -85,7 +85,8 @@ def _parse_condition(until: str) -> Callable[[Any], object]:
         return lambda found: bool(found) == (until == "create")
     if word != "condition" or not type_:
         raise ConfigError(
-            f"cannot wait for {until!r}: expected create, delete, condition=TYPE[=STATUS] or a function"
+            f"cannot wait for {until!r}: expected create, delete, condition=TYPE[=STATUS] or a "
+            "function"
         )
 
     def has_condition(obj: Object) -> bool:

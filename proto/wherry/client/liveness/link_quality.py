@@ -1,13 +1,14 @@
 """Lengthens a client's timeouts when its own link is slow. Pure.
 
-One server that times out is probably dead, and the next one gets no more time. If that times out too,
-the cause is probably the link that leads to all of them:
+One server that times out is probably dead, and the next one gets no more time. If that times out
+too, the cause is probably the link that leads to all of them:
 
     timeouts in a row   0    1    2    3
     factor              1    1    4    16
 
-A handshake that times out with a machine that has answered counts as three. On a path that drops large
-packets in silence, the kernels need about 10 s to find the MTU, and each new connection begins anew.
+A handshake that times out with a machine that has answered counts as three. On a path that drops
+large packets in silence, the kernels need about 10 s to find the MTU, and each new connection
+begins anew.
 """
 
 from typing import Final

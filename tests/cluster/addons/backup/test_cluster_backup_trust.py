@@ -1,4 +1,6 @@
-"""A backup is what was restored: sets, lost dumps, damage, verification, and each kind of location."""
+"""A backup is what was restored: sets, lost dumps, damage, verification, and each kind of
+location.
+"""
 
 import base64
 import contextlib

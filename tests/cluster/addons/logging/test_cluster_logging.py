@@ -107,7 +107,8 @@ def test_lines_arrive_in_syslog(own_lab: Lab):
             connection.settimeout(300)
             line = next(line for line in lines if 'pod="plain"' in line)
     assert re.fullmatch(
-        r"<14>1 [-\d]{10}T[:\d]{8}(\.\d{1,6})?(Z|[-+]\d\d:\d\d) node-1 plain - - \[kubernetes@32473 "
+        r"<14>1 [-\d]{10}T[:\d]{8}(\.\d{1,6})?(Z|[-+]\d\d:\d\d) node-1 plain - - "
+        r"\[kubernetes@32473 "
         r'namespace="default" pod="plain" container="plain" stream="stdout"\] hello world\n',
         line,
     )

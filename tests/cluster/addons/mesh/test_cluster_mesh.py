@@ -1,4 +1,6 @@
-"""`--enable mesh` on two nodes, with real Envoys and `examples/library.yaml`; all of it is STRICT."""
+"""`--enable mesh` on two nodes, with real Envoys and `examples/library.yaml`; all of it is
+STRICT.
+"""
 
 import json
 import os
@@ -48,7 +50,10 @@ def ask(url):
     except OSError as error:
         return f"failed: {error}"
 """
-COUNT = f"{ASK}print(json.dumps(collections.Counter(ask(sys.argv[1]) for _ in range(int(sys.argv[2])))))"
+COUNT = (
+    f"{ASK}print(json.dumps(collections.Counter(ask(sys.argv[1]) for _ in "
+    "range(int(sys.argv[2])))))"
+)
 LOAD = f"""{ASK}
 seen = {{url: collections.Counter() for url in sys.argv[1:]}}
 while True:
@@ -119,7 +124,9 @@ class Mesh:
 
     @contextmanager
     def load(self, name: str, *urls: str) -> Iterator[dict[str, Counter[str]]]:
-        """Ask without a retry before, during and after the block; the answers are there after it."""
+        """Ask without a retry before, during and after the block; the answers are there after
+        it.
+        """
 
         def more(count: int) -> None:
             least = self.counts(name).get(urls[0], Counter()).total() + count

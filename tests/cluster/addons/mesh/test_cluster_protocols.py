@@ -151,7 +151,9 @@ def ask(kubectl: Kubectl, *target: str) -> dict[str, str]:
 
 
 def settled(kubectl: Kubectl, *target: str) -> dict[str, str]:
-    """Wait until the configuration has reached the proxies; return the results of the next round."""
+    """Wait until the configuration has reached the proxies; return the results of the next
+    round.
+    """
     with suppress(AssertionError):
         until(lambda: set(ask(kubectl, *target).values()) == {"ok"}, "answers", timeout_s=120)
     return ask(kubectl, *target)

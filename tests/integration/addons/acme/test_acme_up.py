@@ -1,4 +1,6 @@
-"""The add-on `acme` under `wherry up`: its definitions, its rights, `wherry status` and `wherry why`."""
+"""The add-on `acme` under `wherry up`: its definitions, its rights, `wherry status` and
+`wherry why`.
+"""
 
 import json
 import re

@@ -428,7 +428,10 @@ def test_with_the_add_on_off_a_helm_chart_gets_a_warning(cluster, system):
 
 @pytest.mark.release
 def test_undo_of_a_deleted_helm_chart_keeps_its_generated_password(tmp_path, monkeypatch):
-    generated = "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: a{{ randAlphaNum 9 }} } }"
+    generated = (
+        "{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: "
+        "a{{ randAlphaNum 9 }} } }"
+    )
     content = inline({**APP, "templates/secret.yaml": f"# a\n{generated}"})
     monkeypatch.setenv("PATH", str(helm.program("helm").parent), prepend=":")
     with lasting_cluster(tmp_path / "data", first_port(), "--enable=helm") as running:

@@ -1,4 +1,6 @@
-"""`wherry up --ingress`, with its process on the master; and `wherry ingress` with a pod's rights."""
+"""`wherry up --ingress`, with its process on the master; and `wherry ingress` with a pod's
+rights.
+"""
 
 import base64
 import gzip

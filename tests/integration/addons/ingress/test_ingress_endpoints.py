@@ -1,4 +1,6 @@
-"""Endpoints change through HAProxy's runtime API; reloads are for routes, and their cost is bounded."""
+"""Endpoints change through HAProxy's runtime API; reloads are for routes, and their cost is
+bounded.
+"""
 
 import asyncio
 import os
@@ -25,7 +27,9 @@ def series(request, monkeypatch):
 
 
 async def set_endpoints(rig, haproxy, service, *backends):
-    """Give a Service the servers of other Services as its endpoints, and wait until HAProxy has them."""
+    """Give a Service the servers of other Services as its endpoints, and wait until HAProxy has
+    them.
+    """
     before = haproxy.version
     for name in "abc":
         await rig.put(

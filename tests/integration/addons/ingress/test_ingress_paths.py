@@ -1,4 +1,6 @@
-"""Generated paths against a real HAProxy: the right rule gets them, and the backend reads them alike."""
+"""Generated paths against a real HAProxy: the right rule gets them, and the backend reads them
+alike.
+"""
 
 import asyncio
 import json

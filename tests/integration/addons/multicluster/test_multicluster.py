@@ -1,4 +1,6 @@
-"""`--enable multicluster` and `wherry cluster` on hollow nodes; the test reports as a gateway would."""
+"""`--enable multicluster` and `wherry cluster` on hollow nodes; the test reports as a gateway
+would.
+"""
 
 import json
 from urllib.request import Request, urlopen

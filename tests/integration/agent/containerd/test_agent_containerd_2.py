@@ -43,7 +43,10 @@ def test_user_namespace_pod_gets_volumes_and_unmasked_proc(play: Play) -> None:
         await world.put(SECRET, "s", data={"k": "dgo="})
         said = await output(
             world,
-            "cat /proc/self/uid_map /s/k; touch /e/f; stat -c %u /e/f; grep -c ' /proc/' /proc/mounts; ls /i/bin/busybox",
+            (
+                "cat /proc/self/uid_map /s/k; touch /e/f; stat -c %u /e/f; "
+                "grep -c ' /proc/' /proc/mounts; ls /i/bin/busybox"
+            ),
             hostUsers=False,
             volumes=[
                 {"name": "s", "secret": {"secretName": "s", "defaultMode": 0o400}},

@@ -1,4 +1,6 @@
-"""What a node adds to pods on a real containerd: static pods, profiles, registries, loaded images."""
+"""What a node adds to pods on a real containerd: static pods, profiles, registries, loaded
+images.
+"""
 
 import base64
 import json
@@ -97,7 +99,10 @@ def test_container_gets_seccomp_profile_groups_host_names_and_env(play: Play) ->
         init = {"name": "i", "image": BUSYBOX, "command": ["sh", "-c", "echo \"K='v'\" > /e/f"]}
         ref = {"fileKeyRef": {"volumeName": "e", "path": "f", "key": "K"}}
         name = await world.run(
-            "echo $(id -g) $(hostname) $K $(cat /proc/sys/kernel/shm_rmid_forced); mkdir /tmp/x 2>&1",
+            (
+                "echo $(id -g) $(hostname) $K $(cat /proc/sys/kernel/shm_rmid_forced); "
+                "mkdir /tmp/x 2>&1"
+            ),
             container={"env": [{"name": "K", "valueFrom": ref}]},
             initContainers=[init | {"volumeMounts": [{"name": "e", "mountPath": "/e"}]}],
             volumes=[{"name": "e", "emptyDir": {}}],

@@ -1,4 +1,6 @@
-"""A node whose containerd keeps its snapshots on an overlayfs, as in a container without a volume."""
+"""A node whose containerd keeps its snapshots on an overlayfs, as in a container without a
+volume.
+"""
 
 import json
 from collections.abc import Iterator

@@ -1,4 +1,6 @@
-"""When the agent's `/readyz` says that it is ready; `wherry install` and `wherry up` wait for it."""
+"""When the agent's `/readyz` says that it is ready; `wherry install` and `wherry up` wait for
+it.
+"""
 
 from support.agent.containerd_world import Play, World
 from support.waiting import eventually

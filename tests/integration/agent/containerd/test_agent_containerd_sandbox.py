@@ -1,4 +1,6 @@
-"""What happens around the making of a sandbox: volumes before or beside it, namespaces it leaves."""
+"""What happens around the making of a sandbox: volumes before or beside it, namespaces it
+leaves.
+"""
 
 import asyncio
 import subprocess

@@ -1,4 +1,6 @@
-"""ExternalName and `auth-url` by DNS, in a network namespace where every address is the test's own."""
+"""ExternalName and `auth-url` by DNS, in a network namespace where every address is the test's
+own.
+"""
 
 import asyncio
 import os

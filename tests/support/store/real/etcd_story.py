@@ -4,8 +4,9 @@
                     -- eth0 of m4: this process, with the API server and its clients
 
 Run as a program, as root: `python etcd_story.py frozen|killed|cut`. It moves to the namespace of m4
-before it has threads. The member that the API server asks fails at rest, the leader under load (for a
-release also the other way round); each comes back. Exits with 0, and prints how long clients waited.
+before it has threads. The member that the API server asks fails at rest, the leader under load (for
+a release also the other way round); each comes back. Exits with 0, and prints how long clients
+waited.
 
 Writers create ConfigMaps, each once; one client counts in a ConfigMap that nobody else writes, so a
 conflict is false, and a number beyond what was tried was written twice. One lists, one watches.

@@ -175,8 +175,14 @@ def test_restricted_namespace_gets_certificates_only_for_hosts_it_routes():
 
 
 def test_hosts_of_one_secret_are_merged_and_skipped_entries_get_warnings():
-    tls = "[{secretName: s, hosts: [a.test]}, {secretName: t}, {hosts: [c.test]}, {secretName: u, hosts: [-x]}]"
-    listeners = "[{name: l, hostname: b.test, tls: {certificateRefs: [{name: s}, {name: v, namespace: m}]}}]"
+    tls = (
+        "[{secretName: s, hosts: [a.test]}, {secretName: t}, {hosts: [c.test]}, {secretName: "
+        "u, hosts: [-x]}]"
+    )
+    listeners = (
+        "[{name: l, hostname: b.test, tls: {certificateRefs: [{name: s}, {name: v, namespace: "
+        "m}]}}]"
+    )
     found, warnings = collect_desired_certificates(
         [
             view(Ingress, f"{{{ASKS}, spec: {{tls: {tls}}}}}"),
@@ -205,8 +211,10 @@ def test_the_hosts_of_a_namespace_are_bounded():
 def test_the_most_specific_solver_for_all_hosts_is_taken():
     token = "{name: dns, key: t}"
     made = issuer(
-        f"{HTTP}, {{selector: {{dnsZones: [a.test]}}, dns01: {{cloudflare: {{apiTokenSecretRef: {token}}}}}}},"
-        f"{{selector: {{dnsNames: [x.a.test]}}, dns01: {{digitalocean: {{tokenSecretRef: {token}}}}}}},"
+        f"{HTTP}, {{selector: {{dnsZones: [a.test]}}, dns01: {{cloudflare: {{apiTokenSecretRef: "
+        f"{token}}}}}}},"
+        "{selector: {dnsNames: [x.a.test]}, dns01: {digitalocean: {tokenSecretRef: "
+        f"{token}}}}}}},"
         "{selector: {matchLabels: {k: v}}, dns01: {route53: {region: r}}}"
     )
     assert made.select_solver(["*.a.test", "a.test"], {}).variables == {"CF_DNS_API_TOKEN": "x"}

@@ -139,7 +139,9 @@ class Database(Cluster):
                 leader.cancel()
 
     async def back_up(self, *names: str) -> Json:
-        """Create a task for each at once, and return the status of the first when all have ended."""
+        """Create a task for each at once, and return the status of the first when all have
+        ended.
+        """
         made = [await self.create(backup.BACKUP_TASK, backup.task_body("Backup", n)) for n in names]
 
         def statuses() -> Json:

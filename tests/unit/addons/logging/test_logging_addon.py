@@ -1,4 +1,6 @@
-"""The start script of the add-on `logging`, with a program in rsyslogd's place that prints its settings."""
+"""The start script of the add-on `logging`, with a program in rsyslogd's place that prints its
+settings.
+"""
 
 import os
 import subprocess

@@ -53,9 +53,15 @@ def modifier(text):
 
 
 MIRROR = "filters: [{type: RequestMirror, requestMirror: {}}]"
-NEW_PREFIX = "filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]"
+NEW_PREFIX = (
+    "filters: [{type: URLRewrite, urlRewrite: {path: {type: "
+    "ReplacePrefixMatch, replacePrefixMatch: /}}}]"
+)
 REFUSED = [
-    (source("ipBlocks: [10.0.0.1, 192.0.2.0/33]"), 'spec.rules[].from[].source.ipBlocks[]: "192.0.2.0/33" is neither'),
+    (
+        source("ipBlocks: [10.0.0.1, 192.0.2.0/33]"),
+        'spec.rules[].from[].source.ipBlocks[]: "192.0.2.0/33" is neither',
+    ),
     (source("notIpBlocks: [web]"), '"web" is neither'),
     (source("serviceAccounts: [shop/*]"), "without a wildcard"),
     (source("notServiceAccounts: [a/b/c]"), "NAMESPACE/NAME"),
@@ -89,7 +95,13 @@ REFUSED = [
     (http("", "web, web"), "a host twice"),
     (("VirtualService", "hosts: [web]"), "needs http"),
     (("VirtualService", "{hosts: [web], http: [{timeout: 1s}]}"), "needs a route"),
-    (("VirtualService", "{hosts: [web], http: [{route: [{destination: {host: a}}, {destination: {host: b}}]}]}"), "none with a weight"),
+    (
+        (
+            "VirtualService",
+            "{hosts: [web], http: [{route: [{destination: {host: a}}, {destination: {host: b}}]}]}",
+        ),
+        "none with a weight",
+    ),
     (match("uri: {exact: /a, prefix: /a}"), "more than one of"),
     (match("headers: {a: {prefix: ''}}"), "empty prefix"),
     (match("uri: {regex: '(?=a)'}"), "invalid regular expression"),
@@ -113,7 +125,10 @@ REFUSED = [
     (route(MIRROR, "group: multicluster.x-k8s.io, kind: ServiceImport"), "is not served"),
     (route(f"backendRefs: [{{name: web, port: 80, {NEW_PREFIX}}}]"), '"URLRewrite" is not served'),
     (route("sessionPersistence: {}"), "sessionPersistence is not served"),
-    (route("matches: [{path: {type: RegularExpression, value: '('}}]"), "invalid regular expression"),
+    (
+        route("matches: [{path: {type: RegularExpression, value: '('}}]"),
+        "invalid regular expression",
+    ),
     (route("matches: [{path: {value: '/a?b'}}]"), "is not a path"),
     (route("matches: [{headers: [{name: 'a b', value: c}]}]"), "not the name"),
     (route(modifier("remove: [host]")), "can be changed"),
@@ -121,7 +136,7 @@ REFUSED = [
     (route("timeouts: {request: 99999h}"), "more than a year"),
     (route("retry: {codes: [200]}"), "codes from 400"),
     (route("retry: {attempts: two}"), "attempts from 0"),
-]  # fmt: skip
+]
 BLOCKS = [f"10.{n // 256}.{n % 256}.0/24" for n in range(2000)]
 ADMITTED = [
     source("ipBlocks: [10.0.0.1, 10.0.0.1/8, 'fd00::/8'], serviceAccounts: [a, shop/b]"),
@@ -131,7 +146,9 @@ ADMITTED = [
     deny(""),
     deny("to: [{operation: {paths: [/a], ports: ['80']}}]"),
     (PEER, f"{{{SELECTED}, portLevelMtls: {{'80': {{mode: DISABLE}}}}}}"),
-    rule("subsets: [{name: a, labels: {example.org/v: ''}, trafficPolicy: {tls: {mode: DISABLE}}}]"),
+    rule(
+        "subsets: [{name: a, labels: {example.org/v: ''}, trafficPolicy: {tls: {mode: DISABLE}}}]"
+    ),
     http("timeout: 1m0.25s", "web, web.shop.svc.clusterset.local, web.shop.svc.cluster.local."),
     http("retries: {attempts: 2, retryOn: '5xx,retriable-4xx,503', perTryTimeout: 1ms}"),
     http("headers: {request: {set: {host: a, b: '%REQ(x-user)% 100%%'}}}"),
@@ -140,7 +157,7 @@ ADMITTED = [
     route(f"{NEW_PREFIX}, retry: {{attempts: 2, codes: [503], backoff: 10ms}}"),
     route(modifier("set: [{name: a, value: '100%'}]")),
     route(f"{MIRROR}, sessionPersistence: {{}}", "kind: Gateway"),
-]  # fmt: skip
+]
 
 
 def body(kind, spec, **meta):

@@ -17,21 +17,49 @@ from wherry.api.errors import StatusError
 
 TO_WEB = "route: [{destination: {host: web}}]"
 REFUSED = [
-    ("AuthorizationPolicy", "rules: [{from: [{source: {requestPrincipals: [a]}}], too: []}]", "does not serve spec.rules[].too, spec.rules[].from[].source.requestPrincipals;"),
+    (
+        "AuthorizationPolicy",
+        "rules: [{from: [{source: {requestPrincipals: [a]}}], too: []}]",
+        "does not serve spec.rules[].too, spec.rules[].from[].source.requestPrincipals;",
+    ),
     ("AuthorizationPolicy", "targetRefs: []", "does not serve spec.targetRefs;"),
     ("AuthorizationPolicy", "action: CUSTOM", "supported values"),
     ("AuthorizationPolicy", "rules: [{from: [{source: {principals: []}}]}]", "at least 1"),
     ("AuthorizationPolicy", "rules: [{from: [{source: {principals: null}}]}]", "at least 1"),
-    ("AuthorizationPolicy", "rules: [{when: [{key: request.auth.principal, values: [a]}]}]", "when[0].key"),
+    (
+        "AuthorizationPolicy",
+        "rules: [{when: [{key: request.auth.principal, values: [a]}]}]",
+        "when[0].key",
+    ),
     ("PeerAuthentication", "portLevelMtls: {'80': {mod: STRICT}}", "spec.portLevelMtls.*.mod;"),
     ("VirtualService", f"{{hosts: ['*'], http: [{{{TO_WEB}}}]}}", "only Services are served"),
-    ("VirtualService", f"{{hosts: [web], gateways: [a], http: [{{{TO_WEB}}}]}}", "Istio's Gateway is not served"),
-    ("VirtualService", f"{{hosts: [web], http: [{{{TO_WEB}, mirror: {{}}}}]}}", "spec.http[].mirror;"),
+    (
+        "VirtualService",
+        f"{{hosts: [web], gateways: [a], http: [{{{TO_WEB}}}]}}",
+        "Istio's Gateway is not served",
+    ),
+    (
+        "VirtualService",
+        f"{{hosts: [web], http: [{{{TO_WEB}, mirror: {{}}}}]}}",
+        "spec.http[].mirror;",
+    ),
     ("VirtualService", "{hosts: [web], tcp: []}", "does not serve spec.tcp;"),
-    ("VirtualService", "{hosts: [web], http: [{redirect: {}}]}", "does not serve spec.http[].redirect;"),
-    ("DestinationRule", "{host: web, trafficPolicy: {outlierDetection: {}}}", "spec.trafficPolicy.outlierDetection;"),
-    ("DestinationRule", "{host: web, trafficPolicy: {loadBalancer: {consistentHash: {}}}}", "loadBalancer.consistentHash;"),
-]  # fmt: skip
+    (
+        "VirtualService",
+        "{hosts: [web], http: [{redirect: {}}]}",
+        "does not serve spec.http[].redirect;",
+    ),
+    (
+        "DestinationRule",
+        "{host: web, trafficPolicy: {outlierDetection: {}}}",
+        "spec.trafficPolicy.outlierDetection;",
+    ),
+    (
+        "DestinationRule",
+        "{host: web, trafficPolicy: {loadBalancer: {consistentHash: {}}}}",
+        "loadBalancer.consistentHash;",
+    ),
+]
 
 
 async def prepare(w):

@@ -117,7 +117,10 @@ def test_narrowest_peer_authentication_wins_and_an_invalid_one_fails_closed(poli
         ("rules: [{}]", ["tls", "plain"]),
         ("rules: [{from: [{source: {namespaces: [shop]}}]}]", ["tls", "tls"]),
         (
-            "rules: [{from: [{source: {namespaces: [shop]}}, {source: {ipBlocks: [10.1.0.0/16]}}]}]",
+            (
+                "rules: [{from: [{source: {namespaces: [shop]}}, {source: {ipBlocks: "
+                "[10.1.0.0/16]}}]}]"
+            ),
             ["tls", "plain"],
         ),
         ("rules: [{to: [{operation: {methods: [GET]}}]}]", ["closed"]),
@@ -142,32 +145,130 @@ def test_tcp_port_has_filter_chains_only_for_clients_a_policy_allows(spec, expec
         ([virtual(TO_WEB, host="gone")], "NoMatchingHost", "shop/gone is not found"),
         ([virtual(TO_WEB, "other/web", "web.shop.svc")], "NoMatchingHost", "another namespace"),
         ([service("web", "None"), virtual(TO_WEB)], "NoMatchingHost", "no cluster IP"),
-        ([service("web", "10.96.0.1", [("a", 1, 1), ("b", 2, 2)]), virtual(TO_WEB)], "NoMatchingHost", "name the port http"),
+        (
+            [service("web", "10.96.0.1", [("a", 1, 1), ("b", 2, 2)]), virtual(TO_WEB)],
+            "NoMatchingHost",
+            "name the port http",
+        ),
         ([virtual(TO_WEB, "a"), virtual(TO_WEB, "b")], "Conflicted", "VirtualService a"),
-        ([virtual("route: [{destination: {host: web, subset: v9}}]")], "DestinationNotFound", "subset v9"),
-        ([virtual(f"{TO_WEB}, match: [{{uri: {{regex: '(?=a)'}}}}]")], "Invalid", "http[0]: regular expression"),
+        (
+            [virtual("route: [{destination: {host: web, subset: v9}}]")],
+            "DestinationNotFound",
+            "subset v9",
+        ),
+        (
+            [virtual(f"{TO_WEB}, match: [{{uri: {{regex: '(?=a)'}}}}]")],
+            "Invalid",
+            "http[0]: regular expression",
+        ),
         ([virtual(f"{TO_WEB}, headers: {{request: {{remove: [Host]}}}}")], "Invalid", "Host"),
         ([virtual(f"{TO_WEB}, headers: {{request: {{set: {{'a b': a}}}}}}")], "Invalid", "'a b'"),
         ([virtual(f"{TO_WEB}, mirror: {{}}")], "Invalid", "`mirror`"),
-        ([obj("DestinationRule", "a", "{host: web, subsets: [{name: a}, {name: a}]}")], "Invalid", "same name"),
-        ([obj("AuthorizationPolicy", "a", "rules: [{when: [{key: source.ip}]}]")], "Invalid", "denies all"),
-        ([obj("AuthorizationPolicy", "a", "rules: [{from: [{source: {principals: []}}]}]")], "Invalid", "denies all"),
-        ([obj("AuthorizationPolicy", "a", metadata={"annotations": {"istio.io/dry-run": "true"}})], "DryRun", "not enforced"),
+        (
+            [obj("DestinationRule", "a", "{host: web, subsets: [{name: a}, {name: a}]}")],
+            "Invalid",
+            "same name",
+        ),
+        (
+            [obj("AuthorizationPolicy", "a", "rules: [{when: [{key: source.ip}]}]")],
+            "Invalid",
+            "denies all",
+        ),
+        (
+            [obj("AuthorizationPolicy", "a", "rules: [{from: [{source: {principals: []}}]}]")],
+            "Invalid",
+            "denies all",
+        ),
+        (
+            [
+                obj(
+                    "AuthorizationPolicy",
+                    "a",
+                    metadata={"annotations": {"istio.io/dry-run": "true"}},
+                )
+            ],
+            "DryRun",
+            "not enforced",
+        ),
         ([BARE, obj("PeerAuthentication", "a", STRICT)], "PodsWithoutSidecar", "web-bare"),
-        ([obj("PeerAuthentication", name, STRICT) for name in "ab"], "Conflicted", "PeerAuthentication a"),
-        ([obj("PeerAuthentication", name, f"{{{FOR_V1}, {mode}}}") for name, mode in (("a", OPEN), ("b", STRICT))], "Conflicted", "a applies instead to pod web-v1"),
+        (
+            [obj("PeerAuthentication", name, STRICT) for name in "ab"],
+            "Conflicted",
+            "PeerAuthentication a",
+        ),
+        (
+            [
+                obj("PeerAuthentication", name, f"{{{FOR_V1}, {mode}}}")
+                for name, mode in (("a", OPEN), ("b", STRICT))
+            ],
+            "Conflicted",
+            "a applies instead to pod web-v1",
+        ),
         ([obj("AuthorizationPolicy", "a", "action: DENY")], "Invalid", "has no effect"),
-        ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: web*}}")], "Invalid", "has no effect"),
-        ([obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: wep}}")], "NoMatchingPods", "no pod"),
-        ([obj("AuthorizationPolicy", "istio-system/a", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}")], "PortNotHTTP", "port 3306 of pod shop/web-v1 is not declared as HTTP, so rule 0 closes"),
-        ([obj("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET], ports: ['8080']}}, {operation: {ports: ['3306']}}]}]")], "PortNotHTTP", "rule 0 never matches"),
-        ([service("web", "10.96.0.1", [("tcp-db", 80, 80)]), virtual(TO_WEB)], "NoMatchingHost", "name the port http"),
-        ([virtual(TO_WEB, host="web.shop.svc.clusterset.local")], "NoMatchingHost", "ServiceImport shop/web is not found"),
+        (
+            [obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: web*}}")],
+            "Invalid",
+            "has no effect",
+        ),
+        (
+            [obj("AuthorizationPolicy", "a", "selector: {matchLabels: {app: wep}}")],
+            "NoMatchingPods",
+            "no pod",
+        ),
+        (
+            [
+                obj(
+                    "AuthorizationPolicy",
+                    "istio-system/a",
+                    "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}",
+                )
+            ],
+            "PortNotHTTP",
+            "port 3306 of pod shop/web-v1 is not declared as HTTP, so rule 0 closes",
+        ),
+        (
+            [
+                obj(
+                    "AuthorizationPolicy",
+                    "a",
+                    (
+                        "rules: [{to: [{operation: {methods: [GET], ports: ['8080']}}, {operation: "
+                        "{ports: ['3306']}}]}]"
+                    ),
+                )
+            ],
+            "PortNotHTTP",
+            "rule 0 never matches",
+        ),
+        (
+            [service("web", "10.96.0.1", [("tcp-db", 80, 80)]), virtual(TO_WEB)],
+            "NoMatchingHost",
+            "name the port http",
+        ),
+        (
+            [virtual(TO_WEB, host="web.shop.svc.clusterset.local")],
+            "NoMatchingHost",
+            "ServiceImport shop/web is not found",
+        ),
         ([virtual(TO_WEB), obj("HTTPRoute", "a", PARENT)], "Conflicted", "VirtualService web"),
-        ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{backendRefs: [{{name: web, port: 9}}]}}]}}")], "BackendNotFound", "port 9"),
-        ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{filters: [{{type: CORS}}]}}]}}")], "UnsupportedValue", "CORS"),
+        (
+            [
+                obj(
+                    "HTTPRoute",
+                    "a",
+                    f"{{{PARENT}, rules: [{{backendRefs: [{{name: web, port: 9}}]}}]}}",
+                )
+            ],
+            "BackendNotFound",
+            "port 9",
+        ),
+        (
+            [obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{filters: [{{type: CORS}}]}}]}}")],
+            "UnsupportedValue",
+            "CORS",
+        ),
     ],
-)  # fmt: skip
+)
 def test_status_explains_why_a_mesh_object_has_no_effect(bodies, reason, words):
     found = Translated(*SHOP, *bodies)
     meta = bodies[-1]["metadata"]
@@ -189,13 +290,17 @@ BROKEN_RULE = f"{{{TO_WEB}, headers: {{request: {{remove: [Host]}}}}}}"
         ("HTTPRoute", f"{{{PARENT}, rules: [{{filters: [{{type: RequestMirror}}]}}]}}", False),
         ("HTTPRoute", f"{{{PARENT}, rules: [{{sessionPersistence: {{}}}}]}}", False),
         ("HTTPRoute", f"{{{PARENT}, rules: [{{sessionPersistence: {{}}}}, {{}}]}}", True),
-        ("HTTPRoute", "{parentRefs: [{group: '', kind: Service, name: web, port: 3306}], rules: [{}]}", False),
+        (
+            "HTTPRoute",
+            "{parentRefs: [{group: '', kind: Service, name: web, port: 3306}], rules: [{}]}",
+            False,
+        ),
         ("VirtualService", f"{{hosts: [web], http: [{BROKEN_RULE}]}}", False),
         ("VirtualService", f"{{hosts: [web], http: [{BROKEN_RULE}, {{{TO_WEB}}}]}}", True),
         ("VirtualService", f"{{hosts: [gone, web], http: [{{{TO_WEB}}}]}}", True),
         ("VirtualService", "{hosts: [web], http: [{route: [{destination: {host: gone}}]}]}", True),
     ],
-)  # fmt: skip
+)
 def test_route_takes_effect_if_and_only_if_it_is_accepted(kind, spec, acts):
     found = Translated(*SHOP, obj(kind, "web", spec))
     assert (accepted(found, kind), found.resources != Translated(*SHOP).resources) == (acts, acts)
@@ -203,8 +308,14 @@ def test_route_takes_effect_if_and_only_if_it_is_accepted(kind, spec, acts):
 
 @pytest.mark.parametrize(
     ("name", "number", "is_http"),
-    [("", 80, True), ("web", 80, True), ("tcp-redis", 80, False), ("https", 443, False), ("", 3306, False)],
-)  # fmt: skip
+    [
+        ("", 80, True),
+        ("web", 80, True),
+        ("tcp-redis", 80, False),
+        ("https", 443, False),
+        ("", 3306, False),
+    ],
+)
 def test_a_route_makes_the_only_port_http_unless_it_has_another_protocol(name, number, is_http):
     found = Translated(service("web", "10.96.0.1", [(name, number, 80)]), virtual(TO_WEB))
     assert any(key.type == ROUTES for key in found.resources) == is_http
@@ -215,8 +326,12 @@ def test_clusterset_host_name_resolves_to_the_service_import(kind):
     host = "web.shop.svc.clusterset.local"
     ref = "group: multicluster.x-k8s.io, kind: ServiceImport, name: web"
     spec = {
-        "VirtualService": f"{{hosts: [{host}], http: [{{route: [{{destination: {{host: {host}}}}}]}}]}}",
-        "HTTPRoute": f"{{parentRefs: [{{{ref}}}], rules: [{{backendRefs: [{{{ref}, port: 80}}]}}]}}",
+        "VirtualService": (
+            f"{{hosts: [{host}], http: [{{route: [{{destination: {{host: {host}}}}}]}}]}}"
+        ),
+        "HTTPRoute": (
+            f"{{parentRefs: [{{{ref}}}], rules: [{{backendRefs: [{{{ref}, port: 80}}]}}]}}"
+        ),
     }[kind]
     found = Translated(*SHOP, service(derived_name("web"), "10.96.0.9"))
     before = found.resources
@@ -334,15 +449,22 @@ VARIANTS = [
     service("web", "10.96.0.7", [("", 80, 9090)], sessionAffinity="ClientIP"),
     service("cart", "None"),
     endpoints(WEB, [V2, BARE]),
-    virtual("route: [{destination: {host: web, subset: v1}, weight: 1}, {destination: {host: cart}, weight: 2}]"),
+    virtual(
+        "route: [{destination: {host: web, subset: v1}, weight: 1}, {destination: {host: "
+        "cart}, weight: 2}]"
+    ),
     obj("DestinationRule", "web", "{host: web, subsets: [{name: v1, labels: {version: v1}}]}"),
     obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{backendRefs: [{{name: cart, port: 80}}]}}]}}"),
     obj("PeerAuthentication", "istio-system/a", "mtls: {mode: DISABLE}"),
     obj("PeerAuthentication", "a", f"{{{FOR_V1}, {STRICT}}}"),
-    obj("AuthorizationPolicy", "a", f"{{{FOR_V1}, rules: [{{from: [{{source: {{namespaces: [a]}}}}]}}]}}"),
+    obj(
+        "AuthorizationPolicy",
+        "a",
+        f"{{{FOR_V1}, rules: [{{from: [{{source: {{namespaces: [a]}}}}]}}]}}",
+    ),
     settings(tracing_zipkin="web.shop:80", accessLog="true"),
     settings(tracing_otlp="cart.shop:80"),
-]  # fmt: skip
+]
 
 
 def test_incremental_translation_equals_a_full_translation():

@@ -36,14 +36,39 @@ def said(steps) -> str:
 @pytest.mark.parametrize(
     ("path", "user", "expected"),
     [
-        ("/a?b", "", "fine Routed: rule 2 of virtualservice/web sends 90% to subset v1 of service/web:80, 10% to"),
-        ("/a", "jason", "broken FaultInjected: rule 0 of virtualservice/web answers 100% of the requests with 555"),
-        ("/new", "", "broken NoHealthyUpstream: rule 1 of virtualservice/web sends it to subset v3"),
+        (
+            "/a?b",
+            "",
+            (
+                "fine Routed: rule 2 of virtualservice/web sends 90% to subset v1 of "
+                "service/web:80, 10% to"
+            ),
+        ),
+        (
+            "/a",
+            "jason",
+            (
+                "broken FaultInjected: rule 0 of virtualservice/web answers 100% of the requests "
+                "with 555"
+            ),
+        ),
+        (
+            "/new",
+            "",
+            "broken NoHealthyUpstream: rule 1 of virtualservice/web sends it to subset v3",
+        ),
         ("/new/../%61", "", "fine Routed: rule 2"),
-        ("/1", "", "broken NoRouteMatches: the sidecar answers 404: no rule of virtualservice/web matches GET /1"),
+        (
+            "/1",
+            "",
+            (
+                "broken NoRouteMatches: the sidecar answers 404: "
+                "no rule of virtualservice/web matches GET /1"
+            ),
+        ),
     ],
     ids=["weights", "fault", "empty subset", "normalized", "no match"],
-)  # fmt: skip
+)
 def test_why_names_the_matching_route_and_its_traffic_split(path, user, expected):
     asked = Connection(CLIENT, WEB, 80, path=path, headers=(("user", user),))
     route = why.leave(asked, Translated(*SHOP).read)
@@ -81,15 +106,43 @@ FROM_CLIENT = "rules: [{from: [{source: {serviceAccounts: [client]}}]}]"
 @pytest.mark.parametrize(
     ("client", "kind", "spec", "expected"),
     [
-        (BARE, "PeerAuthentication", "mtls: {mode: STRICT}", "broken PeerAuthenticationRefuses: peerauthentication/p demands"),
+        (
+            BARE,
+            "PeerAuthentication",
+            "mtls: {mode: STRICT}",
+            "broken PeerAuthenticationRefuses: peerauthentication/p demands",
+        ),
         (CLIENT, "PeerAuthentication", "mtls: {mode: STRICT}", "fine NoAuthorizationPolicy"),
-        (CLIENT, "AuthorizationPolicy", FROM_CLIENT, "fine AuthorizationPolicyAllows: rule 0 of authorizationpolicy/p"),
-        (BARE, "AuthorizationPolicy", FROM_CLIENT, "broken AuthorizationPolicyDenies: no rule of authorizationpolicy/p allows GET / from a caller without"),
-        (CLIENT, "AuthorizationPolicy", f"{{action: DENY, {FROM_CLIENT}}}", "broken AuthorizationPolicyDenies: rule 0 of authorizationpolicy/p denies"),
-        (CLIENT, "AuthorizationPolicy", "{rules: [{}], x: 1}", "broken AuthorizationPolicyDenies: authorizationpolicy/p is invalid"),
+        (
+            CLIENT,
+            "AuthorizationPolicy",
+            FROM_CLIENT,
+            "fine AuthorizationPolicyAllows: rule 0 of authorizationpolicy/p",
+        ),
+        (
+            BARE,
+            "AuthorizationPolicy",
+            FROM_CLIENT,
+            (
+                "broken AuthorizationPolicyDenies: no rule of authorizationpolicy/p allows GET / "
+                "from a caller without"
+            ),
+        ),
+        (
+            CLIENT,
+            "AuthorizationPolicy",
+            f"{{action: DENY, {FROM_CLIENT}}}",
+            "broken AuthorizationPolicyDenies: rule 0 of authorizationpolicy/p denies",
+        ),
+        (
+            CLIENT,
+            "AuthorizationPolicy",
+            "{rules: [{}], x: 1}",
+            "broken AuthorizationPolicyDenies: authorizationpolicy/p is invalid",
+        ),
     ],
     ids=["strict", "mutual", "allowed", "no identity", "denied", "invalid"],
-)  # fmt: skip
+)
 def test_why_names_the_policy_that_allows_or_denies_a_connection(client, kind, spec, expected):
     asked = Connection(client, WEB, 80, server=V1, server_port=8080)
     assert said(why.arrive(asked, Translated(*SHOP, obj(kind, "p", spec)).read)[-1:]).startswith(

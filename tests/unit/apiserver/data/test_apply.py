@@ -1,4 +1,6 @@
-"""Server-side apply as a pure function: conflicts, shared fields, what is given up, and its invariants."""
+"""Server-side apply as a pure function: conflicts, shared fields, what is given up, and its
+invariants.
+"""
 
 from typing import Any
 
@@ -200,7 +202,7 @@ def test_excess_update_managers_are_merged_into_ancient_changes() -> None:
     names = [e["manager"] for e in entries]
     assert names == [ANCIENT, *(f"m{n:02}" for n in range(6, 15))]
     every = set().union(*(set(iter_paths(e["fieldsV1"])) for e in entries))
-    assert {p[-1] for p in every} == {"f:replicas", "f:labels", *(f"f:l{n}" for n in range(14))}  # fmt: skip
+    assert {p[-1] for p in every} == {"f:replicas", "f:labels", *(f"f:l{n}" for n in range(14))}
 
 
 PORTS = '.spec.template.spec.containers[name="x"].ports'
@@ -219,29 +221,74 @@ def with_ports(ports: Any) -> Object:
     [
         (deployment({"name": "x", "image": "i", "tty": True, "args": ["a"]}, replicas=1), []),
         (deployment(replicas=None, strategy=None), []),
-        (deployment({"name": "x"}, {"name": "x"}), ['.spec.template.spec.containers: duplicate entries for key [name="x"]']),
-        (with_ports([{"containerPort": 80}, {"containerPort": 80, "protocol": "TCP"}]),
-         [f'{PORTS}: duplicate entries for key [containerPort=80,protocol="TCP"]']),
+        (
+            deployment({"name": "x"}, {"name": "x"}),
+            ['.spec.template.spec.containers: duplicate entries for key [name="x"]'],
+        ),
+        (
+            with_ports([{"containerPort": 80}, {"containerPort": 80, "protocol": "TCP"}]),
+            [f'{PORTS}: duplicate entries for key [containerPort=80,protocol="TCP"]'],
+        ),
         (with_ports([{"containerPort": 80}, {"containerPort": 80, "protocol": "UDP"}]), []),
-        (with_ports([{"name": "y"}, None, 3]),
-         [f"{PORTS}: element 1: associative list with keys may not have a null element",
-          f"{PORTS}: element 2: associative list with keys may not have non-map elements"]),
-        (deployment({"image": "a"}, {"image": "b"}), ['.spec.template.spec.containers: duplicate entries for key [name=""]']),
-        (with_ports({"a": [1, True, None]}), [f"{PORTS}: expected list, got &{{map[a:[1 true <nil>]]}}"]),
-        (deployment(replicas="3", paused="no"),
-         [".spec.replicas: expected numeric (int or float), got string", ".spec.paused: expected boolean, got &{no}"]),
-        (deployment({"name": "x", "image": 1, "args": [True]}),
-         ['.spec.template.spec.containers[name="x"].image: expected string, got &value.valueUnstructured{Value:1}',
-          '.spec.template.spec.containers[name="x"].args[0]: expected string, got &value.valueUnstructured{Value:true}']),
-        (deployment({"name": "x", "foo": 1}), ['.spec.template.spec.containers[name="x"].foo: field not declared in schema']),
-        (deployment(strategy={"rollingUpdate": {"maxSurge": 1, "maxUnavailable": []}}),
-         [".spec.strategy.rollingUpdate.maxUnavailable: expected any scalar, got &{[]}"]),
-        ({"metadata": [1], "spec": "x"}, [".metadata: expected map, got &{[1]}", ".spec: expected map, got &{x}"]),
-        ({"metadata": {"labels": {"a.b": 1.5}, "finalizers": [{}]}},
-         [".metadata.labels.a.b: expected string, got &value.valueUnstructured{Value:1.5}",
-          ".metadata.finalizers: element 0: associative list without keys has an element that's a map type"]),
+        (
+            with_ports([{"name": "y"}, None, 3]),
+            [
+                f"{PORTS}: element 1: associative list with keys may not have a null element",
+                f"{PORTS}: element 2: associative list with keys may not have non-map elements",
+            ],
+        ),
+        (
+            deployment({"image": "a"}, {"image": "b"}),
+            ['.spec.template.spec.containers: duplicate entries for key [name=""]'],
+        ),
+        (
+            with_ports({"a": [1, True, None]}),
+            [f"{PORTS}: expected list, got &{{map[a:[1 true <nil>]]}}"],
+        ),
+        (
+            deployment(replicas="3", paused="no"),
+            [
+                ".spec.replicas: expected numeric (int or float), got string",
+                ".spec.paused: expected boolean, got &{no}",
+            ],
+        ),
+        (
+            deployment({"name": "x", "image": 1, "args": [True]}),
+            [
+                (
+                    '.spec.template.spec.containers[name="x"].image: '
+                    "expected string, got &value.valueUnstructured{Value:1}"
+                ),
+                (
+                    '.spec.template.spec.containers[name="x"].args[0]: '
+                    "expected string, got &value.valueUnstructured{Value:true}"
+                ),
+            ],
+        ),
+        (
+            deployment({"name": "x", "foo": 1}),
+            ['.spec.template.spec.containers[name="x"].foo: field not declared in schema'],
+        ),
+        (
+            deployment(strategy={"rollingUpdate": {"maxSurge": 1, "maxUnavailable": []}}),
+            [".spec.strategy.rollingUpdate.maxUnavailable: expected any scalar, got &{[]}"],
+        ),
+        (
+            {"metadata": [1], "spec": "x"},
+            [".metadata: expected map, got &{[1]}", ".spec: expected map, got &{x}"],
+        ),
+        (
+            {"metadata": {"labels": {"a.b": 1.5}, "finalizers": [{}]}},
+            [
+                ".metadata.labels.a.b: expected string, got &value.valueUnstructured{Value:1.5}",
+                (
+                    ".metadata.finalizers: element 0: associative list without keys has an element "
+                    "that's a map type"
+                ),
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_apply_configuration_with_wrong_types_is_rejected(config: Object, why: list[str]) -> None:
     assert find_schema_errors(config, DEPLOYMENT) == why
 

@@ -1,4 +1,6 @@
-"""Field sets: their algebra against sets of paths, and what configurations and writes are made of."""
+"""Field sets: their algebra against sets of paths, and what configurations and writes are made
+of.
+"""
 
 from typing import Any
 
@@ -68,7 +70,10 @@ def test_field_set_operations_match_set_operations_on_paths(one: Paths, other: P
     ("path", "text"),
     [
         (("f:spec", "f:replicas"), ".spec.replicas"),
-        (("f:spec", "f:containers", 'k:{"name":"a"}', "f:image"), '.spec.containers[name="a"].image'),
+        (
+            ("f:spec", "f:containers", 'k:{"name":"a"}', "f:image"),
+            '.spec.containers[name="a"].image',
+        ),
         (
             ("f:ports", 'k:{"containerPort":80,"protocol":"TCP"}'),
             '.ports[containerPort=80,protocol="TCP"]',
@@ -76,7 +81,7 @@ def test_field_set_operations_match_set_operations_on_paths(one: Paths, other: P
         (("f:metadata", "f:finalizers", 'v:"x/y"'), '.metadata.finalizers[="x/y"]'),
         (("f:a", "i:3"), ".a[3]"),
     ],
-)  # fmt: skip
+)
 def test_field_paths_are_formatted_as_in_kubernetes_conflicts(
     path: tuple[str, ...], text: str
 ) -> None:
@@ -118,25 +123,67 @@ C: Any = 'k:{"name":"c"}'
 @pytest.mark.parametrize(
     ("gvk", "config", "fields"),
     [
-        (POD, pod(container()), {"f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:image": {}}}}}),
+        (
+            POD,
+            pod(container()),
+            {"f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:image": {}}}}},
+        ),
         (POD, pod(labels={"a": "b"}), {"f:metadata": {"f:labels": {"f:a": {}}}}),
         (POD, pod(labels={}), {"f:metadata": {"f:labels": {}}}),
         (POD, pod(finalizers=["x/y"]), {"f:metadata": {"f:finalizers": {'v:"x/y"': {}}}}),
         # The protocol of a port has a default, so it is part of the key also where it is left out.
-        (POD, pod({"name": "c", "ports": [{"containerPort": 80}]}),
-         {"f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:ports": {
-             'k:{"containerPort":80,"protocol":"TCP"}': {".": {}, "f:containerPort": {}}}}}}}),
+        (
+            POD,
+            pod({"name": "c", "ports": [{"containerPort": 80}]}),
+            {
+                "f:spec": {
+                    "f:containers": {
+                        C: {
+                            ".": {},
+                            "f:name": {},
+                            "f:ports": {
+                                'k:{"containerPort":80,"protocol":"TCP"}': {
+                                    ".": {},
+                                    "f:containerPort": {},
+                                }
+                            },
+                        }
+                    }
+                }
+            },
+        ),
         # command is atomic; so is a reference, and a selector.
-        (POD, pod({"name": "c", "command": ["a", "b"]}),
-         {"f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:command": {}}}}}),
-        (DEPLOYMENT, {"metadata": {}, "spec": {"replicas": 1, "selector": {"matchLabels": {"a": "b"}}}},
-         {"f:spec": {"f:replicas": {}, "f:selector": {}}}),
-        (SERVICE, {"metadata": {}, "spec": {"selector": {"a": "b"}, "ports": [{"port": 80}]}},
-         {"f:spec": {"f:selector": {}, "f:ports": {'k:{"port":80,"protocol":"TCP"}': {".": {}, "f:port": {}}}}}),
-        (POD, {"metadata": {}, "spec": {"volumes": [{"name": "v", "emptyDir": {}}]}},
-         {"f:spec": {"f:volumes": {'k:{"name":"v"}': {".": {}, "f:name": {}, "f:emptyDir": {}}}}}),
+        (
+            POD,
+            pod({"name": "c", "command": ["a", "b"]}),
+            {"f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:command": {}}}}},
+        ),
+        (
+            DEPLOYMENT,
+            {"metadata": {}, "spec": {"replicas": 1, "selector": {"matchLabels": {"a": "b"}}}},
+            {"f:spec": {"f:replicas": {}, "f:selector": {}}},
+        ),
+        (
+            SERVICE,
+            {"metadata": {}, "spec": {"selector": {"a": "b"}, "ports": [{"port": 80}]}},
+            {
+                "f:spec": {
+                    "f:selector": {},
+                    "f:ports": {'k:{"port":80,"protocol":"TCP"}': {".": {}, "f:port": {}}},
+                }
+            },
+        ),
+        (
+            POD,
+            {"metadata": {}, "spec": {"volumes": [{"name": "v", "emptyDir": {}}]}},
+            {
+                "f:spec": {
+                    "f:volumes": {'k:{"name":"v"}': {".": {}, "f:name": {}, "f:emptyDir": {}}}
+                }
+            },
+        ),
     ],
-)  # fmt: skip
+)
 def test_apply_configuration_yields_the_field_set_it_specifies(
     gvk: tuple[str, str, str], config: dict[str, Any], fields: FieldSet
 ) -> None:
@@ -150,28 +197,70 @@ EMPTY: dict[str, Any] = {"metadata": {}}
     ("gvk", "old", "new", "changed", "removed"),
     [
         # What is created belongs to its creator, containers too; not those that Go holds by value.
-        (POD, EMPTY, pod(container(), labels={"a": "b"}),
-         {"f:metadata": {"f:labels": {".": {}, "f:a": {}}},
-          "f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:image": {}}}}}, {}),
-        (POD, pod(container()), pod(container(image="nginx:2")),
-         {"f:spec": {"f:containers": {C: {"f:image": {}}}}}, {}),
-        (POD, pod(container(), labels={"a": "1", "b": "2"}), pod(container(), labels={"a": "3"}),
-         {"f:metadata": {"f:labels": {"f:a": {}}}}, {"f:metadata": {"f:labels": {"f:b": {}}}}),
-        (POD, pod(container(), labels={"a": "1"}), pod(container()),
-         {}, {"f:metadata": {"f:labels": {".": {}, "f:a": {}}}}),
-        (POD, pod(container(), {"name": "d"}), pod(container()),
-         {}, {"f:spec": {"f:containers": {'k:{"name":"d"}': {".": {}, "f:name": {}}}}}),
+        (
+            POD,
+            EMPTY,
+            pod(container(), labels={"a": "b"}),
+            {
+                "f:metadata": {"f:labels": {".": {}, "f:a": {}}},
+                "f:spec": {"f:containers": {C: {".": {}, "f:name": {}, "f:image": {}}}},
+            },
+            {},
+        ),
+        (
+            POD,
+            pod(container()),
+            pod(container(image="nginx:2")),
+            {"f:spec": {"f:containers": {C: {"f:image": {}}}}},
+            {},
+        ),
+        (
+            POD,
+            pod(container(), labels={"a": "1", "b": "2"}),
+            pod(container(), labels={"a": "3"}),
+            {"f:metadata": {"f:labels": {"f:a": {}}}},
+            {"f:metadata": {"f:labels": {"f:b": {}}}},
+        ),
+        (
+            POD,
+            pod(container(), labels={"a": "1"}),
+            pod(container()),
+            {},
+            {"f:metadata": {"f:labels": {".": {}, "f:a": {}}}},
+        ),
+        (
+            POD,
+            pod(container(), {"name": "d"}),
+            pod(container()),
+            {},
+            {"f:spec": {"f:containers": {'k:{"name":"d"}': {".": {}, "f:name": {}}}}},
+        ),
         # Another order of a keyed list is no change; of an atomic one it is.
         (POD, pod(container(), {"name": "d"}), pod({"name": "d"}, container()), {}, {}),
-        (POD, pod(container(args=["a", "b"])), pod(container(args=["b", "a"])),
-         {"f:spec": {"f:containers": {C: {"f:args": {}}}}}, {}),
-        (DEPLOYMENT, {"metadata": {}, "spec": {"replicas": 1}}, {"metadata": {}, "spec": {"replicas": 0}},
-         {"f:spec": {"f:replicas": {}}}, {}),
+        (
+            POD,
+            pod(container(args=["a", "b"])),
+            pod(container(args=["b", "a"])),
+            {"f:spec": {"f:containers": {C: {"f:args": {}}}}},
+            {},
+        ),
+        (
+            DEPLOYMENT,
+            {"metadata": {}, "spec": {"replicas": 1}},
+            {"metadata": {}, "spec": {"replicas": 0}},
+            {"f:spec": {"f:replicas": {}}},
+            {},
+        ),
         (POD, pod(generation=1), pod(generation=2), {}, {}),
-        (POD, pod(finalizers=["a/b"]), pod(finalizers=["c/d"]),
-         {"f:metadata": {"f:finalizers": {'v:"c/d"': {}}}}, {"f:metadata": {"f:finalizers": {'v:"a/b"': {}}}}),
+        (
+            POD,
+            pod(finalizers=["a/b"]),
+            pod(finalizers=["c/d"]),
+            {"f:metadata": {"f:finalizers": {'v:"c/d"': {}}}},
+            {"f:metadata": {"f:finalizers": {'v:"a/b"': {}}}},
+        ),
     ],
-)  # fmt: skip
+)
 def test_update_yields_its_changed_and_removed_field_sets(
     gvk: tuple[str, str, str], old: Any, new: Any, changed: FieldSet, removed: FieldSet
 ) -> None:

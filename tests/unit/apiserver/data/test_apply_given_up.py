@@ -1,4 +1,6 @@
-"""Server-side apply of nulls, of less than before, and of shared lists; the results are kube-apiserver's."""
+"""Server-side apply of nulls, of less than before, and of shared lists; the results are
+kube-apiserver's.
+"""
 
 import asyncio
 

@@ -1,4 +1,6 @@
-"""Which fields a write owns: not the server's choices, in the version that it used, without duplicates."""
+"""Which fields a write owns: not the server's choices, in the version that it used, without
+duplicates.
+"""
 
 from typing import Any
 
@@ -50,24 +52,53 @@ async def write(
 @pytest.mark.parametrize(
     ("kind", "obj", "mine", "not_mine"),
     [
-        (kinds.JOB, {"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [C]}}}},
-         ".spec.backoffLimit", ".spec.selector"),
+        (
+            kinds.JOB,
+            {"spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [C]}}}},
+            ".spec.backoffLimit",
+            ".spec.selector",
+        ),
         (kinds.NAMESPACE, {}, ".metadata.labels.kubernetes.io/metadata.name", ".spec.finalizers"),
-        (kinds.NAMESPACE, {"metadata": {"name": "", "generateName": "x-"}},
-         ".metadata.generateName", ".metadata.labels"),
+        (
+            kinds.NAMESPACE,
+            {"metadata": {"name": "", "generateName": "x-"}},
+            ".metadata.generateName",
+            ".metadata.labels",
+        ),
         (kinds.SERVICE, {"spec": {"ports": [{"port": 80}]}}, ".spec.type", ".spec.ipFamilies"),
         (kinds.SERVICE, {"spec": {"clusterIP": "None"}}, ".spec.clusterIP", ".spec.clusterIPs"),
-        (kinds.POD, {"metadata": {"annotations": APP_ARMOR}, "spec": {"containers": [C]}},
-         ".spec.dnsPolicy", f"{AT}.securityContext"),
-        (kinds.POD, {"spec": {"containers": [C | {"env": [{"name": "a"}, {"name": "a"}]}]}},
-         f'{AT}.env[name="a"]', f'{AT}.env[name="a"].name'),
-        (kinds.POD, {"spec": {"containers": [C], "imagePullSecrets": [{}]}},
-         '.spec.imagePullSecrets[name=""]', ".status"),
-        (kinds.POD, {"spec": {"containers": [C | {"lifecycle": {"stopSignal": "SIGHUP"}}]}},
-         f"{AT}.lifecycle.stopSignal", ".status"),
-        (V1, {"spec": SCALER | {"maxReplicas": 2}}, ".spec.targetCPUUtilizationPercentage", ".spec.metrics"),
+        (
+            kinds.POD,
+            {"metadata": {"annotations": APP_ARMOR}, "spec": {"containers": [C]}},
+            ".spec.dnsPolicy",
+            f"{AT}.securityContext",
+        ),
+        (
+            kinds.POD,
+            {"spec": {"containers": [C | {"env": [{"name": "a"}, {"name": "a"}]}]}},
+            f'{AT}.env[name="a"]',
+            f'{AT}.env[name="a"].name',
+        ),
+        (
+            kinds.POD,
+            {"spec": {"containers": [C], "imagePullSecrets": [{}]}},
+            '.spec.imagePullSecrets[name=""]',
+            ".status",
+        ),
+        (
+            kinds.POD,
+            {"spec": {"containers": [C | {"lifecycle": {"stopSignal": "SIGHUP"}}]}},
+            f"{AT}.lifecycle.stopSignal",
+            ".status",
+        ),
+        (
+            V1,
+            {"spec": SCALER | {"maxReplicas": 2}},
+            ".spec.targetCPUUtilizationPercentage",
+            ".spec.metrics",
+        ),
     ],
-)  # fmt: skip
+)
 def test_create_owns_sent_fields_but_not_server_chosen_ones(
     kind: Kind, obj: Object, mine: str, not_mine: str
 ) -> None:

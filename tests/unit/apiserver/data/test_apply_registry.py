@@ -1,4 +1,6 @@
-"""Server-side apply through the registry: created, repeated, refused, and whom writes are ascribed to."""
+"""Server-side apply through the registry: created, repeated, refused, and whom writes are ascribed
+to.
+"""
 
 import asyncio
 from typing import Any
@@ -20,7 +22,9 @@ Object = dict[str, Any]
 async def apply(
     w: World, kind: Kind, config: Object, manager: str = "me", **context: Any
 ) -> Object:
-    """Apply in the namespace `default` and return the object, `created` in its annotations' stead."""
+    """Apply in the namespace `default` and return the object, `created` in its annotations'
+    stead.
+    """
     config = {"apiVersion": kind.api_version, "kind": kind.kind, **config}
     name = config["metadata"]["name"]
     written = await w.registry.patch(
@@ -207,20 +211,39 @@ def test_apply_with_non_object_sections_is_rejected(part: str, value: Any) -> No
     ("config", "code", "why"),
     [
         (None, 400, "invalid object type: /, Kind="),
-        ({"apiVersion": "v2", "kind": "ConfigMap"}, 400, "invalid object type: /v2, Kind=ConfigMap"),
+        (
+            {"apiVersion": "v2", "kind": "ConfigMap"},
+            400,
+            "invalid object type: /v2, Kind=ConfigMap",
+        ),
         ({"apiVersion": "v1", "kind": "Secret"}, 400, "invalid object type: /v1, Kind=Secret"),
-        ([1], 400, "error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal array into "
-                   "Go value of type map[string]interface {}"),
-        ({**settings(), "metadata": {"managedFields": []}}, 400, "metadata.managedFields must be nil"),
-        ({"metadata": {"name": "c", "namespace": "n"}, "x": 1, "data": {"a": 1}}, 500,
-         "failed to create typed patch object (n/c; /v1, Kind=ConfigMap): errors:\n"
-         "  .x: field not declared in schema\n"
-         "  .data.a: expected string, got &value.valueUnstructured{Value:1}"),
-        ({"metadata": [], "data": {"a": []}}, 500, "failed to create typed patch object (/; /v1, Kind=ConfigMap): errors:\n"
-         "  .metadata: expected map, got &{[]}\n"
-         "  .data.a: expected string, got &value.valueUnstructured{Value:[]interface {}{}}"),
+        (
+            [1],
+            400,
+            "error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot "
+            "unmarshal array into Go value of type map[string]interface {}",
+        ),
+        (
+            {**settings(), "metadata": {"managedFields": []}},
+            400,
+            "metadata.managedFields must be nil",
+        ),
+        (
+            {"metadata": {"name": "c", "namespace": "n"}, "x": 1, "data": {"a": 1}},
+            500,
+            "failed to create typed patch object (n/c; /v1, Kind=ConfigMap): errors:\n"
+            "  .x: field not declared in schema\n"
+            "  .data.a: expected string, got &value.valueUnstructured{Value:1}",
+        ),
+        (
+            {"metadata": [], "data": {"a": []}},
+            500,
+            "failed to create typed patch object (/; /v1, Kind=ConfigMap): errors:\n"
+            "  .metadata: expected map, got &{[]}\n"
+            "  .data.a: expected string, got &value.valueUnstructured{Value:[]interface {}{}}",
+        ),
     ],
-)  # fmt: skip
+)
 def test_invalid_apply_configuration_gets_the_expected_error(
     config: Any, code: int, why: str
 ) -> None:

@@ -42,7 +42,9 @@ def test_unknown_media_types_are_named() -> None:
 
 @st.composite
 def _objects(draw: st.DrawFn) -> tuple[str, bool]:
-    """Draw the text of an object, as loose and as full of colons as JSON may be, and whether a field is repeated."""
+    """Draw the text of an object, as loose and as full of colons as JSON may be, and whether a
+    field is repeated.
+    """
     space = st.sampled_from(["", "", " ", "\n\t"])
     words = st.sampled_from(["a", "b", ":", '":', '\\"', "é"])
     keys = draw(st.lists(words, max_size=4))

@@ -1,4 +1,6 @@
-"""In which words bodies and patches are refused that cannot be read: those of Go, which users search for."""
+"""In which words bodies and patches are refused that cannot be read: those of Go, which users
+search for.
+"""
 
 import json
 from contextlib import suppress
@@ -100,7 +102,8 @@ SYNTAX = {
         (
             b'{"apiVersion":{}}',
             JSON,
-            f"{NO_KIND}json: cannot unmarshal object into Go struct field .apiVersion of type string "
+            f"{NO_KIND}json: cannot unmarshal object into Go struct field .apiVersion of type "
+            "string "
             '({"apiVersion":{}})',
         ),
         (
@@ -113,8 +116,8 @@ SYNTAX = {
         (
             b"{}",
             PROTOBUF_TYPE,
-            f"{UNRECOGNIZED}provided data does not appear to be a protobuf message, expected prefix "
-            "[107 56 115 0] ({})",
+            f"{UNRECOGNIZED}provided data does not appear to be a protobuf message, expected "
+            "prefix [107 56 115 0] ({})",
         ),
         (b"k8s\0\x0a\xff", PROTOBUF_TYPE, f"{UNRECOGNIZED}unexpected EOF (6b3873000aff)"),
     ],
@@ -152,7 +155,8 @@ def test_apply_patch_is_decoded_as_yaml() -> None:
     with pytest.raises(BadRequestError) as caught:
         decode_patch(b"a: [", PatchType.APPLY)
     assert caught.value.message == (
-        "error decoding YAML: error converting YAML to JSON: yaml: line 2: did not find expected node content"
+        "error decoding YAML: error converting YAML to JSON: yaml: line 2: "
+        "did not find expected node content"
     )
 
 

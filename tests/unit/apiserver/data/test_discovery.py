@@ -173,7 +173,10 @@ def test_aggregated_discovery_matches_legacy_discovery(version: str) -> None:
         ("application/json; v=v2; g=apidiscovery.k8s.io; as=APIGroupDiscoveryList", "v2"),
         ("application/json;g=apidiscovery.k8s.io;v=v3;as=APIGroupDiscoveryList", None),
         (
-            "application/json, application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+            (
+                "application/json, application/json;g=apidiscovery.k8s.io;v=v2;"
+                "as=APIGroupDiscoveryList"
+            ),
             None,
         ),
         ("*/*", None),

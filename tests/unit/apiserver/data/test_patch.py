@@ -33,22 +33,45 @@ OBJECTS = st.dictionaries(st.text("ab/~", max_size=2), VALUES, max_size=4)
     ("doc", "ops", "result"),
     [
         # RFC 6902, appendix A
-        ({"foo": "bar"}, [{"op": "add", "path": "/baz", "value": "qux"}], {"foo": "bar", "baz": "qux"}),
-        ({"foo": ["a", "c"]}, [{"op": "add", "path": "/foo/1", "value": "b"}], {"foo": ["a", "b", "c"]}),
+        (
+            {"foo": "bar"},
+            [{"op": "add", "path": "/baz", "value": "qux"}],
+            {"foo": "bar", "baz": "qux"},
+        ),
+        (
+            {"foo": ["a", "c"]},
+            [{"op": "add", "path": "/foo/1", "value": "b"}],
+            {"foo": ["a", "b", "c"]},
+        ),
         ({"a": 1, "b": 2}, [{"op": "remove", "path": "/a"}], {"b": 2}),
         ({"foo": ["a", "b", "c"]}, [{"op": "remove", "path": "/foo/1"}], {"foo": ["a", "c"]}),
         ({"a": 1}, [{"op": "replace", "path": "/a", "value": 2}], {"a": 2}),
-        ({"a": {"x": 1}, "b": {}}, [{"op": "move", "from": "/a/x", "path": "/b/y"}], {"a": {}, "b": {"y": 1}}),
-        ({"a": ["w", "x", "y", "z"]}, [{"op": "move", "from": "/a/1", "path": "/a/3"}], {"a": ["w", "y", "z", "x"]}),
-        ({"a": "x", "l": ["y", 2]}, [{"op": "test", "path": "/l/1", "value": 2}], {"a": "x", "l": ["y", 2]}),
+        (
+            {"a": {"x": 1}, "b": {}},
+            [{"op": "move", "from": "/a/x", "path": "/b/y"}],
+            {"a": {}, "b": {"y": 1}},
+        ),
+        (
+            {"a": ["w", "x", "y", "z"]},
+            [{"op": "move", "from": "/a/1", "path": "/a/3"}],
+            {"a": ["w", "y", "z", "x"]},
+        ),
+        (
+            {"a": "x", "l": ["y", 2]},
+            [{"op": "test", "path": "/l/1", "value": 2}],
+            {"a": "x", "l": ["y", 2]},
+        ),
         ({"a": 1}, [{"op": "add", "path": "/c", "value": {"d": {}}}], {"a": 1, "c": {"d": {}}}),
         ({"a": [1]}, [{"op": "add", "path": "/a/-", "value": [2]}], {"a": [1, [2]]}),
         ({"/": 9, "~1": 10}, [{"op": "test", "path": "/~01", "value": 10}], {"/": 9, "~1": 10}),
         ({}, [{"op": "replace", "path": "/a", "value": 2}], {"a": 2}),
         ({"/": 9}, [{"op": "replace", "path": "/~1", "value": 1}], {"/": 1}),
         # the rest
-        ({"a": [1, 2]}, [{"op": "copy", "from": "/a", "path": "/b"}, {"op": "add", "path": "/b/-", "value": 3}],
-         {"a": [1, 2], "b": [1, 2, 3]}),
+        (
+            {"a": [1, 2]},
+            [{"op": "copy", "from": "/a", "path": "/b"}, {"op": "add", "path": "/b/-", "value": 3}],
+            {"a": [1, 2], "b": [1, 2, 3]},
+        ),
         ({"a": 1}, [{"op": "replace", "path": "", "value": {"b": 1}}], {"b": 1}),
         ({"a": 1}, [{"op": "move", "from": "/a", "path": "/a"}], {"a": 1}),
         ({"": 1}, [{"op": "remove", "path": "/"}], {}),
@@ -60,7 +83,7 @@ OBJECTS = st.dictionaries(st.text("ab/~", max_size=2), VALUES, max_size=4)
         ({"l": [1, 2]}, [{"op": "add", "path": "/l/01", "value": 3}], {"l": [1, 3, 2]}),
         ({"a": 1}, [], {"a": 1}),
     ],
-)  # fmt: skip
+)
 def test_json_patch_operations_apply_without_mutating_their_inputs(
     doc: Any, ops: Any, result: Any
 ) -> None:

@@ -43,19 +43,61 @@ async def refused(
 @pytest.mark.parametrize(
     ("patch", "patch_type", "found", "shown", "why"),
     [
-        ({"data": {"a": 1}}, PatchType.STRATEGIC, [], "map[data:map[a:1]]", "cannot convert int64 to string"),
-        ({"data": {"a": True}}, PatchType.STRATEGIC, [], "map[data:map[a:true]]", "unrecognized type: string"),
+        (
+            {"data": {"a": 1}},
+            PatchType.STRATEGIC,
+            [],
+            "map[data:map[a:1]]",
+            "cannot convert int64 to string",
+        ),
+        (
+            {"data": {"a": True}},
+            PatchType.STRATEGIC,
+            [],
+            "map[data:map[a:true]]",
+            "unrecognized type: string",
+        ),
         ({"data": [1]}, PatchType.STRATEGIC, [], "map[data:[1]]", "cannot restore map from slice"),
-        ({"data": {"a": 1}}, PatchType.MERGE, [], '{"apiVersion":"v1","data":{"a":1},"kind":"ConfigMap"',
-         "json: cannot unmarshal number into Go struct field ConfigMap.data of type string"),
-        ([{"op": "add", "path": "/data", "value": [1]}], PatchType.JSON, [], '"data":[1]',
-         "json: cannot unmarshal array into Go struct field ConfigMap.data of type map[string]string"),
-        ({"data": {"a": "1"}}, PatchType.MERGE, [TWICE], '"data":{"a":"1"}', f"strict decoding error: {TWICE}"),
-        ({"x": 1}, PatchType.STRATEGIC, [TWICE], "map[x:1]", f'strict decoding error: {TWICE}, unknown field "x"'),
-        ([{"op": "add", "path": "/x", "value": 1}], PatchType.JSON, ['json patch unknown field "[0].y"'], '"x":1',
-         'strict decoding error: json patch unknown field "[0].y", unknown field "x"'),
+        (
+            {"data": {"a": 1}},
+            PatchType.MERGE,
+            [],
+            '{"apiVersion":"v1","data":{"a":1},"kind":"ConfigMap"',
+            "json: cannot unmarshal number into Go struct field ConfigMap.data of type string",
+        ),
+        (
+            [{"op": "add", "path": "/data", "value": [1]}],
+            PatchType.JSON,
+            [],
+            '"data":[1]',
+            (
+                "json: cannot unmarshal array into Go struct field ConfigMap.data of type "
+                "map[string]string"
+            ),
+        ),
+        (
+            {"data": {"a": "1"}},
+            PatchType.MERGE,
+            [TWICE],
+            '"data":{"a":"1"}',
+            f"strict decoding error: {TWICE}",
+        ),
+        (
+            {"x": 1},
+            PatchType.STRATEGIC,
+            [TWICE],
+            "map[x:1]",
+            f'strict decoding error: {TWICE}, unknown field "x"',
+        ),
+        (
+            [{"op": "add", "path": "/x", "value": 1}],
+            PatchType.JSON,
+            ['json patch unknown field "[0].y"'],
+            '"x":1',
+            'strict decoding error: json patch unknown field "[0].y", unknown field "x"',
+        ),
     ],
-)  # fmt: skip
+)
 def test_patch_result_violating_the_schema_is_invalid(
     patch: Any, patch_type: PatchType, found: list[str], shown: str, why: str
 ) -> None:

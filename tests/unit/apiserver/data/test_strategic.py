@@ -32,14 +32,20 @@ def names(obj: dict[str, Any]) -> str:
     ("doc", "patch", "result"),
     [
         # elements are found by their merge key, and merged
-        (pod(c("a", image="1"), c("b", image="1")), pod(c("b", image="2")),
-         pod(c("a", image="1"), c("b", image="2"))),
+        (
+            pod(c("a", image="1"), c("b", image="1")),
+            pod(c("b", image="2")),
+            pod(c("a", image="1"), c("b", image="2")),
+        ),
         # new elements stand where the patch puts them
         (pod(c("a")), pod(c("b", image="2")), pod(c("b", image="2"), c("a"))),
         # null deletes, also below a merged element
         (pod(c("a", image="1", tty=True)), pod(c("a", tty=None)), pod(c("a", image="1"))),
-        ({"metadata": {"labels": {"x": "1", "y": "2"}}}, {"metadata": {"labels": {"x": None}}},
-         {"metadata": {"labels": {"y": "2"}}}),
+        (
+            {"metadata": {"labels": {"x": "1", "y": "2"}}},
+            {"metadata": {"labels": {"x": None}}},
+            {"metadata": {"labels": {"y": "2"}}},
+        ),
         # nulls and directives mean nothing where nothing is
         ({}, {"metadata": {"labels": {"x": None, "y": "1"}}}, {"metadata": {"labels": {"y": "1"}}}),
         ({}, pod(c("a", **{"$patch": "delete"}), c("b", command=None)), pod(c("b"))),
@@ -48,38 +54,67 @@ def names(obj: dict[str, Any]) -> str:
         (pod(c("b")), pod({"name": "a", "$patch": "delete"}), pod(c("b"))),
         # $patch: replace a list, replace or delete a map
         (pod(c("a"), c("b")), pod({"$patch": "replace"}, c("z")), pod(c("z"))),
-        ({"metadata": {"labels": {"x": "1"}}}, {"metadata": {"labels": {"$patch": "replace", "y": "2"}}},
-         {"metadata": {"labels": {"y": "2"}}}),
-        ({"metadata": {"labels": {"x": "1"}}}, {"metadata": {"labels": {"$patch": "delete"}}},
-         {"metadata": {"labels": {}}}),
-        ({"metadata": {"labels": {"x": "1"}}}, {"metadata": {"labels": {"$patch": "merge", "y": "2"}}},
-         {"metadata": {"labels": {"x": "1", "y": "2"}}}),
+        (
+            {"metadata": {"labels": {"x": "1"}}},
+            {"metadata": {"labels": {"$patch": "replace", "y": "2"}}},
+            {"metadata": {"labels": {"y": "2"}}},
+        ),
+        (
+            {"metadata": {"labels": {"x": "1"}}},
+            {"metadata": {"labels": {"$patch": "delete"}}},
+            {"metadata": {"labels": {}}},
+        ),
+        (
+            {"metadata": {"labels": {"x": "1"}}},
+            {"metadata": {"labels": {"$patch": "merge", "y": "2"}}},
+            {"metadata": {"labels": {"x": "1", "y": "2"}}},
+        ),
         # primitive lists merge as sets
-        ({"metadata": {"finalizers": ["x", "y"]}}, {"metadata": {"finalizers": ["z", "y"]}},
-         {"metadata": {"finalizers": ["z", "x", "y"]}}),
-        ({"metadata": {"finalizers": ["x", "y"]}},
-         {"metadata": {"$deleteFromPrimitiveList/finalizers": ["x"]}},
-         {"metadata": {"finalizers": ["y"]}}),
-        ({"metadata": {"finalizers": ["x", "y"]}},
-         {"metadata": {"$deleteFromPrimitiveList/finalizers": ["x"],
-                       "$setElementOrder/finalizers": ["z", "y"], "finalizers": ["z"]}},
-         {"metadata": {"finalizers": ["z", "y"]}}),
+        (
+            {"metadata": {"finalizers": ["x", "y"]}},
+            {"metadata": {"finalizers": ["z", "y"]}},
+            {"metadata": {"finalizers": ["z", "x", "y"]}},
+        ),
+        (
+            {"metadata": {"finalizers": ["x", "y"]}},
+            {"metadata": {"$deleteFromPrimitiveList/finalizers": ["x"]}},
+            {"metadata": {"finalizers": ["y"]}},
+        ),
+        (
+            {"metadata": {"finalizers": ["x", "y"]}},
+            {
+                "metadata": {
+                    "$deleteFromPrimitiveList/finalizers": ["x"],
+                    "$setElementOrder/finalizers": ["z", "y"],
+                    "finalizers": ["z"],
+                }
+            },
+            {"metadata": {"finalizers": ["z", "y"]}},
+        ),
         # a list without merge strategy is replaced
         (pod(c("a", args=["1", "2"])), pod(c("a", args=["3"])), pod(c("a", args=["3"]))),
         # ports merge by containerPort alone here
-        (pod(c("a", ports=[{"containerPort": 53, "protocol": "UDP"}])),
-         pod(c("a", ports=[{"containerPort": 53, "name": "dns"}])),
-         pod(c("a", ports=[{"containerPort": 53, "protocol": "UDP", "name": "dns"}]))),
+        (
+            pod(c("a", ports=[{"containerPort": 53, "protocol": "UDP"}])),
+            pod(c("a", ports=[{"containerPort": 53, "name": "dns"}])),
+            pod(c("a", ports=[{"containerPort": 53, "protocol": "UDP", "name": "dns"}])),
+        ),
         # $retainKeys clears what is not named: the sources of a volume
-        (pod(volumes=[{"name": "v", "emptyDir": {}}]),
-         pod(volumes=[{"name": "v", "hostPath": {"path": "/x"}, "$retainKeys": ["name", "hostPath"]}]),
-         pod(volumes=[{"name": "v", "hostPath": {"path": "/x"}}])),
+        (
+            pod(volumes=[{"name": "v", "emptyDir": {}}]),
+            pod(
+                volumes=[
+                    {"name": "v", "hostPath": {"path": "/x"}, "$retainKeys": ["name", "hostPath"]}
+                ]
+            ),
+            pod(volumes=[{"name": "v", "hostPath": {"path": "/x"}}]),
+        ),
         # a field that the schema does not know merges as JSON does
         ({"x": {"a": 1}}, {"x": {"b": 2}}, {"x": {"a": 1, "b": 2}}),
         # types differ: the patch wins
         ({"x": [1]}, {"x": {"b": 2}}, {"x": {"b": 2}}),
     ],
-)  # fmt: skip
+)
 def test_strategic_merge_directives_apply_without_mutating_inputs(
     doc: Any, patch: Any, result: Any
 ) -> None:
@@ -115,23 +150,41 @@ def test_set_element_order_sorts_named_items_and_keeps_the_rest_in_place(
 @pytest.mark.parametrize(
     ("patch", "error", "words"),
     [
-        (pod({"image": "x"}), BadRequestError, "map: map[image:x] does not contain declared merge key: name"),
+        (
+            pod({"image": "x"}),
+            BadRequestError,
+            "map: map[image:x] does not contain declared merge key: name",
+        ),
         (pod({"$patch": "delete"}), BadRequestError, "does not contain declared merge key: name"),
-        (pod(c("a", **{"$patch": "spread"})), BadRequestError, "unknown patch type: spread in map: map[$patch:spread name:a]"),
-        ({"spec": {"$patch": "spread"}}, BadRequestError, "unknown patch type: spread in map: map[$patch:spread]"),
+        (
+            pod(c("a", **{"$patch": "spread"})),
+            BadRequestError,
+            "unknown patch type: spread in map: map[$patch:spread name:a]",
+        ),
+        (
+            {"spec": {"$patch": "spread"}},
+            BadRequestError,
+            "unknown patch type: spread in map: map[$patch:spread]",
+        ),
         (pod(["a"]), InvalidError, "lists of lists are not supported"),
         (pod("a"), BadRequestError, "merge key"),
         (pod({"name": {}}), BadRequestError, "invalid patch format of primitive list"),
         ({"spec": {"$setElementOrder/containers": 1}}, BadRequestError, "setElementOrder"),
-        ({"spec": {"$setElementOrder/containers": [c("b")], "containers": [c("a")]}},
-         BadRequestError, "doesn't match"),
-        ({"metadata": {"$deleteFromPrimitiveList/finalizers": "x"}}, BadRequestError,
-         "invalid patch format of primitive list"),
+        (
+            {"spec": {"$setElementOrder/containers": [c("b")], "containers": [c("a")]}},
+            BadRequestError,
+            "doesn't match",
+        ),
+        (
+            {"metadata": {"$deleteFromPrimitiveList/finalizers": "x"}},
+            BadRequestError,
+            "invalid patch format of primitive list",
+        ),
         ({"spec": {"$retainKeys": "x"}}, BadRequestError, "invalid patch format of retainKeys"),
         ({"spec": {"$retainKeys": ["x"], "y": 1}}, BadRequestError, "doesn't match retainKeys"),
         ([], BadRequestError, "invalid JSON document"),
     ],
-)  # fmt: skip
+)
 def test_malformed_strategic_merge_patch_is_rejected(
     patch: Any, error: type[Exception], words: str
 ) -> None:
@@ -159,7 +212,9 @@ CONTAINERS = st.lists(
             "tty": st.booleans(),
             "args": st.lists(st.sampled_from("xy"), max_size=2),
             "env": st.lists(
-                st.fixed_dictionaries({"name": st.sampled_from(KEYS)}, optional={"value": st.sampled_from("12")}),
+                st.fixed_dictionaries(
+                    {"name": st.sampled_from(KEYS)}, optional={"value": st.sampled_from("12")}
+                ),
                 max_size=3,
                 unique_by=lambda e: e["name"],
             ),
@@ -167,7 +222,7 @@ CONTAINERS = st.lists(
     ),
     max_size=4,
     unique_by=lambda item: item["name"],
-)  # fmt: skip
+)
 PODS = st.builds(
     lambda containers, labels, finalizers: {
         "metadata": {"labels": labels, "finalizers": finalizers},

@@ -28,12 +28,24 @@ PAGES = [
     ("<a href=/x/>", "<a href=/P/x/>"),
     ('<img alt=">" src="/i.png"/>', '<img alt=">" src="/P/i.png"/>'),
     ('<a title="see href=/x" href="y">', '<a title="see href=/x" href="y">'),
-    ('<link rel="stylesheet" href="/s.css?a=1&amp;b=2">', '<link rel="stylesheet" href="/P/s.css?a=1&amp;b=2">'),
-    ('<script src="/s.js">if (a<b) t="<a href=/x>"</script><a href="/y">', '<script src="/P/s.js">if (a<b) t="<a href=/x>"</script><a href="/P/y">'),
-    ('<style>a{content:"<a href=/x>"}</STYLE ><a href="/y">', '<style>a{content:"<a href=/x>"}</STYLE ><a href="/P/y">'),
+    (
+        '<link rel="stylesheet" href="/s.css?a=1&amp;b=2">',
+        '<link rel="stylesheet" href="/P/s.css?a=1&amp;b=2">',
+    ),
+    (
+        '<script src="/s.js">if (a<b) t="<a href=/x>"</script><a href="/y">',
+        '<script src="/P/s.js">if (a<b) t="<a href=/x>"</script><a href="/P/y">',
+    ),
+    (
+        '<style>a{content:"<a href=/x>"}</STYLE ><a href="/y">',
+        '<style>a{content:"<a href=/x>"}</STYLE ><a href="/P/y">',
+    ),
     ('<!-- <a href="/x"> --><a href="/y">', '<!-- <a href="/x"> --><a href="/P/y">'),
     ('<!--><a href="/y">', '<!--><a href="/P/y">'),
-    ('<!DOCTYPE html><form method=post action="/f">', '<!DOCTYPE html><form method=post action="/P/f">'),
+    (
+        '<!DOCTYPE html><form method=post action="/f">',
+        '<!DOCTYPE html><form method=post action="/P/f">',
+    ),
     ('<p href="/x">', '<p href="/x">'),
     ('<abbr href="/x"><a-b href="/x">', '<abbr href="/x"><a-b href="/x">'),
     ('<a data-href="/x">', '<a data-href="/x">'),
@@ -44,7 +56,7 @@ PAGES = [
     ("", ""),
     ('<video poster="/p" src="/v">', '<video poster="/P/p" src="/P/v">'),
     ('<a href="ä/x" title="ö"><a href="/ü">', '<a href="ä/x" title="ö"><a href="/P/ü">'),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("page", "expected"), PAGES)
@@ -60,8 +72,26 @@ def test_a_tag_that_is_too_long_passes_as_it_is() -> None:
 
 
 PIECES = st.sampled_from(
-    ["<a href=/x>", '<a href="/x">', "<script>", "</script>", "<!--", "-->", "<", ">", '"', "'", "/x", " href=", "<a ", "<img src='/y'>", "text", "<title>", "</title "]
-)  # fmt: skip
+    [
+        "<a href=/x>",
+        '<a href="/x">',
+        "<script>",
+        "</script>",
+        "<!--",
+        "-->",
+        "<",
+        ">",
+        '"',
+        "'",
+        "/x",
+        " href=",
+        "<a ",
+        "<img src='/y'>",
+        "text",
+        "<title>",
+        "</title ",
+    ]
+)
 
 
 @given(st.lists(PIECES, max_size=20).map("".join), st.integers(1, 7))
@@ -77,7 +107,17 @@ def test_only_urls_change(page: str) -> None:
     assert passed(page.encode()).replace(b"/P/", b"/") == page.encode()
 
 
-HOSTILE = [b"<a ", b'<a "', b"<!--", b"<a '\"", b"</script", b"<script>", b"<a %b>" % (b"a" * 8000), b"<a a%b>" % (b" " * 8000), b"<a " + b"a=" * 4000 + b">"]  # fmt: skip
+HOSTILE = [
+    b"<a ",
+    b'<a "',
+    b"<!--",
+    b"<a '\"",
+    b"</script",
+    b"<script>",
+    b"<a %b>" % (b"a" * 8000),
+    b"<a a%b>" % (b" " * 8000),
+    b"<a " + b"a=" * 4000 + b">",
+]
 
 
 @pytest.mark.parametrize("hostile", HOSTILE)

@@ -112,8 +112,13 @@ REFUSED = [
     ("GET", "/api/v1/none", *NOT_FOUND, "list resource"),
     ("POST", "/api/v1/none/a", *NOT_FOUND, "create resource"),
     ("PATCH", "/apis/apps/v9", *NOT_FOUND, "patch path"),
-    ("DELETE", "/apis/apiextensions.k8s.io/v1beta1/customresourcedefinitions", *NOT_FOUND, "deletecollection resource"),
-]  # fmt: skip
+    (
+        "DELETE",
+        "/apis/apiextensions.k8s.io/v1beta1/customresourcedefinitions",
+        *NOT_FOUND,
+        "deletecollection resource",
+    ),
+]
 
 
 @pytest.mark.parametrize(("method", "path", "code", "message", "may_not"), REFUSED)

@@ -43,12 +43,21 @@ def refused(ask: Callable[[], object]) -> list[str]:
     return each
 
 
-NO_REVISION = "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden unless resourceVersion is provided"
+NO_REVISION = (
+    "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden unless resourceVersion is "
+    "provided"
+)
 WITH_CONTINUE = (
     "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden when continue is provided"
 )
-NO_MATCH = 'resourceVersionMatch: Unsupported value: "Nearly": supported values: "Exact", "NotOlderThan", ""'
-NOT_ZERO = 'resourceVersionMatch: Forbidden: resourceVersionMatch "exact" is forbidden for resourceVersion "0"'
+NO_MATCH = (
+    'resourceVersionMatch: Unsupported value: "Nearly": supported values: '
+    '"Exact", "NotOlderThan", ""'
+)
+NOT_ZERO = (
+    'resourceVersionMatch: Forbidden: resourceVersionMatch "exact" is forbidden for '
+    'resourceVersion "0"'
+)
 NO_LIST = "sendInitialEvents: Forbidden: sendInitialEvents is forbidden for list"
 
 
@@ -109,8 +118,14 @@ def test_a_watch_without_a_timeout_has_none() -> None:
     assert parse_watch_options(QueryParameters("timeoutSeconds=9")).timeout_s == 9.0
 
 
-NEEDS_MATCH = "resourceVersionMatch: Forbidden: sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
-NEEDS_INITIAL = "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
+NEEDS_MATCH = (
+    "resourceVersionMatch: Forbidden: sendInitialEvents requires setting resourceVersionMatch to "
+    "NotOlderThan"
+)
+NEEDS_INITIAL = (
+    "resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden for watch unless "
+    "sendInitialEvents is provided"
+)
 ONLY = 'resourceVersionMatch: Unsupported value: "Exact": supported values: "NotOlderThan"'
 
 
@@ -167,11 +182,22 @@ UNPRINTABLE = 'fieldManager: Invalid value: "ä\\tb": invalid character U+0009 (
         (WRONG, None, [NO_DRY_RUN, NO_VALIDATION]),
         ("fieldManager=" + "x" * 129, None, [LONG]),
         ("fieldManager=%C3%A4%09b", None, [UNPRINTABLE]),
-        ("force=true", PatchType.MERGE, ["force: Forbidden: may not be specified for non-apply patch"]),
-        (f"{WRONG}&force=1", PatchType.APPLY,
-         ["fieldManager: Required value: is required for apply patch", NO_DRY_RUN, NO_VALIDATION]),
+        (
+            "force=true",
+            PatchType.MERGE,
+            ["force: Forbidden: may not be specified for non-apply patch"],
+        ),
+        (
+            f"{WRONG}&force=1",
+            PatchType.APPLY,
+            [
+                "fieldManager: Required value: is required for apply patch",
+                NO_DRY_RUN,
+                NO_VALIDATION,
+            ],
+        ),
     ],
-)  # fmt: skip
+)
 def test_all_invalid_write_options_are_reported_together(
     query: str, patch: PatchType | None, wrong: list[str]
 ) -> None:
@@ -187,10 +213,15 @@ DELETES = [
     ("propagationPolicy=Foreground", {}, DeleteOptions(propagation="Foreground"), False),
     ("", {"orphanDependents": True}, DeleteOptions(propagation="Orphan"), False),
     ("orphanDependents=false", {}, DeleteOptions(propagation="Background", cascading=True), False),
-    ("", {"preconditions": {"uid": "u", "resourceVersion": "4"}}, DeleteOptions(uid="u", revision="4"), False),
+    (
+        "",
+        {"preconditions": {"uid": "u", "resourceVersion": "4"}},
+        DeleteOptions(uid="u", revision="4"),
+        False,
+    ),
     ("", {"dryRun": ["All"]}, DeleteOptions(), True),
     ("dryRun=All", {}, DeleteOptions(), True),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(("query", "body", "options", "dry_run"), DELETES)
@@ -220,7 +251,10 @@ def test_malformed_delete_options_are_rejected(body: dict[str, object]) -> None:
 def test_all_invalid_delete_options_are_reported_together() -> None:
     both = {"propagationPolicy": "Orphan", "orphanDependents": True, "dryRun": ["Some"]}
     assert refused(lambda: parse_delete_options(QueryParameters(""), both)) == [
-        'propagationPolicy: Invalid value: "Orphan": orphanDependents and deletionPropagation cannot be both set',
+        (
+            'propagationPolicy: Invalid value: "Orphan": '
+            "orphanDependents and deletionPropagation cannot be both set"
+        ),
         'dryRun: Unsupported value: ["Some"]: supported values: "All"',
     ]
     assert refused(lambda: parse_delete_options(QueryParameters("propagationPolicy=Up"), {})) == [

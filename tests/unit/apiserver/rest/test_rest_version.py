@@ -1,4 +1,6 @@
-"""`wherry.api.version` decides the version: `/version`, the schema and the official client agree."""
+"""`wherry.api.version` decides the version: `/version`, the schema and the official client
+agree.
+"""
 
 import importlib.metadata
 from importlib.resources import files

@@ -1,4 +1,6 @@
-"""CEL's functions against the examples of Kubernetes' documentation; the limits of an evaluation."""
+"""CEL's functions against the examples of Kubernetes' documentation; the limits of an
+evaluation.
+"""
 
 import pytest
 
@@ -22,8 +24,14 @@ EXAMPLES = {
     "[2.0, 1.0].isSorted()": False,
     "['2s', '-1500ms', '1µs'].map(d, duration(d).getMilliseconds())": [2000, -1500, 0],
     "duration('1µs') == duration('1000ns')": True,
-    "['05.5Z', '00Z', '10.000120Z'].map(s, string(timestamp('2020-01-02T03:04:' + s)).substring(17))":
-        ["05.5Z", "00Z", "10.00012Z"],
+    (
+        "['05.5Z', '00Z', '10.000120Z'].map(s, string(timestamp('2020-01-02T03:04:' + "
+        "s)).substring(17))"
+    ): [
+        "05.5Z",
+        "00Z",
+        "10.00012Z",
+    ],
     "[duration('1s')].filter(d, false).sum() == duration('0s')": True,
     "[[1, 3].sum(), [1.0, 3.5].sum(), [].sum()]": [4, 4.5, 0],
     "[duration('1m'), duration('1s')].sum() == duration('1m1s')": True,
@@ -35,7 +43,8 @@ EXAMPLES = {
     "'123 abc 456'.findAll('([0-9])([0-9]+)', 1)": ["123"],
     "'1, 2, 3, 4'.findAll('[0-9]+').map(x, int(x)).sum()": 10,
     "['1.3G', '1.3Gi', '10000k', '1,3G', '200K', 'Three', 'Mi'].filter(q, isQuantity(q))":
-        ["1.3G", "1.3Gi", "10000k", "Mi"],  # the documentation refuses `Mi`, kube-apiserver does not
+    # The documentation refuses `Mi`, kube-apiserver does not.
+    ["1.3G", "1.3Gi", "10000k", "Mi"],
     "quantity('50000000G').isInteger()": True,
     "quantity('9999999999999999999999999999999999999G').isInteger()": False,
     "quantity('50k').asInteger()": 50000,
@@ -49,31 +58,45 @@ EXAMPLES = {
     "isURL('https://user:pass@example.com:80/path?query=val#fragment') && isURL('/absolute')": True,
     "['https://a:b:c/', '../relative-path', '', 'http://a b/', '/%zz'].exists(u, isURL(u))": False,
     "[url('/path').getScheme(), url('https://example.com/').getScheme()]": ["", "https"],
-    "cel.bind(u, url('https://[::1]:80/'), [u.getHost(), u.getHostname(), u.getPort()])":
-        ["[::1]:80", "::1", "80"],
+    "cel.bind(u, url('https://[::1]:80/'), [u.getHost(), u.getHostname(), u.getPort()])": [
+        "[::1]:80",
+        "::1",
+        "80",
+    ],
     "url('https://a.example@b.example/').getHost()": "b.example",
     "url('https://example.com/path with spaces/').getEscapedPath()": "/path%20with%20spaces/",
     "url('https://example.com/path?k1=a&k2=b&k2=c').getQuery()": {"k1": ["a"], "k2": ["b", "c"]},
     "url('https://example.com/path?').getQuery()": {},
     "['127.0.0.1', '::1', '127.0.0.256', ':::1', '01.1.1.1', '::ffff:1.2.3.4', 'fe80::1%a']"
     ".filter(a, isIP(a))": ["127.0.0.1", "::1"],
-    "['2001:db8::abcd', '2001:DB8::ABCD', '2001:db8::0:0:0:abcd'].map(a, ip.isCanonical(a))":
-        [True, False, False],
+    "['2001:db8::abcd', '2001:DB8::ABCD', '2001:db8::0:0:0:abcd'].map(a, ip.isCanonical(a))": [
+        True,
+        False,
+        False,
+    ],
     "[ip('127.0.0.1').family(), ip('::1').family()]": [4, 6],
-    "['::', '::1'].map(a, [ip(a).isUnspecified(), ip(a).isLoopback()])":
-        [[True, False], [False, True]],
-    "['224.0.0.1', '224.0.1.1', 'ff02::1', 'fd00::1'].filter(a, ip(a).isLinkLocalMulticast())":
-        ["224.0.0.1", "ff02::1"],
+    "['::', '::1'].map(a, [ip(a).isUnspecified(), ip(a).isLoopback()])": [
+        [True, False],
+        [False, True],
+    ],
+    "['224.0.0.1', '224.0.1.1', 'ff02::1', 'fd00::1'].filter(a, ip(a).isLinkLocalMulticast())": [
+        "224.0.0.1",
+        "ff02::1",
+    ],
     "['192.168.0.1', 'fe80::1', 'fd80::1'].filter(a, ip(a).isLinkLocalUnicast())": ["fe80::1"],
-    "['192.168.0.1', '255.255.255.255', 'ff00::1'].filter(a, ip(a).isGlobalUnicast())":
-        ["192.168.0.1"],
+    "['192.168.0.1', '255.255.255.255', 'ff00::1'].filter(a, ip(a).isGlobalUnicast())": [
+        "192.168.0.1"
+    ],
     "['::1/128', '::1/129', '192.168.0.0/33', '10.0.0.0'].filter(c, isCIDR(c))": ["::1/128"],
     "cidr('192.168.0.0/24').containsIP(ip('192.168.0.1'))": True,
     "cidr('192.168.0.0/24').containsIP('192.168.1.1')": False,
     "cidr('192.168.0.0/16').containsCIDR(cidr('192.168.10.0/24'))": True,
     "cidr('192.168.0.0/24').containsCIDR('192.168.0.0/16')": False,
-    "cel.bind(c, cidr('192.168.0.1/24'), [string(c.ip()), string(c.masked()), c == c.masked()])":
-        ["192.168.0.1", "192.168.0.0/24", False],
+    "cel.bind(c, cidr('192.168.0.1/24'), [string(c.ip()), string(c.masked()), c == c.masked()])": [
+        "192.168.0.1",
+        "192.168.0.0/24",
+        False,
+    ],
     "cidr('::1/128').prefixLength()": 128,
     "[isSemver('1.0.0'), isSemver('v1.0'), isSemver('v01.0', true)]": [True, False, True],
     "cel.bind(v, semver('1.2.3'), [v.major(), v.minor(), v.patch()])": [1, 2, 3],
@@ -82,25 +105,41 @@ EXAMPLES = {
     "['my-name', 'My'].map(n, format.dns1123Label().validate(n).hasValue())": [False, True],
     "format.named('dns1123LabelPrefix').value().validate('my-').hasValue()": False,
     "['uri', 'uuid', 'byte', 'date', 'datetime', 'labelValue']"
-    ".filter(f, !format.named(f).value().validate('2021-01-01').hasValue())": ["date", "labelValue"],
+    ".filter(f, !format.named(f).value().validate('2021-01-01').hasValue())": [
+        "date",
+        "labelValue",
+    ],
     "format.named('unknown').hasValue()": False,
     "jsonpatch.escapeKey('k8s.io/my~label')": "k8s.io~1my~0label",
-    "sets.contains([1, 2, 3], [2]) && sets.equivalent([1], [1, 1]) && !sets.intersects([1], [])": True,
-    "'a,b'.split(',').join('-').upperAscii().replace('B', 'c') + string('abc'.indexOf('c'))": "A-c2",
+    (
+        "sets.contains([1, 2, 3], [2]) && sets.equivalent([1], [1, 1]) && !sets.intersects([1], [])"
+    ): True,
+    (
+        "'a,b'.split(',').join('-').upperAscii().replace('B', 'c') + string('abc'.indexOf('c'))"
+    ): "A-c2",
     "'%s has %d'.format(['a', 1])": "a has 1",
-    r"'%s'.format([['a\t\"', b'b', 1, 1.5, null, int]])": r'["a\t\"", b"b", 1, 1.500000, null, int]',
+    (
+        r"'%s'.format([['a\t\"', b'b', 1, 1.5, null, int]])"
+    ): r'["a\t\"", b"b", 1, 1.500000, null, int]',
     "'%s'.format([dyn({'b': [true], 'a': []})].map(m, m))": '{"a":[], "b":[true]}',
-    "'%s %s'.format([duration('1.5s'), [duration('100s'), timestamp('2020-01-02T03:04:00Z')]])":
-        '1.5s [duration("100s"), timestamp("2020-01-02T03:04:00Z")]',
-    "[dyn(ip('::1')), dyn(cidr('::/0')), dyn({})].map(a, [type(a) == net.IP, type(a) == net.CIDR])":
-        [[True, False], [False, True], [False, False]],
+    (
+        "'%s %s'.format([duration('1.5s'), [duration('100s'), timestamp('2020-01-02T03:04:00Z')]])"
+    ): '1.5s [duration("100s"), timestamp("2020-01-02T03:04:00Z")]',
+    (
+        "[dyn(ip('::1')), dyn(cidr('::/0')), dyn({})].map(a, [type(a) == net.IP, type(a) == "
+        "net.CIDR])"
+    ): [
+        [True, False],
+        [False, True],
+        [False, False],
+    ],
     "[{'IP': 1}].all(net, net.IP == 1)": True,
     "{'a': 1}.?b.orValue(2) + optional.unwrap([optional.of(1), optional.none()])[0]": 3,
     "{'a': 1, 'b': 2}.transformMapEntry(k, v, {v: k})": {1: "a", 2: "b"},
     "{'a': 1}.transformMap(k, v, v + 1)": {"a": 2},
     "[3, 1, 3].distinct().sort() + lists.range(2).sortBy(n, -n)": [1, 3, 1, 0],
     "1 < 1.5 && type(1) == int": True,
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(("text", "value"), EXAMPLES.items())

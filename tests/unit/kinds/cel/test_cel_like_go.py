@@ -65,16 +65,24 @@ VALUES = {
     "'ü' != '' && has( // variables\n (variables) . m) && has(variables.m.k)": True,
     "[{'a': 1}].map(variables, has(variables.no))": [False],
     "variables.?no.orValue(true)": False,
-    "[has(oldObject.spec), has(namespaceObject.spec), has(object.a.b), has(object.?n.b)]": [False] * 4,
+    "[has(oldObject.spec), has(namespaceObject.spec), has(object.a.b), has(object.?n.b)]": [False]
+    * 4,
     "[oldObject.?a.?b.orValue(1), object.?n.b.orValue(1), object.n[?0].orValue(1)]": [1] * 3,
     "object.?l[2].hasValue()": False,
     "object.n in object.m": False,
     "['aü'.indexOf('a', 3), 'aü'.lastIndexOf('a', 2), 'aü'.indexOf('', 5)]": [-1, -1, 5],
     "[''.split(''), ''.split('', 2), ''.split(',')]": [[], [], [""]],
     "object.?l[0].a.hasValue()": False,
-    "['1Gi', '1', '1000m', '1.0', '1.5Gi', '1.5k'].filter(q, quantity(q).isInteger())": ["1Gi", "1", "1.5k"],
+    "['1Gi', '1', '1000m', '1.0', '1.5Gi', '1.5k'].filter(q, quantity(q).isInteger())": [
+        "1Gi",
+        "1",
+        "1.5k",
+    ],
     "[quantity('1')] == [dyn(quantity('1000m'))]": True,
-    "[quantity('0m').add(1).isInteger(), quantity('500m').add(quantity('500m')).isInteger()]": [True, False],
+    "[quantity('0m').add(1).isInteger(), quantity('500m').add(quantity('500m')).isInteger()]": [
+        True,
+        False,
+    ],
     "quantity('0.1n') == quantity('1n') && quantity('9Ei') == quantity('8Ei')": True,
     "[[1u].max(), dyn([1u, 2u]).sum()].all(n, type(n) == uint)": True,
     "int([duration('1ns'), duration('2ns')].sum())": 3,
@@ -85,7 +93,7 @@ VALUES = {
     "[string(1.0 / 0.0), '%s'.format([1234567.25])]": ["+Inf", "1.23456725e+06"],
     "['http://a#f', 'http://%41/', 'http://[a]/', '*'].filter(u, isURL(u))": ["*"],
     "url('/?a=1;b=2&c=%zz&d=+').getQuery()": {"d": [" "]},
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(("text", "value"), VALUES.items())

@@ -47,32 +47,58 @@ PAIRS = keyed(obj(k=TEXT, v=INT))
         (TEXT | {"format": "byte"}, "self == b'a\\x00b'", "YQBi", "YQ=="),
         (TEXT | {"format": "duration"}, "self < duration('1h')", "0.9h", "1 day"),
         (TEXT | {"format": "date"}, "self.getFullYear() == 2020", "2020-01-01", "2019-12-31"),
-        (TEXT | {"format": "date-time"}, "self.getHours() == 1",
-         "2020-01-01T02:00:00+01:00", "2020-01-01T02:00:00Z"),
+        (
+            TEXT | {"format": "date-time"},
+            "self.getHours() == 1",
+            "2020-01-01T02:00:00+01:00",
+            "2020-01-01T02:00:00Z",
+        ),
         (TEXT, "self.endsWith('.org')", "a.org", "a.org\0.com"),
-        ({"x-kubernetes-int-or-string": True}, "type(self) == string ? self == '1%' : self == 1",
-         "1%", 2),
+        (
+            {"x-kubernetes-int-or-string": True},
+            "type(self) == string ? self == '1%' : self == 1",
+            "1%",
+            2,
+        ),
         (obj(a=INT | {"nullable": True}), "!has(self.a)", {"a": None}, {"a": 0}),
-        (obj(**{"a-b": INT, "namespace": INT}), "self.a__dash__b == self.__namespace__ + self.namespace",
-         {"a-b": 2, "namespace": 1}, {"a-b": 1, "namespace": 1}),
-        (obj(a_b=mapping(INT), aB=mapping(INT)), "self.a_b.x == self.aB['x']",
-         {"a_b": {"x": 1}, "aB": {"x": 1}}, {"a_b": {"x": 1}, "aB": {"x": 2}}),
-        (obj(m=mapping(array(obj(b={"type": "boolean"})))), "self.m.x[0].b",
-         {"m": {"x": [{"b": True}]}}, {"m": {"x": [{"b": False}]}}),
+        (
+            obj(**{"a-b": INT, "namespace": INT}),
+            "self.a__dash__b == self.__namespace__ + self.namespace",
+            {"a-b": 2, "namespace": 1},
+            {"a-b": 1, "namespace": 1},
+        ),
+        (
+            obj(a_b=mapping(INT), aB=mapping(INT)),
+            "self.a_b.x == self.aB['x']",
+            {"a_b": {"x": 1}, "aB": {"x": 1}},
+            {"a_b": {"x": 1}, "aB": {"x": 2}},
+        ),
+        (
+            obj(m=mapping(array(obj(b={"type": "boolean"})))),
+            "self.m.x[0].b",
+            {"m": {"x": [{"b": True}]}},
+            {"m": {"x": [{"b": False}]}},
+        ),
         (obj(_1=mapping(INT)), "has(self._1.x)", {"_1": {"x": 1}}, {"_1": {}}),
         (SET, "self == [1, 2]", [2, 1], [1, 3]),
         (array(INT), "self == [1, 2]", [1, 2], [2, 1]),
         (SET, "self + [3] + [1] == [3, 2, 1]", [2, 1], [2, 4]),
         (TEXT | {"format": "duration"}, "string(self) == '1.5s'", "1500ms", "1s"),
-        (array(PAIRS, maxItems=2), "self[0] + self[1] == self[1] && self[1] + [self[0][0]] != self[1]",
-         [[{"k": "x", "v": 1}, {"k": "y"}], [{"k": "y"}, {"k": "x", "v": 2}]],
-         [[{"k": "z", "v": 1}], [{"k": "x", "v": 2}]]),
+        (
+            array(PAIRS, maxItems=2),
+            "self[0] + self[1] == self[1] && self[1] + [self[0][0]] != self[1]",
+            [[{"k": "x", "v": 1}, {"k": "y"}], [{"k": "y"}, {"k": "x", "v": 2}]],
+            [[{"k": "z", "v": 1}], [{"k": "x", "v": 2}]],
+        ),
         (SET, "size(self + [1]) == 2", [2, 1], [2, 3]),
-        (obj(a=PAIRS, b=PAIRS), "(self.a + self.b).map(e, e.v) == [2]",
-         {"a": [{"k": "x", "v": 1}], "b": [{"k": "x", "v": 2}]},
-         {"a": [{"k": "x", "v": 1}], "b": [{"k": "y", "v": 2}]}),
+        (
+            obj(a=PAIRS, b=PAIRS),
+            "(self.a + self.b).map(e, e.v) == [2]",
+            {"a": [{"k": "x", "v": 1}], "b": [{"k": "x", "v": 2}]},
+            {"a": [{"k": "x", "v": 1}], "b": [{"k": "y", "v": 2}]},
+        ),
     ],
-)  # fmt: skip
+)
 def test_values_have_the_types_of_their_schema(schema, rule, good, bad):
     assert broken(ruled(schema, rule), good) == []
     [cause] = broken(ruled(schema, rule), bad)
@@ -86,12 +112,17 @@ def test_values_have_the_types_of_their_schema(schema, rule, good, bad):
         ({"messageExpression": "'got ' + string(self.a)"}, "spec: Invalid value: got 1"),
         ({"messageExpression": "self.m.x", "message": "low"}, "spec: Invalid value: low"),
         ({"messageExpression": "'a\\nb'"}, "spec: Invalid value: failed rule: self.a > 1"),
-        ({"message": "low", "reason": "FieldValueForbidden", "fieldPath": ".a"}, "spec.a: Forbidden: low"),
-        ({"message": "low", "reason": "FieldValueRequired", "fieldPath": ".m['x.y']"},
-         "spec.m[x.y]: Required value: low"),
+        (
+            {"message": "low", "reason": "FieldValueForbidden", "fieldPath": ".a"},
+            "spec.a: Forbidden: low",
+        ),
+        (
+            {"message": "low", "reason": "FieldValueRequired", "fieldPath": ".m['x.y']"},
+            "spec.m[x.y]: Required value: low",
+        ),
         ({"reason": "FieldValueDuplicate"}, "spec: Duplicate value"),
     ],
-)  # fmt: skip
+)
 def test_failed_rule_reports_its_message_reason_and_field_path(more, expected):
     assert broken(ruled(obj(a=INT, m=mapping(TEXT)), "self.a > 1", **more), {"a": 1}) == [expected]
 
@@ -167,7 +198,11 @@ def test_no_rule_runs_after_one_that_was_too_expensive():
         (ruled(INT, "self"), "rule", "cel expression must evaluate to a bool"),
         (ruled(INT, "true ||\nfalse"), "message", "must be specified if rule contains line breaks"),
         (ruled(INT, "true", message="a\nb"), "message", "must not contain line breaks"),
-        (ruled(INT, "true", messageExpression="1"), "messageExpression", "must evaluate to a string"),
+        (
+            ruled(INT, "true", messageExpression="1"),
+            "messageExpression",
+            "must evaluate to a string",
+        ),
         (ruled(INT, "true", reason="Mood"), "reason", "Unsupported value"),
         (ruled(obj(a=INT), "true", fieldPath=".b"), "fieldPath", "must be a valid path"),
         (ruled(obj(a=SET), "true", fieldPath=".a[0]"), "fieldPath", "must be a valid path"),
@@ -176,7 +211,7 @@ def test_no_rule_runs_after_one_that_was_too_expensive():
         (array(ruled(array(TEXT), "self.all(s, s == 'constant')")), "rule", "more than 100x"),
         (ruled(array(TEXT), "self.all(s, s.contains('a'))"), "rule", "exceeds budget"),
     ],
-)  # fmt: skip
+)
 def test_invalid_rules_are_rejected_in_a_crd(schema, field, message):
     cause = check_validation_rules("s", obj(spec=schema))[0]
     assert cause.field.endswith(f".x-kubernetes-validations[0].{field}")

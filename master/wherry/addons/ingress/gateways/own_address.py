@@ -3,8 +3,9 @@
     192.168.1.240:443 --Service wherry-ingress-----------> HAProxy's port 443
     192.168.1.241:443 --Service gateway-home-internal-…--> HAProxy's port 63071
 
-A private port follows from a hash, and is none that another of these Services targets. So Services and
-HAProxy may be updated in any order, and a port that was given up is not the next to be handed out.
+A private port follows from a hash, and is none that another of these Services targets. So Services
+and HAProxy may be updated in any order, and a port that was given up is not the next to be handed
+out.
 """
 
 import hashlib
@@ -96,7 +97,9 @@ class OwnAddresses:
         return self.desired[name]
 
     def is_separate(self, address: OwnAddress) -> bool:
-        """Tell whether no load balancer has given the Service the shared or the nodes' addresses."""
+        """Tell whether no load balancer has given the Service the shared or the nodes'
+        addresses.
+        """
         given = set(addresses_of(address.service))
         return origin_of(address.service) != NODE_ADDRESSES and given.isdisjoint(
             addresses_of(self._shared)

@@ -17,13 +17,14 @@ AT_SHARED: Final = "Shared"
 AT_SHARED_WITH_OTHERS: Final = "SharedAddress"
 """Also the reason of the Warning."""
 HOW_TO_PART: Final = (
-    f"annotate the private one with {ANNOTATION}={OWN}, which needs a pool of addresses; if sharing "
-    f"is intended, annotate each with {ANNOTATION}={SHARED}"
+    f"annotate the private one with {ANNOTATION}={OWN}, which needs a pool of addresses; if "
+    f"sharing is intended, annotate each with {ANNOTATION}={SHARED}"
 )
 HOW_TO_GET_ONE: Final = (
-    "add a free address to the pool, the key addresses of ConfigMap kube-system/wherry-load-balancer "
-    "(with a first pool, defaultClass=wherry.io/nodes keeps other Services at their addresses); "
-    f"or annotate it with {ANNOTATION}={SHARED}, which serves its routes at the shared address"
+    "add a free address to the pool, the key addresses of ConfigMap "
+    "kube-system/wherry-load-balancer (with a first pool, defaultClass=wherry.io/nodes keeps other "
+    f"Services at their addresses); or annotate it with {ANNOTATION}={SHARED}, which serves its "
+    "routes at the shared address"
 )
 
 

@@ -1,7 +1,7 @@
 """Translates Gateways into ports and certificates, each at the address of `placement.py`. Pure.
 
-A port speaks the protocol of the oldest listener on it. At the shared address, 80 is always HTTP and
-443 HTTPS.
+A port speaks the protocol of the oldest listener on it. At the shared address, 80 is always HTTP
+and 443 HTTPS.
 """
 
 import re
@@ -111,9 +111,9 @@ def _gateway_problem(gateway: Gateway, *, class_parameters: bool) -> ConditionPr
     if spec.infrastructure.get("parametersRef"):
         return ConditionProblem(
             "InvalidParameters",
-            "parametersRef is not supported; remove spec.infrastructure.parametersRef. If its object "
-            "set the address, use spec.addresses; for the Service's labels and annotations, use "
-            "spec.infrastructure",
+            "parametersRef is not supported; remove spec.infrastructure.parametersRef. If its "
+            "object set the address, use spec.addresses; "
+            "for the Service's labels and annotations, use spec.infrastructure",
         )
     for field, reserved in _RESERVED_KEYS.items():
         try:  # the definition of earlier releases took any value
@@ -155,8 +155,9 @@ def _assign_address(state: GatewayState, addresses: OwnAddresses) -> None:
     elif state.why_own and state.is_fenced:
         state.unaccepted = state.unaccepted or ConditionProblem(
             "UnsupportedAddress",
-            f"it needs its own address, because {state.why_own}, and a fenced namespace gets none; an "
-            f"administrator can annotate namespace {meta.namespace} with {sharing.ANNOTATION}={sharing.SHARED}",
+            f"it needs its own address, because {state.why_own}, and a fenced namespace gets none; "
+            f"an administrator can annotate namespace {meta.namespace} with "
+            f"{sharing.ANNOTATION}={sharing.SHARED}",
         )
     elif state.why_own:
         state.address = address = addresses.add(GATEWAY, meta)

@@ -1,7 +1,7 @@
 """Packs HAProxy's files as the archive that `run.sh` reads.
 
-The same files give the same bytes, and files that come first keep their bytes when later ones change.
-So a change of endpoints rewrites only the last parts of an archive with many certificates.
+The same files give the same bytes, and files that come first keep their bytes when later ones
+change. So a change of endpoints rewrites only the last parts of an archive with many certificates.
 """
 
 import io

@@ -38,7 +38,9 @@ _LONGEST_CREDENTIALS: Final = 512
 """The longest Authorization header that is checked: hashing takes longer with the password's
 length."""
 _MAX_COOKIES: Final = 8
-"""The most cookies that an auth server may set in one response; `actions.lua` has the same number."""
+"""The most cookies that an auth server may set in one response; `actions.lua` has the same
+number.
+"""
 _TRUSTED_FOR_SERVERS: Final = bytes.fromhex("300c 300a 0608 2b06010505070301")
 """What `openssl x509 -addtrust serverAuth` appends to a certificate's DER."""
 _ACME_TOKEN: Final = (
@@ -148,7 +150,10 @@ def auth_backend_name(owner: str, forward: ForwardAuth) -> str:
 def _access_control_lines(owner: str, action: RoutingAction) -> Iterator[str]:
     if action.https_only:
         to = "https://%[var(txn.host)]%[pathq]"
-        yield f"http-request redirect location {to} code 308 unless {{ var(txn.scheme) -m str https }}"
+        yield (
+            f"http-request redirect location {to} code 308 unless {{ var(txn.scheme) -m str https "
+            "}"
+        )
     yield from (f"acl denied src {escape_argument(each)}" for each in action.deny)
     yield from (f"acl allowed src {escape_argument(each)}" for each in action.allow)
     if action.deny:
@@ -233,17 +238,26 @@ def _forward_auth_lines(owner: str, forward: ForwardAuth, exempt: str) -> Iterat
     head = f"{forward.method} {forward.path} HTTP/1.1\r\n{''.join(lines)}\r\n"
     wanted = [each.replace("_", "-") for each in forward.response_headers]
     yield f"http-request set-var-fmt(txn.auth_head) {translate_nginx_template(head)}"
-    yield f"http-request set-var-fmt(txn.auth_wanted) {escape_log_format(' '.join(['-', *wanted, '-']))}"
+    yield (
+        "http-request set-var-fmt(txn.auth_wanted) "
+        f"{escape_log_format(' '.join(['-', *wanted, '-']))}"
+    )
     if others:  # as `actions.lua` does for the requests that it sees
         names = "|".join(re.escape(each).replace(r"\-", "[-_]") for each in wanted)
         yield f"http-request del-header {escape_argument(f'^({names})$')} -m reg if {exempt}"
     yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
     for name in (f"txn.auth_cookie{n}" for n in range(1, _MAX_COOKIES + 1)):
-        yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
+        yield (
+            f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found "
+            "}"
+        )
     status = "var(txn.auth_status) -m int"
     challenge = "var(txn.auth_challenge)"
     if forward.signin:
-        yield f"http-request redirect location {translate_nginx_template(forward.signin)} if {{ {status} 401 }}"
+        yield (
+            f"http-request redirect location {translate_nginx_template(forward.signin)} if {{ "
+            f"{status} 401 }}"
+        )
     else:
         yield (
             f"http-request return status 401 content-type text/plain string Unauthorized\\n"
@@ -286,7 +300,10 @@ def _rewrite_lines(rewrite: UrlRewrite) -> Iterator[str]:
         yield "http-request set-var(txn.added) path,bytes(1)"
         yield "http-request set-path %[var(txn.before)]"
     # The slash of its own keeps a target such as `\1` from being read as part of the host.
-    yield f"http-request replace-path {pattern} /{translate_nginx_template(rewrite.target.removeprefix('/'))}"
+    yield (
+        f"http-request replace-path {pattern} "
+        f"/{translate_nginx_template(rewrite.target.removeprefix('/'))}"
+    )
     if not rewrite.target.startswith("/"):
         yield r"http-request replace-path ^/(/.*) \1"
     yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
@@ -310,7 +327,9 @@ def _redirect_location(to: Redirect) -> str:
 
 
 def _header_directive(change: HeaderChange) -> str:
-    return f"{change.verb}-header {escape_argument(change.name)} {escape_log_format(change.value)}".rstrip()
+    return (
+        f"{change.verb}-header {escape_argument(change.name)} {escape_log_format(change.value)}"
+    ).rstrip()
 
 
 def render_servers(action: RoutingAction) -> Iterator[str]:
@@ -353,6 +372,9 @@ def _external_server_lines(endpoint: Endpoint, options: str) -> Iterator[str]:
         return
     yield f"http-request do-resolve(txn.address,dns,ipv4) str({escape_argument(host)})"
     yield "http-request deny status 503 unless { var(txn.address) -m found }"
-    yield f"http-request deny status 503 if {{ var(txn.address) -m ip {' '.join(external_hosts.FORBIDDEN)} }}"
+    yield (
+        "http-request deny status 503 if { var(txn.address) -m ip "
+        f"{' '.join(external_hosts.FORBIDDEN)} }}"
+    )
     yield "http-request set-dst var(txn.address)"
     yield f"server outside 0.0.0.0:{port}{options}"

@@ -1,7 +1,7 @@
 """Cuts HAProxy's configuration into blocks that a pod can check and close one by one. Pure.
 
-The text of an object stands only in its blocks. Each block has a closed form without that text, which
-`run.sh` puts in its place if HAProxy refuses it:
+The text of an object stands only in its blocks. Each block has a closed form without that text,
+which `run.sh` puts in its place if HAProxy refuses it:
 
     kind         as rendered                     closed
     backends     an object's backends            the same names, which answer 503
@@ -12,8 +12,8 @@ The text of an object stands only in its blocks. Each block has a closed form wi
 Backends close with the ACLs and the userlist that they need. The maps and `use_backend` lines
 stay, so no request of a closed object gets to a later rule, which may lack its protection.
 
-`haproxy.cfg` is whole, for pods that still run the script of an earlier release. `closed.cfg` has the
-closed forms, and `blocks` a line for each block, with its length in these two files:
+`haproxy.cfg` is whole, for pods that still run the script of an earlier release. `closed.cfg` has
+the closed forms, and `blocks` a line for each block, with its length in these two files:
 
     KIND ID NAMESPACE REPORT_NAME BYTES CLOSED_BYTES [ID OF A NEEDED BLOCK]...
 """

@@ -8,7 +8,10 @@ from wherry.addons.ingress.nginx_variables import VARIABLE
 from wherry.addons.ingress.path_regex import LONGEST_SUBJECT
 
 MAX_STEPS: Final = 10_000
-"""How often PCRE2 may branch in one match. An ordinary expression takes a few steps for each byte."""
+"""How often PCRE2 may branch in one match.
+
+An ordinary expression takes a few steps for each byte.
+"""
 _SAMPLES: Final = {
     "scheme": "var(txn.scheme)",
     "host": "var(txn.host)",

@@ -1,7 +1,7 @@
 """Renders the lines by which HAProxy tells a backend about the client, in `X-Forwarded-*`. Pure.
 
-Backends trust these headers, so a client's own must not arrive. That includes names with underscores:
-CGI and WSGI give `X_Forwarded_For` and `X-Forwarded-For` the same variable.
+Backends trust these headers, so a client's own must not arrive. That includes names with
+underscores: CGI and WSGI give `X_Forwarded_For` and `X-Forwarded-For` the same variable.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -35,7 +35,9 @@ _ONLY_FROM_PROXIES: Final = (
     "x-original-forwarded-for",
     "x-original-forwarded-host",
 )
-"""Those that Traefik removes or ingress-nginx replaces, and two from which servers take the scheme."""
+"""Those that Traefik removes or ingress-nginx replaces, and two from which servers take the
+scheme.
+"""
 
 
 def forwarded_header_lines(port: Port, proxies: Sequence[str]) -> Iterator[str]:
@@ -60,12 +62,15 @@ def _delete_headers_line(names: Iterable[str]) -> str:
 
 
 def _trusted_proxy_lines() -> Iterator[str]:
-    """Yield the lines that take the client's address, scheme and port from a trusted proxy's headers.
+    """Yield the lines that take the client's address, scheme and port from a trusted proxy's
+    headers.
 
     X-Forwarded-For is read from its right end, since the client may have written the rest itself.
     """
     secure = "proxy { req.hdr(x-forwarded-proto,-1) -m str -i https wss }"
-    yield f"http-request set-var(txn.port) int({HTTPS}) if {secure} {{ var(txn.scheme) -m str http }}"
+    yield (
+        f"http-request set-var(txn.port) int({HTTPS}) if {secure} {{ var(txn.scheme) -m str http }}"
+    )
     yield f"http-request set-var(txn.scheme) str(https) if {secure}"
     port = "req.hdr_val(x-forwarded-port,-1)"
     yield f"http-request set-var(txn.port) {port} if proxy {{ {port} -m int 1:65535 }}"

@@ -136,8 +136,9 @@ def _routing_lines(
 ) -> Iterator[str]:
     """Yield the `use_backend` lines of a rule, and add the ACLs that they use to `names`.
 
-    A regular expression that gives up does not match, and a later rule would get a request that this
-    one is to protect. So a second line refuses the request unless the opposite expression matches.
+    A regular expression that gives up does not match, and a later rule would get a request that
+    this one is to protect. So a second line refuses the request unless the opposite expression
+    matches.
     """
 
     def term(acl: _Acl) -> str:

@@ -1,15 +1,15 @@
 r"""Renders the ingress routing table as HAProxy's configuration files. Pure.
 
-A port is a frontend, and an action a backend. A rule is an entry of a map (`route_map.py`), or else a
-line `use_backend`:
+A port is a frontend, and an action a backend. A rule is an entry of a map (`route_map.py`), or else
+a line `use_backend`:
 
     acl 3f9c_0 var(txn.host) -m str -- shop.example
     acl 3f9c_1 method -- POST
     use_backend Ingress_shop_web_0 if 3f9c_0 3f9c_1
 
-Text of users appears only through `escaping.py`, only where HAProxy expects a value, and only in its
-object's blocks (`blocks.py`). HAProxy starts in the directory that has its Unix sockets, with these
-files in `files/`.
+Text of users appears only through `escaping.py`, only where HAProxy expects a value, and only in
+its object's blocks (`blocks.py`). HAProxy starts in the directory that has its Unix sockets, with
+these files in `files/`.
 """
 
 from collections import defaultdict
@@ -98,12 +98,12 @@ backend not_found
 backend undecided
   http-request return status 400 content-type text/plain string "the path is too long for a regular expression of this host\\n"
 """
-# Rules see a path as a backend may understand it, or /a/../admin, //admin and /%61dmin would get past
-# the rule that protects /admin.
+# Rules see a path as a backend may understand it, or /a/../admin, //admin and /%61dmin would get
+# past the rule that protects /admin.
 # The backend must not see another path than the rules did. The URL Standard reads /a/..\admin and
 # //a/admin as /admin, so a backslash is escaped, and leading slashes are merged. Other slashes and
-# escapes stay as they are: S3 signs them, and %2F may be part of a name. The query is set aside while
-# HAProxy decodes, because it would decode that too.
+# escapes stay as they are: S3 signs them, and %2F may be part of a name. The query is set aside
+# while HAProxy decodes, because it would decode that too.
 _NORMALIZATION: Final = rf"""
   http-request return status 414 if {{ pathq -m len gt 16384 }}
   http-request deny status 400 if {{ path -m reg -i '%(00|(?![0-9a-f]{{2}}))' }}
@@ -256,7 +256,10 @@ def _render_routing(
 def _bind_lines(port: int, setup: HaproxySettings, options: str = "") -> Iterator[str]:
     number = setup.moved.get(port, port)
     for address in setup.addresses or ["0.0.0.0"]:  # noqa: S104
-        yield f"  bind {escape_argument(address)}:{number}{' v6only' if ':' in address else ''}{options}"
+        yield (
+            f"  bind {escape_argument(address)}:{number}{' v6only' if ':' in address else ''}"
+            f"{options}"
+        )
     if not setup.addresses:
         yield from ("  .if defined(HAS_IPV6)", f"  bind :::{number} v6only{options}", "  .endif")
 

@@ -1,4 +1,6 @@
-"""Renders the rules that compare only host and path as maps, in which HAProxy finds one at once. Pure.
+"""Renders the rules that compare only host and path as maps, in which HAProxy finds one at once.
+
+Pure.
 
 HAProxy tries `use_backend` lines one after the other, so the 500th would cost far more than the
 first. A map is a tree in which the longest key wins that is a prefix of the request's key:
@@ -11,8 +13,8 @@ Host and path are written in hex digits, so neither can contain the dot between 
 host have a map of their own, whose keys begin at the first dot.
 
 A map must choose the rule that the table's order chooses. Two things ensure that. A rule below the
-prefix of an earlier rule is left out, because no request gets to it. And from the first rule of a host
-that needs a line, all further rules of that host get lines too, which follow the map.
+prefix of an earlier rule is left out, because no request gets to it. And from the first rule of a
+host that needs a line, all further rules of that host get lines too, which follow the map.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,9 +5,9 @@ The client holds the whole session, so every HAProxy of every node knows it, als
     0f3a9c1d22b7.5C01D2E4F6A8.1767225600000.1767225659000
     backend      server       began         last request, in ms since the epoch
 
-A frontend chooses the backend by the first part, before it looks at weights. The backend chooses the
-server by the second; if that server is gone, another one of the same backend takes the session over.
-HAProxy's own `cookie` does only the second step, and knows no headers.
+A frontend chooses the backend by the first part, before it looks at weights. The backend chooses
+the server by the second; if that server is gone, another one of the same backend takes the session
+over. HAProxy's own `cookie` does only the second step, and knows no headers.
 """
 
 import hashlib
@@ -27,7 +27,10 @@ def valid_token_acls(session: SessionPersistence) -> Iterator[str]:
     yield f"'{_token_sample(session)}' -m len gt 0"
     for part, most_ms in ((3, session.absolute_ms), (4, session.idle_ms)):
         if most_ms:
-            yield f"'{_token_sample(session)},field({part},.),add({most_ms}),sub(txn.now)' -m int gt 0"
+            yield (
+                f"'{_token_sample(session)},field({part},.),add({most_ms}),sub(txn.now)' -m int gt "
+                "0"
+            )
 
 
 def _token_sample(session: SessionPersistence) -> str:
@@ -45,7 +48,10 @@ def save_token_lines(session: SessionPersistence) -> Iterator[str]:
     when = " ".join(f"{{ {each} }}" for each in valid_token_acls(session))
     yield f"http-request set-var(txn.session) '{_token_sample(session)}' if {when}"
     yield "http-request set-var(txn.began) var(txn.now)"
-    yield "http-request set-var(txn.began) var(txn.session),field(3,.) if { var(txn.session) -m found }"
+    yield (
+        "http-request set-var(txn.began) var(txn.session),field(3,.) if { var(txn.session) -m "
+        "found }"
+    )
 
 
 def server_name(address_and_port: str) -> str:
@@ -67,7 +73,10 @@ def sticky_routing_lines(session: SessionPersistence, *, is_outside: bool) -> It
     # A shared cache would give one token to all clients.
     yield "http-response add-header cache-control private if !unchanged"
     if session.header:
-        yield f"http-response set-header {escape_argument(session.name)} %[var(txn.token)] if !unchanged"
+        yield (
+            f"http-response set-header {escape_argument(session.name)} %[var(txn.token)] if "
+            "!unchanged"
+        )
         return
     cookie = f"{escape_log_format(session.name)}=%[var(txn.token)]"
     cookie += escape_log_format(f"; Path={session.path}; HttpOnly; SameSite=Lax")
@@ -75,5 +84,8 @@ def sticky_routing_lines(session: SessionPersistence, *, is_outside: bool) -> It
         left_s = f"var(txn.began),add({session.absolute_ms + 999}),sub(txn.now),div(1000)"
         cookie += f"{escape_log_format('; Max-Age=')}%[{left_s}]"
     yield "acl secure var(txn.scheme) -m str https"
-    yield f"http-response add-header set-cookie {cookie}{escape_log_format('; Secure')} if !unchanged secure"
+    yield (
+        f"http-response add-header set-cookie {cookie}{escape_log_format('; Secure')} if "
+        "!unchanged secure"
+    )
     yield f"http-response add-header set-cookie {cookie} if !unchanged !secure"

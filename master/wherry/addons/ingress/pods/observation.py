@@ -1,7 +1,7 @@
 """Decides from its reports whether an HAProxy pod follows the changes. Pure.
 
-While objects change all the time, a sound pod may never have the newest version. So a pod is outdated
-only if it has stayed at one version for `OUTDATED_AFTER_S` although there was a newer one.
+While objects change all the time, a sound pod may never have the newest version. So a pod is
+outdated only if it has stayed at one version for `OUTDATED_AFTER_S` although there was a newer one.
 """
 
 from dataclasses import dataclass, replace

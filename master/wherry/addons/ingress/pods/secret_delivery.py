@@ -1,8 +1,8 @@
 """Passes HAProxy's files from the masters to its pods in Secrets.
 
-A node may read the Secrets that its pods mount, and so only the keys and password hashes that are in
-these files. An object holds 1 MiB at most, so the archive is cut into parts. The DaemonSet owns them,
-so the garbage collector deletes the keys with the add-on.
+A node may read the Secrets that its pods mount, and so only the keys and password hashes that are
+in these files. An object holds 1 MiB at most, so the archive is cut into parts. The DaemonSet owns
+them, so the garbage collector deletes the keys with the add-on.
 """
 
 import base64

@@ -1,10 +1,10 @@
 """Translates the rules of a route of any kind into matches and actions. Pure.
 
-Weights become rules that differ in `RequestMatch.below`. For backends of weight 1 and 3, the first rule takes
-requests whose random number is below a quarter of `ALL`, and the second the rest. The share of a
-backend that cannot be used, and a rule with a filter that is not supported, answer 500.
-With `sessionPersistence`, a rule for each backend comes before these, and takes the requests that have
-that backend's token, also if its weight is 0.
+Weights become rules that differ in `RequestMatch.below`. For backends of weight 1 and 3, the first
+rule takes requests whose random number is below a quarter of `ALL`, and the second the rest. The
+share of a backend that cannot be used, and a rule with a filter that is not supported, answer 500.
+With `sessionPersistence`, a rule for each backend comes before these, and takes the requests that
+have that backend's token, also if its weight is 0.
 """
 
 from collections.abc import Iterator, Sequence

@@ -13,8 +13,9 @@ from wherry.control.framework import Action, Apply, Environment, Patch
 from wherry.control.gateway_definitions import disowning_patch
 
 WARNING: Final = (
-    "this kind is a placeholder: Wherry's ingress enforces no SecurityPolicy, and closes the routes "
-    "that one targets. If you run Envoy Gateway, apply its CRDs with kubectl apply --server-side"
+    "this kind is a placeholder: Wherry's ingress enforces no SecurityPolicy, and closes the "
+    "routes that one targets. If you run Envoy Gateway, apply its CRDs with kubectl apply "
+    "--server-side"
 )
 DEFINITION: Final[Json] = {
     "apiVersion": CUSTOM_RESOURCE_DEFINITION.api_version,

@@ -21,7 +21,8 @@ def translate_session(
 
     The result is None if the rule has none.
 
-    Nothing in a token depends on weights or on the order of rules and backends, so these may change.
+    Nothing in a token depends on weights or on the order of rules and backends, so these may
+    change.
 
     Raises:
         ValueError: the rule's `sessionPersistence` is invalid.

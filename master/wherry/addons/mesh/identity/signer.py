@@ -120,8 +120,9 @@ def reconcile_root(
         actions.append(Apply(CLUSTER_TRUST_BUNDLE, "", BUNDLE, body))
     if now < root.valid_from:  # not replaced: it may be this master's clock that is wrong
         text = (
-            f"no pod gets a certificate: the root is not valid before {format_time(root.valid_from)}; "
-            "set this master's clock, or delete the Secret for a new root"
+            "no pod gets a certificate: the root is not valid before "
+            f"{format_time(root.valid_from)}; set this master's clock, or delete the Secret for a "
+            "new root"
         )
         actions.append(warning(SECRET, meta, "RootInvalid", text))
     if now >= root.expires_at - roots.WARN_S:

@@ -140,8 +140,8 @@ def with_idempotent_retries(route: Json) -> list[Json]:
 
     Only a route with the default retry policy gets the copy.
 
-    A pod's sidecar ends right after its application, and with it the idle connections of its callers.
-    A request that was just sent on one of them cannot be told from one that was served.
+    A pod's sidecar ends right after its application, and with it the idle connections of its
+    callers. A request that was just sent on one of them cannot be told from one that was served.
     """
     retry = route.get("route", {}).get("retry_policy")
     if retry != retry_policy(2, SAFE_RETRIES):

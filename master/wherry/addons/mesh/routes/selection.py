@@ -1,8 +1,8 @@
 """Chooses the VirtualService or HTTPRoutes that give a Service port its Envoy routes. Pure.
 
 The oldest VirtualService comes before HTTPRoutes, which are merged. A request that no rule matches
-gets 404. An object none of whose rules is valid is left out. A port that is declared as nothing counts
-as HTTP if it is the Service's only one and has routes, or if an HTTPRoute names it.
+gets 404. An object none of whose rules is valid is left out. A port that is declared as nothing
+counts as HTTP if it is the Service's only one and has routes, or if an HTTPRoute names it.
 """
 
 from wherry.addons.mesh import shared_envoy_config

@@ -1,8 +1,8 @@
 """Authentication: finds the `User` of a client certificate or a bearer token.
 
 As in kube-apiserver (`authenticator.Config.New`), a client certificate takes precedence: if it
-names a user, the token is not read. An expired certificate (`certificate_user`) is ignored if the request
-also has a token, and refused if it has none.
+names a user, the token is not read. An expired certificate (`certificate_user`) is ignored if the
+request also has a token, and refused if it has none.
 
 Tokens are tried in this order: the static token file, ServiceAccount tokens (signature and times,
 and whether the ServiceAccount and the pod that they are bound to still exist), bootstrap tokens
@@ -53,7 +53,9 @@ BOOTSTRAP_TYPE = "bootstrap.kubernetes.io/token"
 _BOOTSTRAP_TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
 _BOOTSTRAP_GROUP = re.compile(rf"{BOOTSTRAPPERS}:[a-z0-9:-]{{0,255}}[a-z0-9]")
 _DELETED_S = 60.0
-"""A token ends this long after the deletionTimestamp of its account or pod, whatever finalizers do."""
+"""A token ends this long after the deletionTimestamp of its account or pod, whatever finalizers
+do.
+"""
 _INVALIDATED = "service account token has been invalidated"
 _BOUND = {"Pod": kinds.POD, "Secret": kinds.SECRET, "Node": kinds.NODE}
 

@@ -111,7 +111,10 @@ class ClientCertificateVerifier:
         if not is_valid_at(own, now_s):
             raise _invalid_certificate_error(
                 own,
-                f"certificate has expired or is not yet valid: {_describe_validity_violation(own, now_s)}",
+                (
+                    "certificate has expired or is not yet valid: "
+                    f"{_describe_validity_violation(own, now_s)}"
+                ),
             )
         if self._trust is None:
             return not_after_s(own)

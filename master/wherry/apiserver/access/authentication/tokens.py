@@ -25,7 +25,9 @@ from wherry.pki.service_account_keys import VerificationKey, parse_signing_keys
 
 DEFAULT_ISSUER = "https://kubernetes.default.svc.cluster.local"
 EXTENDED_S = 365 * 24 * 3600
-"""How long a pod's own token is accepted; `warnafter` says when its holder should have read a newer one."""
+"""How long a pod's own token is accepted; `warnafter` says when its holder should have read a newer
+one.
+"""
 _LEEWAY_S = 10
 """Masters' clocks may differ by this much."""
 

@@ -83,7 +83,10 @@ def _comparable_content(obj: Object) -> Object:
 async def _get_role(
     view: AdmissionView, kind: kinds.Kind, request: ApiRequest, name: str
 ) -> Object:
-    """Read a binding's role. As in Kubernetes, the 404 has the binding's resource and the role's name."""
+    """Read a binding's role.
+
+    As in Kubernetes, the 404 has the binding's resource and the role's name.
+    """
     found = await view.find(BUILT_IN[kind], request.namespace, name, fresh=True)
     if found is None:
         raise status_errors.not_found(request.resource, name)

@@ -1,7 +1,8 @@
 """Admission of a Service's `externalIPs`, with which any user could intercept any address.
 
-That is CVE-2020-8554. `ClusterPortProtection` always protects the cluster itself, and the proxy does the same
-for Services that exist (`proxy/external_ip_guard.py`). `DenyServiceExternalIPs` is upstream's remedy.
+That is CVE-2020-8554. `ClusterPortProtection` always protects the cluster itself, and the proxy
+does the same for Services that exist (`proxy/external_ip_guard.py`). `DenyServiceExternalIPs` is
+upstream's remedy.
 """
 
 from collections.abc import Iterator

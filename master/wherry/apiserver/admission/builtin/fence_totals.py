@@ -1,8 +1,8 @@
 """Bounds the sum of a fenced namespace's NetworkPolicies, and that of its Services.
 
 Every node merges these into one table, for which the pods of all namespaces wait. A bound for each
-object does not bound that table. Only a write that raises a total is refused, so a namespace that is
-beyond a bound keeps its objects, and may edit and shrink them.
+object does not bound that table. Only a write that raises a total is refused, so a namespace that
+is beyond a bound keeps its objects, and may edit and shrink them.
 """
 
 import re

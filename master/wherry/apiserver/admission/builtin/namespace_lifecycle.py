@@ -54,8 +54,8 @@ class NamespaceLifecycle(AdmissionPlugin):
 
 def _terminating_error(attempt: AdmissionAttempt) -> ForbiddenError:
     why = (
-        f"unable to create new content in namespace {attempt.request.namespace} because it is being "
-        "terminated"
+        f"unable to create new content in namespace {attempt.request.namespace} because it is "
+        "being terminated"
     )
     error = attempt.forbidden_error(why)
     error.causes = (

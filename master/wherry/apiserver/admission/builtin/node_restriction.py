@@ -25,7 +25,9 @@ from wherry.pki.request import parse_request
 _OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)
 _OVERLAY: Final = HELPERS["overlay"].user
 NODE_ONLY: Final = "wherry.io/node-only"
-"""Annotation of a SubnetLease that its node has written: the shared user of older overlays may not."""
+"""Annotation of a SubnetLease that its node has written: the shared user of older overlays may
+not.
+"""
 _ROLE: Final = "node-role.kubernetes.io/"
 _MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
 _KUBELET_SIGNERS: Final = (

@@ -1,8 +1,8 @@
 """ObjectBounds: refuses objects whose cost for shared processes is a product of their lists.
 
 A megabyte holds 20,000 ports or 30,000 addresses, and a Service with half of each would need 150
-million rules on every node. The bounds lie above what real manifests have (docs/limits.md). An object
-that is beyond one already may be changed in any way that does not make it worse.
+million rules on every node. The bounds lie above what real manifests have (docs/limits.md). An
+object that is beyond one already may be changed in any way that does not make it worse.
 """
 
 from collections.abc import Callable

@@ -141,7 +141,10 @@ def _check_probe_hosts(pod: CheckedPod) -> Violations:
         reason = "probe or lifecycle host"
         yield (
             reason,
-            f"{_names_with_verb_use('container', sorted(who.containers))} {noun_with_names(reason, who.values)}",
+            (
+                f"{_names_with_verb_use('container', sorted(who.containers))} "
+                f"{noun_with_names(reason, who.values)}"
+            ),
         )
 
 

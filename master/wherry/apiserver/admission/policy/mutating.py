@@ -27,7 +27,9 @@ from wherry.kinds.resource import Resource
 
 
 class _UndecodableError(Exception):
-    """A JSON patch's result is no object of its kind; the request fails with any `failurePolicy`."""
+    """A JSON patch's result is no object of its kind; the request fails with any
+    `failurePolicy`.
+    """
 
 
 class MutatingAdmissionPolicy(PolicyPlugin):
@@ -182,12 +184,14 @@ def _merge_apply_configuration(
         )
     if wrong := find_schema_errors(configuration, gvk, custom):
         raise ExpressionError(
-            f"error applying patch: failed to convert patch object to typed object: {', '.join(wrong)}"
+            "error applying patch: failed to convert patch object to typed object: "
+            f"{', '.join(wrong)}"
         )
     typ = merge_type_of(gvk, custom)
     if atomic := ", ".join(_atomic_field_paths(configuration, typ, "")):
         raise ExpressionError(
-            f"error applying patch: invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
+            "error applying patch: invalid ApplyConfiguration: "
+            f"may not mutate atomic arrays, maps or structs: {atomic}"
         )
     merged: Object = merge(copy_json(admission_request["object"]), configuration, typ)
     if custom is None and get_schema().has_definition(gvk):  # to a merge, 1.5 fits an integer

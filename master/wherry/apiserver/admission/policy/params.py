@@ -106,7 +106,10 @@ class ParamAccess(AdmissionPlugin):
             verb = "get"
             namespace = ""
             name = ""
-            what = f"all objects of the referenced paramKind (kind={named['kind']}, apiVersion={named['apiVersion']})"
+            what = (
+                f"all objects of the referenced paramKind (kind={named['kind']}, "
+                f"apiVersion={named['apiVersion']})"
+            )
         else:
             policies = BUILT_IN[POLICY_OF[resource.kind]]
             policy = await view.find(policies, "", spec["policyName"], fresh=True)

@@ -75,7 +75,9 @@ def _denial_error(attempt: AdmissionAttempt, denial: Denial) -> StatusError:
 
 
 class _PolicyEvaluation:
-    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to `_PolicyResults`."""
+    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to
+    `_PolicyResults`.
+    """
 
     def __init__(
         self, invocation: PolicyInvocation, activation: Activation, outcome: _PolicyResults

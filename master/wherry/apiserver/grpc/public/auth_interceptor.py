@@ -1,12 +1,12 @@
 """Authenticates each call on the HTTPS port before its request is read, and bounds its transfers.
 
 grpcio receives a unary request whole before it calls the handler, so a caller without credentials
-could make it hold 4 MiB for each stream. The guard therefore serves every method as a stream in both
-directions, which is the same on the wire, and reads the request itself.
+could make it hold 4 MiB for each stream. The guard therefore serves every method as a stream in
+both directions, which is the same on the wire, and reads the request itself.
 
-A watch or a log that its client does not read ends alone (ADR 182). grpcio keeps the stalled message
-and sends the status behind it, so that message counts against the memory budget until the client
-reads or cancels. Replies to writes have no such timeout: an error would deny what is stored.
+A watch or a log that its client does not read ends alone (ADR 182). grpcio keeps the stalled
+message and sends the status behind it, so that message counts against the memory budget until the
+client reads or cancels. Replies to writes have no such timeout: an error would deny what is stored.
 """
 
 import asyncio
@@ -97,7 +97,8 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # 
         try:
             await _GuardedCall(context, handler, relay, caller, self._bounds).run_handler()
         except asyncio.CancelledError:
-            # `LongRunningSessions` cancels the streams of a removed user, for which grpcio sends no status.
+            # `LongRunningSessions` cancels the streams of a removed user, for which grpcio sends no
+            # status.
             await self._calls.authenticate(caller, method)
             raise
         finally:

@@ -48,7 +48,9 @@ class ConnectionRelay:
         self._holding_since = math.inf
 
     async def run(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Copy between the client and this connection to grpcio, until one ends or `drop_connection`."""
+        """Copy between the client and this connection to grpcio, until one ends or
+        `drop_connection`.
+        """
         async with asyncio.TaskGroup() as tasks:
             copies = (
                 tasks.create_task(self._copy_requests(writer)),

@@ -21,7 +21,10 @@ from wherry.http import HttpServer
 log = logging.getLogger(__name__)
 _SWEEP_S: Final = 1.0
 _MAX_CALLS: Final = MAX_STREAMS + 250
-"""Of one connection. A client queues further calls in silence, so streams must not take them all."""
+"""Of one connection.
+
+A client queues further calls in silence, so streams must not take them all.
+"""
 
 
 class PublicGrpcServer:

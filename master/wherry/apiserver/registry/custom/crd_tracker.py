@@ -31,8 +31,9 @@ from wherry.store.kv import Event, KeyValue
 log = logging.getLogger(__name__)
 RETRY_S: Final = 0.5
 _LINGER_S: Final = 1.0
-"""How long watches outlive their kind, as upstream. An operator must see the definition go before it
-watches again: kopf exits on the 404."""
+"""How long watches outlive their kind, as upstream. An operator must see the definition go before
+it watches again: kopf exits on the 404.
+"""
 _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 
 

@@ -125,8 +125,8 @@ def _budget_exhausted_message(name: str, status: Object) -> str:
     told = _disruption_allowed_condition(status)
     if (told.get("status"), told.get("reason")) == ("False", "SyncFailed"):
         return (
-            f"The disruption budget {name} does not allow evicting pods currently because it failed "
-            f"sync: {told.get('message', '')}"
+            f"The disruption budget {name} does not allow evicting pods currently because it "
+            f"failed sync: {told.get('message', '')}"
         )
     return (
         f"The disruption budget {name} needs {status.get('desiredHealthy', 0)} healthy pods "

@@ -1,7 +1,8 @@
 """Carries out the VolumeAttachments of one CSI driver, as `external-attacher` does.
 
-To detach, the driver needs the volume's handle and the node's id. Before it attaches, the controller
-therefore puts a finalizer on volume and attachment, and notes the id, which may vanish with its Node.
+To detach, the driver needs the volume's handle and the node's id. Before it attaches, the
+controller therefore puts a finalizer on volume and attachment, and notes the id, which may vanish
+with its Node.
 """
 
 import re

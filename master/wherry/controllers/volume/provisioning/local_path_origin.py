@@ -34,7 +34,8 @@ def exemption(claim: ObjectMeta, storage_class: StorageClass | None, known: Orig
 def _is_ephemeral(claim: ObjectMeta) -> bool:
     """Tell whether a PVC is that of a generic ephemeral volume, which is named POD-VOLUME.
 
-    A pod also owns the PVC TEMPLATE-POD of a StatefulSet that scales down with `whenScaled: Delete`.
+    A pod also owns the PVC TEMPLATE-POD of a StatefulSet that scales down with
+    `whenScaled: Delete`.
     """
     owner = claim.controller
     if owner is None or owner.kind != POD.kind:

@@ -262,7 +262,10 @@ class VolumeResizer:
                 type=RESIZE_PENDING,
                 status="True",
                 last_transition_time=format_time(env.now),
-                message="Waiting for user to (re-)start a pod to finish file system resize of volume on node.",
+                message=(
+                    "Waiting for user to (re-)start a pod to finish file system resize of volume "
+                    "on node."
+                ),
             )
             status = expansion_status(claim, "NodeResizePending", pending)
             event = ("FileSystemResizeRequired", "Require file system resize of volume on node")

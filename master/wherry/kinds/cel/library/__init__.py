@@ -76,7 +76,8 @@ DECLARED: Final = {
 def call_overload(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> Any:
     """Call the overload of the CEL function `name` that fits `arguments`; return its result.
 
-    `unwrap` turns the engine's handle for an opaque value, such as a quantity, into the `OpaqueValue`.
+    `unwrap` turns the engine's handle for an opaque value, such as a quantity, into the
+    `OpaqueValue`.
 
     Raises:
         ValueError: no overload fits, or the function refuses the values.

@@ -80,7 +80,10 @@ def normalize_for_engine(typ: str, text: str) -> str:
 
 
 def normalize_literal(typ: str, text: str) -> str:
-    """Respell a literal. One that Go refuses stays, so that a stored expression keeps its meaning."""
+    """Respell a literal.
+
+    One that Go refuses stays, so that a stored expression keeps its meaning.
+    """
     try:
         return normalize_for_engine(typ, text)
     except ValueError:

@@ -63,7 +63,8 @@ TABLE: Final[Table] = {
         _sum([duration_ns(each) for each in _split_list_text(text)])
     ),
     "@keys({T}) [T]": list,
-    # The engine expands `transformMap` and `transformMapEntry` to this function, and does not implement it.
+    # The engine expands `transformMap` and `transformMapEntry` to this function, and does not
+    # implement it.
     "cel.@mapInsert({T}, {T}) {T}": _insert_entries,
     "cel.@mapInsert({T}, T, T) {T}": lambda entries, key, value: _insert_entries(
         entries, {key: value}

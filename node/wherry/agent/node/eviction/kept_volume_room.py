@@ -8,8 +8,8 @@ On a master's disk of 50 GiB, with 200 MiB in the store's directory:
     1.0 GiB        pods are evicted
     0.4 GiB        the store refuses writes
 
-A shortage must last for `PATIENCE_S` first, or any tenant could erase the others' volumes by filling
-her own for a moment. Eviction waits meanwhile, if the kept volumes can prevent it.
+A shortage must last for `PATIENCE_S` first, or any tenant could erase the others' volumes by
+filling her own for a moment. Eviction waits meanwhile, if the kept volumes can prevent it.
 """
 
 import asyncio

@@ -69,7 +69,8 @@ class GracefulShutdown(PodPlugin):
         reboot_s = _parse_grace_period("--reboot-grace-period", flags.reboot_grace_period)
         if self._critical_s > self._total_s:
             raise ConfigError(
-                "--shutdown-grace-period-critical-pods must be between 0 and --shutdown-grace-period"
+                "--shutdown-grace-period-critical-pods must be between 0 and "
+                "--shutdown-grace-period"
             )
         self._keeps_pods = not self._total_s
         if self._keeps_pods:

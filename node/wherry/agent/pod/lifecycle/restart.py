@@ -29,7 +29,9 @@ MAX_BACKOFF_S: Final = 300.0
 RESET_AFTER_S: Final = 600.0
 """After a run of this length the next crash counts as the first."""
 LOST_REASON: Final = "Unknown"
-"""containerd's reason for a container whose end it did not see, as after a reboot: that is no crash."""
+"""containerd's reason for a container whose end it did not see, as after a reboot: that is no
+crash.
+"""
 
 
 def restart_rule_action(container: Container, record: ContainerRecord) -> str:

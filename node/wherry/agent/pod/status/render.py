@@ -85,7 +85,8 @@ def render_status(pod: Pod, snapshot: PodSnapshot, observed: StatusInputs) -> Js
     if why is not None and why.reason:
         status |= {"reason": why.reason, "message": why.message}
         if not pod.status.container_statuses and not snapshot.runtime.sandboxes:
-            # The pod was rejected. `kubectl get` would show a container's reason in place of this one.
+            # The pod was rejected. `kubectl get` would show a container's reason in place of this
+            # one.
             del status["containerStatuses"]
             status.pop("initContainerStatuses", None)
     return status

@@ -206,8 +206,9 @@ class StatusWriter:
     async def _is_deletion_undone(self, pod: PodRef) -> bool:
         """Ask the API server whether a restore has undone the pod's deletion.
 
-        The watch may show that only later, and neither the last status nor the removal can be undone.
-        The question is an empty patch, because a node's GET of a pod that is gone is refused with 403.
+        The watch may show that only later, and neither the last status nor the removal can be
+        undone. The question is an empty patch, because a node's GET of a pod that is gone is
+        refused with 403.
         """
         patch = orjson.dumps({"metadata": {"uid": pod.uid}})
         answer = await self._api.patch(POD, pod.name, patch, pod.namespace, subresource="status")

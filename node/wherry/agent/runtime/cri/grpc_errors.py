@@ -16,7 +16,9 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 QUICK_TIMEOUT_S: Final = 10.0
 MAX_SETTLE_S: Final = 0.6
 _OWN_DEADLINE: Final = "Deadline Exceeded"
-"""In gRPC's message when a call times out in the client; containerd's own timeouts are lower case."""
+"""In gRPC's message when a call times out in the client; containerd's own timeouts are lower
+case.
+"""
 _STARTING: Final = "server is not initialized yet"
 """The CRI plugin's answer while containerd restores its containers after a start."""
 

@@ -61,7 +61,9 @@ class LeakedAddressCleaner:
 
 
 def _reservations(cni_directory: str) -> set[tuple[Path, str]]:
-    """Return the file and the sandbox of each address that the overlay's host-local has given out."""
+    """Return the file and the sandbox of each address that the overlay's host-local has given
+    out.
+    """
     if not cni_directory:
         return set()
     try:

@@ -133,7 +133,9 @@ class ContainerdConfig:
     """None if containerd has no such setting: 1.6 lacks CDI, and from 2.4 on it is always on."""
     registry_directory: str = ""
     netns_directory: str = ""
-    """The directory of the sandboxes' network namespaces; "" for /run/netns, which others use too."""
+    """The directory of the sandboxes' network namespaces; "" for /run/netns, which others use
+    too.
+    """
     cni_directory: str = ""
 
 

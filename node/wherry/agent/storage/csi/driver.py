@@ -204,7 +204,10 @@ class CSIVolumes:
                     updates = record.driver.node_allocatable_update_period_seconds
                     if updates and error.error_code == RESOURCE_EXHAUSTED:
                         await self.plugins.update_volume_limit(source.driver)
-                        why = f"Pod was rejected: Node has reached its volume attachment limit: {error.message}"
+                        why = (
+                            "Pod was rejected: Node has reached its volume attachment limit: "
+                            f"{error.message}"
+                        )
                         self._reject(
                             pod.metadata.uid, Rejection("VolumeAttachmentLimitExceeded", why)
                         )

@@ -80,7 +80,8 @@ def _page_bytes(pod: Pod, medium: str) -> int:
         sizes &= {parse_whole_units(named)}
     if not sizes:
         raise MountError(
-            f"medium {medium}: hugePages storage requested, but there is no resource request for huge pages"
+            f"medium {medium}: hugePages storage requested, but there is no resource request for "
+            "huge pages"
         )
     if len(sizes) > 1:
         raise MountError(

@@ -36,7 +36,9 @@ class LocalPathDirectories:
         self.root = kept.root
 
     def owns(self, volume: PersistentVolume) -> bool:
-        """Tell whether `volume` is a local-path volume of this node, with its directory in `root`."""
+        """Tell whether `volume` is a local-path volume of this node, with its directory in
+        `root`.
+        """
         path = Path(local_path.path_of(volume))
         name = volume.metadata.name
         ours = local_path.owner(volume.metadata.annotations) == self.kept.node

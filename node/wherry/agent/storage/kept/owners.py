@@ -2,7 +2,8 @@
 
 A directory can outlast its PersistentVolume: the volume was moved, its finalizers were removed, or
 the store was restored to an earlier time. The record then still names its PVC, and the earlier
-volumes that had the same files. A directory without one, as from release 0.5.0, is known by its name.
+volumes that had the same files. A directory without one, as from release 0.5.0, is known by its
+name.
 """
 
 import hashlib

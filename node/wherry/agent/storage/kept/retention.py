@@ -14,8 +14,9 @@ Three rules limit that:
 * A deletion is *fresh* for an hour, in which its owner most likely notices a mistake. Fresh ones go
   last, and only when eviction is near.
 * Nothing goes unless that ends the shortage. A volume that the others make needless stays.
-* A tenant gains nothing by deleting a volume that she has just filled, or hundreds of them: what was
-  deleted during the shortage does not go last, and neither does more than `MAX_FRESH` of a namespace.
+* A tenant gains nothing by deleting a volume that she has just filled, or hundreds of them: what
+  was deleted during the shortage does not go last, and neither does more than `MAX_FRESH` of a
+  namespace.
 """
 
 from collections import Counter

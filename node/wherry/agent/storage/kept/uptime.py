@@ -1,8 +1,8 @@
 """Counts how long the agent has run with kept volumes, whatever the wall clock says.
 
-A board without a clock boots in the past, and NTP then moves it on by days. So a kept volume expires
-only when both clocks say that its time is over. The count is saved now and then in `.kept/uptime`;
-what a restart loses of it only keeps the volumes longer.
+A board without a clock boots in the past, and NTP then moves it on by days. So a kept volume
+expires only when both clocks say that its time is over. The count is saved now and then in
+`.kept/uptime`; what a restart loses of it only keeps the volumes longer.
 """
 
 from collections.abc import Sequence

@@ -342,7 +342,9 @@ class KeptVolumes:
             self._trouble.record_success()
 
     async def _measure(self) -> dict[str, tuple[int, int]]:
-        """Return bytes and inodes of the volumes that had no size, and note them if there is room."""
+        """Return bytes and inodes of the volumes that had no size, and note them if there is
+        room.
+        """
         sizes: dict[str, tuple[int, int]] = {}
         for each in await self.list_volumes():
             if each.size_bytes is None and not each.restored_into:
