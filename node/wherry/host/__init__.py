@@ -1,1 +1,15 @@
-"""Adapters to the Linux host, shared by overlay, proxy and DNS."""
+"""Adapters to the Linux host, shared by the agent, the overlay, the proxy and DNS.
+
+Begin with `netns_thread.py`. Its `HostThread` does work inside a host's network namespace, so that
+a test can give a component another host than its own. The adapters for iptables, nftables, netlink
+and files use that thread.
+
+    iptables, nft      read and write the host's packet rules
+    ruleset            iptables rules as values, and the difference between desired and actual
+    netlink            notifies when links, addresses or routes change
+    addresses          lists the addresses of the host's interfaces
+    resolv_conf        finds the host's real name servers
+    file               replaces small files atomically
+    subprocess_runner  runs other programs
+    policy_request     the message by which the agent asks the proxy to enforce NetworkPolicies
+"""

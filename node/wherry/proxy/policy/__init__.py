@@ -1,4 +1,15 @@
 """Enforces NetworkPolicies for the pods of one node, in an nftables table of its own.
 
-policies, pods, namespaces --source--> PolicySnapshot --isolation--> what is allowed --render--> nft
+Begin with `isolation.py`, which decides what each pod may do, and go on to `enforcer.py`, which
+keeps the table up to date. A change passes through these modules, from top to bottom:
+
+    policy_informers     watches policies, pods and namespaces
+    views                holds the fields of them that matter
+    isolation            finds the isolated pods, and resolves their policies to addresses and ports
+    render, allow_chain  render the result as an nftables table
+    enforcer             writes the table to the kernel
+
+`addresses.py` holds sets of IP addresses as ranges. The agent reports each new sandbox through
+`sandbox_socket.py`, and waits until its policies are enforced. `component.py` assembles these parts
+as a task of `wherry proxy`.
 """

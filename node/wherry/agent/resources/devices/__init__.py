@@ -1,1 +1,5 @@
-"""Device plugins: `registry` tracks them, and `allocator` gives their devices to containers."""
+"""Device plugins, which offer a node's hardware to containers.
+
+Begin with `registry.py`, which tracks the plugins and the devices that they list. `allocator.py`
+gives those devices to containers, each device to one pod at a time.
+"""
