@@ -2,7 +2,8 @@
 
     younger than its TTL      answered from the cache, with what is left of the TTL
     missing                   one query goes upstream, however many clients wait for it
-    expired, up to an hour    the same; but after `PATIENCE_S` or a failure, clients get the old answer
+    expired, up to an hour    the same; but after `PATIENCE_S` or a failure, clients get the
+                              old answer
 
 "No such name" and "no such type" are kept as long as their SOA says (RFC 2308), and without one not
 at all. Expired answers follow RFC 8767.

@@ -127,8 +127,9 @@ class RejectedQuery:
 
 
 def parse_query(message: bytes, *, tcp: bool) -> DnsQuery | RejectedQuery:
-    """Parse a DNS query from wire format; return a `RejectedQuery` if it is invalid or
-    unsupported.
+    """Parse a DNS query from its wire format.
+
+    Return a `RejectedQuery` if the query is invalid or unsupported.
     """
     if refusal := _check_header(message):
         return refusal

@@ -1,7 +1,9 @@
 """Resolves a DNS query: from prepared replies, settings, the cluster zone, or upstream.
 
     query --> prepared reply?
-      `--> rewrite --> hosts --> zone --not ours, or a CNAME that leads outside--> cache --> upstream
+      `--> rewrite --> hosts --> zone
+                                  | not ours, or a CNAME that leads outside
+                                  `--> cache --> upstream
 
 Queries for DNSSEC and for rare types pass the cache by, and reach the upstream servers unchanged.
 """

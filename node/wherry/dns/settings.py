@@ -2,7 +2,8 @@
 
     stubDomains: '{"corp.example": ["192.0.2.53", "[fd00::53]:5353"]}'
     upstreamNameservers: '["192.0.2.1"]'
-    rewrites: '{"db.example.com": "db.shop.svc.cluster.local", "*.test": "*.test.svc.cluster.local"}'
+    rewrites: '{"db.example.com": "db.shop.svc.cluster.local",
+                "*.test": "*.test.svc.cluster.local"}'
     hosts: 192.0.2.10 nas.home.example nas
 
 The first two keys are those of kube-dns. Of several domains or rewrites, the longest match counts.
@@ -37,8 +38,8 @@ class QueryRoute:
     Attributes:
         name: The name whose records answer it.
         answer: The answer, if the settings have one.
-        servers: The upstream servers for a name outside the cluster. An empty tuple means those of the
-            node; with None, the resolver answers SERVFAIL.
+        servers: The upstream servers for a name outside the cluster. An empty tuple means those of
+            the node; with None, the resolver answers SERVFAIL.
     """
 
     name: Name

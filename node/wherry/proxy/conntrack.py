@@ -50,8 +50,9 @@ class Conntrack(Protocol):
         ...
 
     async def reset_connections(self, flows: Iterable[Flow]) -> None:
-        """End established TCP connections to a Service, also idle ones, if it has other
-        endpoints.
+        """End established TCP connections to a Service, including idle ones.
+
+        The Service must have other endpoints.
         """
         ...
 

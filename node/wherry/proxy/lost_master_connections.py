@@ -77,8 +77,9 @@ class LostMasterDisconnector:
                 log.warning("connections to lost API servers not closed: %s", error)
 
     async def _reset_lost_connections(self) -> bool:
-        """End the connections to lost API servers; return whether none to an overdue one is
-        left.
+        """End the connections to the API servers that are lost.
+
+        Return True if no connection to an overdue API server is left.
         """
         flows: dict[ServiceBackend, list[Flow]] = {}
         for portal in self._portals:

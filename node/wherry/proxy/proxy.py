@@ -290,8 +290,9 @@ class Proxy:
             log.info("Service %s uses a port of the cluster: no rule for hosts' addresses", key)
 
     async def _cluster_host_addresses(self, family: str, masters: list[str]) -> set[str] | None:
-        """Return the addresses of the masters, the nodes and this host; None until they are
-        known.
+        """Return the addresses of the masters, of the nodes and of this host.
+
+        Return None while the nodes are not listed yet, or this host's addresses cannot be read.
         """
         self._needs_all_nodes.set()
         if not self._all_nodes.synced.is_set():

@@ -18,8 +18,9 @@ _TTL: Final = 64
 
 
 def syn_ack(flow: Flow) -> bytes:
-    """Return an IP packet with a SYN-ACK from the address that the client dialled, to the
-    client.
+    """Return an IP packet with a SYN-ACK for the flow's client.
+
+    The packet's source is the address that the client dialled.
     """
     sender = ip_address(flow.destination)
     addresses = sender.packed + ip_address(flow.source).packed

@@ -1,12 +1,12 @@
 """The iptables rules in a pod's network namespace that lead its TCP through the sidecar. Pure.
 
-    from                        to                       goes to
-    outside                     any port                 Envoy's inbound listener
-    Envoy, as 127.0.0.6         the pod's address        the application
-    Envoy                       the pod's address        the inbound listener: a call of its own Service
-    Envoy                       elsewhere                out
-    the application, a probe    localhost, the pod       the application
-    the application             elsewhere                Envoy's outbound listener
+    from                       to                   goes to
+    outside                    any port             Envoy's inbound listener
+    Envoy, as 127.0.0.6        the pod's address    the application
+    Envoy                      the pod's address    the inbound listener: a call of its own Service
+    Envoy                      elsewhere            out
+    the application, a probe   localhost, the pod   the application
+    the application            elsewhere            Envoy's outbound listener
 
 No sender outside the pod is exempt. The node is not either, because traffic to node ports has the
 node's address; the agent makes the sockets of probes inside the namespace instead.

@@ -1,7 +1,7 @@
 # ruff: noqa: ARG002 - NoCheckpoint's arguments are those of the protocol
 """Checkpoint files with the last objects seen, for a start while every master is dead.
 
-    <root>/checkpoints/pods/<uid>.json               each pod's JSON, and its rejection if it has one
+    <root>/checkpoints/pods/<uid>.json               each pod's JSON, and its rejection, if any
     <root>/checkpoints/configmaps/<ns>_<name>.json   the ConfigMaps that pods refer to
     <root>/checkpoints/services.json                 all Services, for environment variables
     <root>/secrets/<ns>_<name>.json                  the Secrets that pods refer to, on a tmpfs

@@ -89,8 +89,10 @@ class PodFailures:
         return failure is not None
 
     def failed_pulls(self) -> Iterator[tuple[str, str, float]]:
-        """Yield (container name, image, time to switch to ImagePullBackOff) for each
-        ErrImagePull.
+        """Yield a tuple for each container that has failed with ErrImagePull.
+
+        The tuple has the container's name, its image, and the time at which the reason changes to
+        ImagePullBackOff.
         """
         for name, failure in self.by_container.items():
             if failure.reason == "ErrImagePull":

@@ -33,8 +33,10 @@ class RuntimeCache:
         self._made.append(new_id)
 
     def invalidate_after_actions(self, actions: int) -> None:
-        """Invalidate the cache after a plan of `actions` steps, unless `record_created` covered
-        each step.
+        """Invalidate the cache after the worker has run a plan of `actions` steps.
+
+        The cache stays valid if `record_created` was called for every step. The next `refresh` then
+        reads only what was created.
         """
         if actions != len(self._made):
             self.invalidate()

@@ -65,7 +65,8 @@ class RequestAuthorizer:
         """Raise unless the client may use `route`, the first segment of the request's path.
 
         Raises:
-            StatusError: no user is known (401), the user is forbidden (403), or a review failed (503).
+            StatusError: no user is known (401), the user is forbidden (403), or a review failed
+                (503).
             UnavailableError: no API server answers.
         """
         user = await self._authenticate(request)

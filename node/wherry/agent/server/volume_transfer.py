@@ -4,7 +4,8 @@
     export                        sends its files
     import  ?existing             receives files; `overwrite` or `replace`, else none may exist
     fetch   ?id node host port    copies it from another node's agent, and compares the copy
-    send                          what that agent is asked: export, while the volume is about to move
+    send                          what that agent is asked: an export of a volume that is about
+                                  to move
     list                          the directories of all volumes, and the free space
 
 Each becomes a `wherry.client.interactive.volume_stream`. Files go from node to node, not through a
@@ -286,8 +287,9 @@ class VolumeFiles:
     async def _receive(
         self, transfer: _Transfer, source: Channel, incoming: IncomingTree
     ) -> TreeTotals:
-        """Receive a volume's files from `source` and sync them; return the sender's
-        `TreeTotals`.
+        """Receive a volume's files from `source`, and sync them to disk.
+
+        Return the totals that the sender has counted.
         """
         transfer.progress = Progress("copying", incoming.writer.tally)
         sent = await source.receive_tree(incoming.write, transfer.thread)

@@ -18,8 +18,9 @@ Labels = Mapping[str, str]
 
 
 class _MetricsPage:
-    """A Prometheus page being built; names ending in `_total_requests` are counters, others
-    gauges.
+    """A page of Prometheus metrics that is being built.
+
+    `add` makes a counter of a name that ends in `_total`, and a gauge of any other.
     """
 
     def __init__(self, at: float | None = None) -> None:

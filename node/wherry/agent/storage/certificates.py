@@ -120,7 +120,8 @@ class PodCertificates(PodPlugin):
         """Return the credentials and bundles of a volume, by the index of their source.
 
         Raises:
-            CertificatePendingError: a certificate is not issued yet, or the bundles are not listed yet.
+            CertificatePendingError: a certificate is not issued yet, or the bundles are not listed
+                yet.
             MountError: a bundle that is not optional does not exist.
         """
         sources = dict(enumerate(volume.projected.sources if volume.projected else ()))

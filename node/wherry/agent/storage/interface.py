@@ -21,7 +21,8 @@ class VolumeRequest:
     Attributes:
         pod: The pod.
         volume: The entry of its `.spec.volumes`.
-        directory: `<root>/pods/<uid>/volumes/<plugin>/<name>`, which the driver makes if it needs it.
+        directory: `<root>/pods/<uid>/volumes/<plugin>/<name>`. The driver creates it if it needs
+            it.
         files: The content of a volume that is made from API objects; None keeps the files.
         persistent: The PersistentVolume behind a claim.
     """

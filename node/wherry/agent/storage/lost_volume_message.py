@@ -48,8 +48,10 @@ class Loss:
 
 
 def needs_backup_add_on(loss: Loss) -> bool:
-    """Tell whether the add-on must refill the volume, or note that its dumps have lost their
-    source.
+    """Tell whether the backup add-on has to learn of the loss.
+
+    The add-on then refills the volume. If the backups are only dumps, it notes that they have lost
+    their source.
     """
     if not loss.has_backup:
         return False

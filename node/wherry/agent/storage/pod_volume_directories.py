@@ -1,10 +1,12 @@
 """The directories of pods, in the kubelet's layout, and the choice of a driver for each volume.
 
-    <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      belongs to the volume's driver
-    <root>/pods/<uid>/volume-subpaths/<name>/<container>/<n>      the n-th mount, if it has a subPath
-    <root>/pods/<uid>/volume-state/                               the PersistentVolumes of claims; which are exclusive
-    <root>/pods/<uid>/containers/<name>/<attempt>                 termination message
-    <root>/pods/<uid>/etc-hosts
+    <root>/pods/<uid>/
+        volumes/kubernetes.io~<plugin>/<name>/   belongs to the volume's driver
+        volume-subpaths/<name>/<container>/<n>   the n-th mount, if it has a subPath
+        volume-state/                            the PersistentVolumes of the pod's claims, and a
+                                                 mark for each that is exclusive
+        containers/<name>/<attempt>              termination message
+        etc-hosts
 
 Tear-down reads only these directories, so it also works for a pod that the agent has never seen.
 """

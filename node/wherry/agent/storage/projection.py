@@ -140,8 +140,10 @@ def check_size(pod: Pod, sources: ProjectionSources) -> None:
 
 
 def _estimated_file_sizes(pod: Pod, sources: ProjectionSources) -> Iterator[int]:
-    """Yield about the size of each file of the rendered volumes, and of each object that is
-    read.
+    """Yield an estimate of the size of each file in the pod's rendered volumes.
+
+    An object of which only some keys become files gets an estimate too, because the whole object is
+    decoded for a moment.
     """
     references = sources.references
 

@@ -41,8 +41,10 @@ async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> Persi
 
 
 async def read_bound_volume(api: Api, pod: Pod, volume: Volume) -> bytes:
-    """Ask the API for the PersistentVolume, and raise `MountError` unless the pod may use it
-    now.
+    """Return the JSON of the PersistentVolume that is bound to the volume's PVC.
+
+    Raises:
+        MountError: the pod may not use that PersistentVolume now.
     """
     meta = pod.metadata
     raw = await api.get(PERSISTENT_VOLUME_CLAIM, volume.claim_name(meta.name), meta.namespace)

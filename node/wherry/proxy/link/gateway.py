@@ -1,6 +1,7 @@
 """Holds the tunnels of the ClusterLinks that name this node as their gateway.
 
-    ClusterLinks, keys --> checkpoint --> rules --> devices and sessions --> status.report, status.peer
+    ClusterLinks, keys --> checkpoint --> rules --> devices and sessions
+                                                      `--> status.report, status.peer
 
 One task programs the host and never waits for a master; another talks to the masters. The
 checkpoint exists for as long as the host may have rules or devices, and is what the gateway goes by

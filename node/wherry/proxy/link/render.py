@@ -48,8 +48,9 @@ class DnatFrontend(NamedTuple):
 
 
 class DnatTargets(NamedTuple):
-    """The DNAT targets of a `DnatFrontend`; with `sticky`, the client's address selects the
-    target.
+    """The DNAT targets of a `DnatFrontend`.
+
+    If `sticky` is set, the client's address selects the target.
     """
 
     backends: tuple[ServiceBackend, ...]

@@ -1,6 +1,7 @@
 """Renders Service ports (portals) to the nftables table `kube-proxy`. Pure.
 
-    @firewall-ips        load balancer IP  -> firewall-x   drops clients outside of the source ranges
+    @firewall-ips        load balancer IP  -> firewall-x, which drops clients outside of the
+                                              source ranges
     @service-ips         cluster IP        -> service-x (policy Cluster) or local-x (Local)
                          other addresses   -> external-x -> service-x or local-x
     @service-nodeports   node port         -> external-x
@@ -14,7 +15,8 @@ with the same protocol and number of endpoints share one chain and one map:
 
     @service-ips       10.96.0.5 . tcp . 80 : goto service-tcp-2
     service-tcp-2      dnat to ip daddr . tcp dport . numgen random mod 2 map @endpoints-tcp-2
-    @endpoints-tcp-2   10.96.0.5 . 80 . 0 : 10.244.1.7 . 8080,  10.96.0.5 . 80 . 1 : 10.244.2.4 . 8080
+    @endpoints-tcp-2   10.96.0.5 . 80 . 0 : 10.244.1.7 . 8080,
+                       10.96.0.5 . 80 . 1 : 10.244.2.4 . 8080
 """
 
 import base64

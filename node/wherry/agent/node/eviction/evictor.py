@@ -50,7 +50,7 @@ _EVICTIONS: Final = [
     for name in ("kubelet_evictions", "kubelet_evictions_total")
 ]
 """The count of evictions under the kubelet's name and our earlier one; gauges, since a `Counter`
-must end in `_total_requests`."""
+must end in `_total`."""
 
 
 @dataclass(frozen=True, slots=True)

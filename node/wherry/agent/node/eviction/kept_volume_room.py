@@ -95,7 +95,8 @@ class KeptVolumeRoom:
     Args:
         kept: The volumes.
         thresholds: Those of eviction.
-        remove_images: Removes the images on a device that can be pulled again; False if it has none.
+        remove_images: Removes the images on a device that can be pulled again. It returns False
+            if the device has none.
         store: The directory of this machine's store.
         measure_disk: Returns the file system of a path.
 

@@ -184,7 +184,8 @@ def resize_refusal(
 
     Args:
         pod: The pod with the new requests.
-        has: The pod's reserved resources (`reserved_resources`); a smaller request is always granted.
+        has: The pod's reserved resources (`reserved_resources`). A smaller request is always
+            granted.
         size: The node's allocatable resources.
         others: The resources that the node's other pods have reserved.
     """

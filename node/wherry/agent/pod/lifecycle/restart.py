@@ -12,9 +12,9 @@ back-off. Source: client-go's `flowcontrol.Backoff` as the kubelet uses it.
 The action RestartAllContainers begins a new *round* of the pod in the same sandbox. Each container
 has the number of its round in an annotation, so no state is needed besides the runtime's:
 
-    init (round 0) exited 0, a (0) running, b (0) exited 42 and matches    the pod's round is 1
-    a is of an earlier round                                               it is killed
-    init (1) runs, then a (1) and b (1)                                    b's old exit counts no more
+    init (round 0) exited 0, a (0) running, b (0) exited 42 and matches   the pod's round is 1
+    a is of an earlier round                                              it is killed
+    init (1) runs, then a (1) and b (1)                                   b's old exit is ignored
 """
 
 from typing import Final

@@ -93,8 +93,9 @@ class ResourceClaims(PodPlugin):
             raise PrepareError(FAILED, f"Failed to prepare dynamic resources: {error}") from error
 
     async def container_edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Return the CDI devices of the container's claims and extended resources, if it has
-        any.
+        """Return the CDI devices of the container's claims and extended resources.
+
+        Return None if the container has no claim and its pod has none for extended resources.
         """
         if not container.resources.claims and pod.status.extended_resource_claim_status is None:
             return None

@@ -61,8 +61,9 @@ class LeakedAddressCleaner:
 
 
 def _reservations(cni_directory: str) -> set[tuple[Path, str]]:
-    """Return the file and the sandbox of each address that the overlay's host-local has given
-    out.
+    """Return the pod addresses that the overlay's host-local plug-in has given out.
+
+    Each is a pair of the address's file and the id of its sandbox.
     """
     if not cni_directory:
         return set()

@@ -83,8 +83,9 @@ class SharedLoad:
         self._groups: dict[Group, _GroupLoad] = {}
 
     def add_container(self, group: Group, cpus: float, now: float) -> float:
-        """Add a container to a group that shares `cpus`; return its baseline for
-        `cpu_seconds_used`.
+        """Add a container to a group that shares a load of `cpus`.
+
+        Return the container's baseline, which `cpu_seconds_used` takes as `began`.
         """
         use = self._groups.setdefault(group, _GroupLoad())
         began = use.advance(now)
@@ -101,7 +102,8 @@ class SharedLoad:
             del self._groups[group]
 
     def cpu_seconds_used(self, group: Group, began: float, now: float) -> float:
-        """Return the CPU seconds that a container has used; `began` is the result of
-        `add_container`.
+        """Return the CPU seconds that a container has used.
+
+        `began` is the baseline that `add_container` returned for the container.
         """
         return self._groups[group].advance(now) - began

@@ -1,6 +1,7 @@
 """The volume driver that hands volumes to CSI drivers.
 
-    set up:     record -> volumesInUse -> wait for the VolumeAttachment -> stage -> publish -> fsGroup
+    set up:     record -> volumesInUse -> wait for the VolumeAttachment -> stage -> publish
+                -> fsGroup
     tear down:  unpublish -> hand the record to the node, if no other pod has the volume -> unstage
 
 A staged volume belongs to the node. So a pod ends although its volume cannot be unstaged: the

@@ -36,8 +36,9 @@ class LocalPathDirectories:
         self.root = kept.root
 
     def owns(self, volume: PersistentVolume) -> bool:
-        """Tell whether `volume` is a local-path volume of this node, with its directory in
-        `root`.
+        """Tell whether `volume` is a local-path volume of this node.
+
+        A volume counts only if its directory is directly in `root` and is named after it.
         """
         path = Path(local_path.path_of(volume))
         name = volume.metadata.name

@@ -342,8 +342,9 @@ class KeptVolumes:
             self._trouble.record_success()
 
     async def _measure(self) -> dict[str, tuple[int, int]]:
-        """Return bytes and inodes of the volumes that had no size, and note them if there is
-        room.
+        """Measure the kept volumes whose size is unknown; return their bytes and inodes by id.
+
+        The sizes are also written to the volumes' records, if the disk has room for that.
         """
         sizes: dict[str, tuple[int, int]] = {}
         for each in await self.list_volumes():
