@@ -1,5 +1,8 @@
 """The API server: REST and gRPC in front of one registry.
 
+Begin with `verbs.py`, the interface between the listeners and the registry. Then follow one request
+from `rest/handler.py` to `registry/create.py`.
+
 A request passes these parts in order, as one `ApiRequest` (`verbs.py`):
 
     rest, grpc    the listeners, which parse paths and messages; `bodies` decodes objects, patches

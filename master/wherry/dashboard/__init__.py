@@ -1,7 +1,14 @@
 """`wherry dashboard`: pages about a cluster, served on the user's machine with the user's rights.
 
-`server.py` serves one empty page behind `guard.py`. Once its WebSocket has shown the key,
-`page_layout.py` draws the navigation and runs the view that the URL names (`urls.py`), and cancels
-it when the URL changes. A view is a coroutine that gets a `ViewSession` and draws with
-`widgets.py`; `extension.py` says how a page, a tab or a button is added.
+Begin with `server.py`, which serves one empty page behind `guard.py`. Once the page's WebSocket has
+shown the key, `page_layout.py` draws the navigation and runs the view that the URL names
+(`urls.py`). It cancels that view when the URL changes.
+
+A view is a coroutine that gets a `ViewSession` and draws with `widgets.py`. `extension.py` says how
+a page, a tab or a button is added. All browser tabs share the API client of `connection.py`.
+
+    views/    the views that only read: Home, tables, and an object with its tabs
+    actions/  the buttons, the editor and the Deploy page, which write
+    observe/  logs, a shell, and charts of CPU and memory
+    inside/   pages on how the cluster works
 """

@@ -2,12 +2,18 @@
 
 Users configure it as they would cert-manager, by its Ingress annotation and its ClusterIssuer.
 
-master.py                the process on each master: problems for `wherry status`, and the election
-controller.py            watches, writes records and challenges, and starts orders
-desired_certificates.py  which certificates Ingresses and Gateways ask for, and whose the hosts are
-issuer.py                a ClusterIssuer and its Secrets -> lego's arguments and variables
-order_decision.py        whether to order now, and what the record says
-cert_manager.py  when the add-on stands back
-keys.py        account keys and certificates
-lego.py        runs lego in an empty root directory
+Begin with `controller.py`, the control loop, and go on to `order_decision.py`, which it asks about
+each certificate.
+
+    master                the process on each master: the election, and problems for `wherry status`
+    controller            watches objects, writes ManagedCertificates and challenges, and starts
+                          orders
+    desired_certificates  which certificates Ingresses and Gateways ask for, and which namespaces
+                          serve a host
+    issuer                turns a ClusterIssuer and its Secrets into lego's arguments and variables
+    order_decision        decides whether to order now, and the status of the ManagedCertificate
+    cert_manager          finds an installed cert-manager, for which the add-on stands back
+    keys                  parses account keys and certificates
+    lego                  runs lego in a root directory that holds only its inputs
+    registration          registers an ACME account without a contact, which lego cannot do
 """

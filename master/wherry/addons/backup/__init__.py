@@ -1,11 +1,25 @@
-"""The add-on `backup`: saves every claim and the masters' archive with restic (ADR 148).
+"""The add-on `backup`: saves every PVC and the masters' archive with restic (ADR 148).
 
-master.py         the loop on the leading master; the problems that `wherry status` shows
-task_queue.py     which tasks run, and why the others wait
-schedule.py       which tasks are made; `views.py` says where a claim's files are
-save.py           one backup, `restore.py` one restore, `verify.py` one trial; `task_attempt.py` is shared
-copy_pods.py      the pods that copy a directory; their script is `copy.sh`
-periodic_jobs.py  retention and the check, and the masters' archive
-backup_runs.py    the repository's snapshots as runs; which of them retention keeps
-restic.py         the program restic on the master
+A backup, a restore and a verification are each a BackupTask. Begin with `master.py`, whose loop
+runs the tasks on the leading master, and go on to `save.py`, which performs one backup.
+
+The decisions:
+
+    views           the cluster's objects, and which node has the files of a PVC
+    schedule        which tasks are created
+    task_queue      which tasks run now, and why the others wait
+    replica_turns   when a backup may stop the pods of a PVC that has replicas
+    restore_target  which PersistentVolume a restore may give to a PVC that has none
+    backup_runs     groups the repository's snapshots into runs, and applies retention to them
+
+The work:
+
+    master                 the loop, and the problems that `wherry status` shows
+    save, restore, verify  one backup, one restore, and one trial restore
+    task_attempt           what these three share: the holds that keep pods off a PVC, and the
+                           task's status
+    claim_binding          creates the PVC of a restore, and has it bound
+    copy_pods              runs the pods that copy a directory; their script is `copy.sh`
+    periodic_jobs          pruning, `restic check`, and the masters' archive
+    restic                 runs the program restic on the master
 """

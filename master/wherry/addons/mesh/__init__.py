@@ -1,6 +1,7 @@
 """The service mesh's control plane, Pilot, which configures Envoy sidecars (docs/mesh.md).
 
-ADR 129 has the design.
+Begin with `pilot.py`, the xDS server on each master, and go on to `translate.py`, which keeps
+Envoy's resources in step with the cluster's objects. ADR 129 has the design.
 
     informers -> object_index.py -> translate.py -> xds_feed.py -> the nodes' relays (`wherry.xds`)
                                  |  outbound.py: a Service, a pod's address; routes/
@@ -9,4 +10,9 @@ ADR 129 has the design.
 
 `views.py` has the fields of Istio's kinds that are served; `crds.py` refuses all others,
 and the values that break `validation_rules.py`.
+
+`identity/` gives a pod its sidecar and its certificate. `master.py` is the add-on's process, which
+runs Pilot and the controllers. `why.py` and `explain.py` tell `wherry why` which route and policy
+decide a request. `service_graph.py` computes the traffic between services from the sidecars'
+metrics.
 """

@@ -1,10 +1,15 @@
 """The aggregation layer: APIs that other servers serve, registered by APIService objects.
 
-aggregator                 follows the APIServices, checks their servers, and forwards requests
-availability               the condition Available
-discovery                  adds the APIs to the discovery and OpenAPI documents
-front_proxy                how an aggregated server learns who the user is
-authentication_config_map  the ConfigMap that tells aggregated servers which front proxies to trust
-grpc_forwarder             the metadata of aggregated objects for the garbage collector, which speaks gRPC
-metrics_adapters           custom and external metrics for the autoscaler, which speaks gRPC
+Begin with `aggregator.py`, which follows the APIServices, checks their servers, and forwards
+requests to them. It uses these modules:
+
+    availability               the condition Available
+    discovery                  adds the APIs to the discovery and OpenAPI documents
+    front_proxy                how an aggregated server learns who the user is
+    authentication_config_map  the ConfigMap that tells aggregated servers which front proxies to
+                               trust
+
+Wherry's controllers speak gRPC, so two modules forward their requests. `grpc_forwarder.py` gives
+the garbage collector the metadata of aggregated objects. `metrics_adapters.py` gives the autoscaler
+custom and external metrics.
 """

@@ -6,15 +6,17 @@ the form FieldsV1, which is kept here as the nested dict that it is on the wire:
 
     {"f:spec": {"f:containers": {"k:{\"name\":\"a\"}": {".": {}, "f:image": {}}}}}
 
-    fieldset                the algebra of these sets: union, difference, intersection
-    merge_strategies        how apply treats a field: leaf, atomic, map, associative list, set
-    type_check              the values of a configuration that do not fit the schema
-    field_diff              values and types to sets: what a configuration sets, what a write changed
-    merge                   a configuration merged into an object; what its applier gave up, pruned
-    managed_fields          the managers of an object, read from and written to `managedFields`
-    managed_fields_tracker  what a write does to the managers; apply itself
-    custom_versions         the fields of managers that wrote other versions of a custom object
-    last_applied            from client-side apply: kubectl's last-applied annotation
+Begin with `managed_fields_tracker.py`, which updates the managers at each write and performs an
+apply. It builds on the other modules:
+
+    fieldset          the algebra of these sets: union, difference, intersection
+    merge_strategies  how apply treats a field: leaf, atomic, map, associative list, set
+    type_check        finds the values of a configuration that do not fit the schema
+    field_diff        finds the fields that a configuration sets, or that a write has changed
+    merge             merges a configuration into an object, and prunes what its manager gave up
+    managed_fields    reads and writes the managers in `managedFields`
+    custom_versions   the fields of managers that wrote other versions of a custom object
+    last_applied      the upgrade from client-side apply, by kubectl's last-applied annotation
 
 Source: structured-merge-diff and apimachinery `managedfields`, whose results are followed.
 """

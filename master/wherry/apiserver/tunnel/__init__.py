@@ -1,7 +1,18 @@
 """Forwards logs, exec, attach and port-forward from a client to the agent of the pod's node.
 
-`pod_stream_requests` decides (which container, which path on the agent, which options are allowed),
-`agent_dialer` speaks HTTP/1.1 to an agent, `streams` joins the two. The bytes of an upgraded
-connection, SPDY or WebSocket, are copied unchanged: only containerd's stream server understands
-them.
+Begin with `streams.py`. It asks `pod_stream_requests.py` which container is meant, which path on
+the agent serves it, and which options are allowed. Then `agent_dialer.py` speaks HTTP/1.1 to that
+agent. The bytes of an upgraded connection, SPDY or WebSocket, are copied unchanged for containerd's
+stream server. The exception is exec and attach over WebSocket v5, which
+`websocket_spdy_translator.py` translates to SPDY.
+
+The API server's other connections into the cluster are here too:
+
+    proxy/                the proxy subresource of pods, Services and nodes
+    route_resolver        finds the route to a pod, Service or node, and connects
+    webhook_https_client  calls webhooks and aggregated servers; `webhook_body` decodes a webhook's
+                          answer
+    resource_metrics_api  serves metrics.k8s.io by asking the agents; `resource_metrics_objects`
+                          builds its objects
+    kept_volumes          asks the agents for a user's kept volumes
 """

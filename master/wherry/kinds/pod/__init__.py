@@ -1,18 +1,23 @@
 """Defaults, validation, warnings and `kubectl get` columns of Pods and pod templates.
 
-defaults       `SetDefaults_Pod*`, as tables
-spec           validates the whole spec, and templates; it uses
-  container      one container of any sort
-  volume         one volume; volume_source: sources that PersistentVolumes have as well
-  resources      requests and limits, QoS classes
-  scheduling     affinity, tolerations, spreading
-  security       security contexts; windows: their `windowsOptions`
-annotations    annotations with a meaning for pods
-warnings       what is allowed and probably a mistake
-feature_gates  fields that are dropped, because their feature gates are off
-status, update which changes of an existing pod are allowed; container_status: users and devices in
-a status
-columns        what `kubectl get pods` shows
+Begin with `PodStrategy` in this file, and go on to `spec.py`, which validates a whole pod spec or
+template. These modules validate its parts:
+
+    container    one container of any sort
+    volume       one volume; `volume_source` has the sources that PersistentVolumes have as well
+    resources    requests and limits, and QoS classes
+    scheduling   affinity, tolerations and topology spread
+    security     security contexts; `windows` has their `windowsOptions`
+    annotations  the annotations that have a meaning for pods
+
+The other modules:
+
+    defaults          Kubernetes' `SetDefaults_Pod*`, as tables
+    feature_gates     drops the fields whose feature gates are off
+    warnings          what is allowed and probably a mistake
+    update, status    which changes of an existing pod's spec and status are allowed
+    container_status  users and devices in a status
+    columns           what `kubectl get pods` shows
 """
 
 from wherry.api import Object, kinds

@@ -1,5 +1,8 @@
 """The OpenAPI schemas of all API types, and type checking of objects against them. Pure.
 
+Begin with `definitions.py`, which has the types, and go on to `type_check.py`, which checks an
+object against them.
+
     definitions   the generated table (`scripts/schema`), by name and address
     builders      writes the schema of a kind that Kubernetes does not have
     scalar        values with a format: quantities, times, base64, int-or-string

@@ -1,1 +1,6 @@
-"""The Dockerfile of the node image, and the files that it installs."""
+"""The Dockerfile of the node image, and the files that it installs.
+
+Begin with `Dockerfile`, from which `wherry.local.image` builds the image. `entrypoint.sh` is the
+script that a machine's container starts with, and `containerd.toml` configures its containerd.
+`pause.py` writes the pods' sandbox image, so that no node has to pull one.
+"""

@@ -1,1 +1,6 @@
-"""Tries what pods need on this machine: a sandbox, an address and the cluster's DNS."""
+"""Tries what pods need on this machine: a sandbox, an address and the cluster's DNS.
+
+Begin with `smoke_test.py`, which checks an installation: one pod sandbox must get an IP address and
+resolve a name. `dns_query.py` sends that query. `static_pod.py` has the agent run the trial as a
+static pod, for network plug-ins that look each pod up in the API.
+"""

@@ -1,5 +1,5 @@
 """The admission plugins that call webhooks.
 
-`plugins` selects the webhooks for a request, `hook` calls a webhook, and `response` validates its
-response.
+Begin with `plugins.py`, which selects the webhooks for a request. `hook.py` calls one webhook, and
+`response.py` validates its response.
 """

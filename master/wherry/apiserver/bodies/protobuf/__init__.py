@@ -8,6 +8,8 @@ No code is generated: the types of fields are those of the OpenAPI definitions, 
 
 Go writes plain values even when they are zero, JSON's `omitempty` would not: such zeros are
 dropped here too (`kinds/schema/zero_values.py`).
+
+Begin with `decode` in this file. `encode.py` encodes responses by the same field numbers.
 """
 
 import math

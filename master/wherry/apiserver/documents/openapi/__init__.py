@@ -1,10 +1,14 @@
 """The OpenAPI documents: what kubectl's explain, create and apply, and code generators read. Pure.
 
-    operations       every verb of every resource as a value; the documents are two renderings of it
+Begin with the class `OpenApi` in this file, and go on to `operations.py`.
+
+    operations       every verb of every resource as a value; v2 and v3 are two renderings of it
+    references       collects the definitions that some operations refer to
     crd_definitions  the types of custom kinds
     v3               /openapi/v3 (the root, with hashes) and one document for each group version
-    v2               /openapi/v2 as JSON, and
-    v2_protobuf      as protobuf, which kubectl up to 1.27 cannot do without; `v3_protobuf` likewise
+    v2               /openapi/v2 as JSON
+    v2_protobuf      the same as protobuf, which kubectl up to 1.27 cannot do without
+    v3_protobuf      a v3 document as protobuf
 
 kubectl looks at the PATCH operation of a kind for the parameters dryRun and fieldValidation before
 it trusts the server with either. All documents are built at first use and kept with their

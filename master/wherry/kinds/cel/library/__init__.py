@@ -1,5 +1,9 @@
 """The functions that Kubernetes adds to CEL. Pure.
 
+Begin with `function_overload.py`, which defines a function's signature. Each other module has a
+`TABLE` from signatures to their implementations in Python; `url.py` is an example. This file joins
+the tables, and `call_overload` calls the function that fits the arguments.
+
 Source: kubernetes `apiserver/pkg/cel/library`. Strings, sets, optionals and two-variable
 comprehensions are extensions of the engine.
 """
