@@ -144,8 +144,9 @@ def strings_to_redact(values: Iterable[bytes]) -> list[str]:
 
 
 def _url_passwords(line: str) -> Iterator[str]:
-    """Yield what stands between `://USER:` and each `@`; one pattern for both would be
-    quadratic.
+    """Yield the passwords of the URLs in `line`: the text between `://USER:` and each `@`.
+
+    The line is split at `@` first, because one pattern for both ends would take quadratic time.
     """
     for before in line.split("@")[:-1]:
         if user := re.search(r"://[^:/]*:", before):

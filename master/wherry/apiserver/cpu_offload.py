@@ -57,8 +57,9 @@ async def offload_if_long(work: Callable[[], T], *, long: bool = True) -> T:
 async def validate_in_steps(
     validate: Callable[[], T], strategy: Strategy, new: Object, old: Object | None = None
 ) -> T:
-    """Run a kind's slow checks (`prevalidation_steps`) in steps that yield, then return
-    `validate()`.
+    """Run a kind's slow checks step by step, and then return `validate()`.
+
+    The checks are the strategy's `prevalidation_steps`. Other requests run between the steps.
     """
     steps = strategy.prevalidation_steps(new, old)
     if not steps:  # only CRDs and custom resources have some

@@ -65,7 +65,8 @@ class RequestFilters:
             request: The parsed request, whose user is set; None if it names no served resource.
 
         Returns:
-            The seat, which the caller must pass to `release_seat`; None if the request needs no seat.
+            The seat, which the caller must pass to `release_seat`; None if the request needs no
+            seat.
 
         Raises:
             StatusError: the user may not impersonate, or gets no seat.

@@ -195,8 +195,9 @@ class RequestMetrics(Collector):
 
 
 def _series_key(listener: str, verb: str, address: Address) -> tuple[str, str, Address]:
-    """Return a series' key, with the verb as it is shown: an exec by GET or by POST is one
-    series.
+    """Return the key of a request's series, with the verb as the metrics show it.
+
+    For example, an exec by GET and an exec by POST both count as CONNECT.
     """
     name = "CONNECT" if address[3] in _CONNECTS else _METHODS.get(verb) or verb.upper()
     return listener, name, address

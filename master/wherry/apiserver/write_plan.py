@@ -1,7 +1,6 @@
-r"""`WritePlan`: a write as a value, computed from the current object and performed as one
-transaction.
+r"""`WritePlan`: a write as a value. Pure.
 
-Pure.
+A plan is computed from the current object, and performed as one transaction.
 
     CurrentObject --(transform)--> WritePlan --(compares hold)--> one revision of the store
                                        \+-(not)--> read again, transform again

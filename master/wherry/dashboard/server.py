@@ -102,8 +102,9 @@ def _build_application(cluster: ClusterConnection) -> FastAPI:
 
 
 async def _run_frame(frame: BrowserTabLayout, client: Client, urls: Visits) -> None:
-    """Run a browser tab's `BrowserTabLayout`, and pass it each URL from the queue `urls` until a
-    None.
+    """Run the layout of a browser tab, and pass it each URL from the queue `urls`.
+
+    A None in the queue ends it.
     """
 
     async def run() -> None:

@@ -282,8 +282,9 @@ class _BlockingReader:
 
 
 class _LiveBlockingReader(_BlockingReader):
-    """A blocking `ClusterReader` of the live cluster, which can also fetch logs, sockets and
-    history.
+    """A blocking `ClusterReader` of the live cluster.
+
+    Besides objects, it can fetch logs, sockets and history.
     """
 
     is_past = False

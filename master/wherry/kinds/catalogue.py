@@ -124,7 +124,8 @@ class Catalogue:
         The result is also None if the resource's `answered_by` is not the handler named `by`.
 
         Raises:
-            ServiceUnavailableError: custom kinds are not loaded yet. A client would take a 404 for a deletion.
+            ServiceUnavailableError: custom kinds are not loaded yet. A client would take a 404 for
+                a deletion.
         """
         row = self._by_address.get((group, version, plural))
         if row is None and not self.complete and "." in group and group not in GROUPS:

@@ -111,8 +111,9 @@ def schedule_error(text: str) -> str:
 
 
 def parse_schedule(text: str) -> CronSchedule:
-    """Parse a cron schedule, ignoring a `TZ=` or `CRON_TZ=` prefix (`schedule_time_zone` reads
-    that).
+    """Parse a cron schedule.
+
+    A prefix `TZ=` or `CRON_TZ=` is ignored here; `schedule_time_zone` reads it.
 
     Raises:
         ScheduleError: `text` is not a valid schedule.

@@ -270,8 +270,9 @@ class VolumeAttachmentStrategy(Strategy):
     )
 
     def validate_create(self, obj: Object) -> list[Cause]:
-        """Apply the checks that only a new VolumeAttachment must pass; stored ones may predate
-        them.
+        """Apply the checks that only a new VolumeAttachment must pass.
+
+        A stored one may be older than these checks.
         """
         return self._when_new("spec", obj.get("spec", {}))
 

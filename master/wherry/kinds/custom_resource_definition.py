@@ -404,8 +404,9 @@ class CustomResourceDefinitionStrategy(Strategy):
         return _check_crd_name(obj) + _check_version_details(obj["spec"], ())
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Check the schemas that changed; `scope` and `names.kind` are immutable once
-        established.
+        """Validate an update, including the schemas that have changed.
+
+        Once a definition is established, its `scope` and `names.kind` are immutable.
         """
         wrong = super().validate_update(new, old)
         if status.is_established(old):

@@ -20,8 +20,9 @@ class LeaseStrategy(Strategy):
     )
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop `strategy` and `preferredHolder`: their feature gate is off by default in
-        Kubernetes.
+        """Drop `strategy` and `preferredHolder`.
+
+        Their feature gate is off by default in Kubernetes.
         """
         self.prepare_update(obj, {})
 

@@ -38,9 +38,7 @@ class NamespaceStrategy(Strategy):
         keep_field(new, old, "status")
 
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
-        """Keep the label `kubernetes.io/metadata.name` in a status update, and default the
-        phase.
-        """
+        """Keep the label `kubernetes.io/metadata.name`, and default the phase to Active."""
         self.default(new)
         new.setdefault("status", {}).setdefault("phase", "Active")
 

@@ -28,8 +28,9 @@ class NodeStrategy(Strategy):
     """Defaults and validates a Node. Unlike most kinds, a Node may be created with a status."""
 
     def prepare_create(self, obj: Object) -> None:
-        """Drop the fields of the removed dynamic kubelet configuration; a new Node keeps its
-        status.
+        """Drop the fields of dynamic kubelet configuration, which Kubernetes has removed.
+
+        A new Node keeps the rest of its status.
         """
         obj.get("spec", {}).pop("configSource", None)
         obj.get("status", {}).pop("config", None)

@@ -183,8 +183,9 @@ class LimitRangeStrategy(Strategy):
     create_on_update = True
 
     def default(self, obj: Object) -> None:
-        """Fill in containers' `default` from `max`, and `defaultRequest` from `default` or
-        `min`.
+        """Fill in the default limits and requests of containers.
+
+        `default` comes from `max`. `defaultRequest` comes from `default`, or else from `min`.
         """
         spec = obj.setdefault("spec", {})
         for item in spec.get("limits", ()):

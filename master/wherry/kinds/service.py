@@ -99,8 +99,9 @@ class ServiceStrategy(Strategy):
         obj["status"] = {"loadBalancer": {}}
 
     def prepare_update(self, new: Object, old: Object) -> None:
-        """Keep cluster IPs and node ports that an update omits; drop those the new `type`
-        forbids.
+        """Keep the cluster IPs and node ports that an update omits.
+
+        Those that the new `type` forbids are dropped.
         """
         super().prepare_update(new, old)
         spec = new.setdefault("spec", {})

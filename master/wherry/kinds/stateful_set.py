@@ -168,8 +168,9 @@ class StatefulSetStrategy(WorkloadStrategy):
     _once = RuleTable(("serviceName?", LABEL), ("volumeClaimTemplates[].spec", validate_claim_spec))
 
     def bumps_generation(self, new: Object, old: Object) -> bool:
-        """Count spec changes as a generation, except adding or removing a default
-        `rollingUpdate`.
+        """Tell whether the spec has changed, which starts a new generation.
+
+        Adding or removing a `rollingUpdate` with default values does not count as a change.
         """
         return _effective_spec(new["spec"]) != _effective_spec(old.get("spec", {}))
 

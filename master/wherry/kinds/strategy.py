@@ -117,8 +117,9 @@ class Strategy:
         return [text for text in found if text not in had]
 
     def sent_warnings(self, obj: Object) -> Sequence[str]:  # noqa: ARG002
-        """Return warnings about fields, as the client sent them, that the server drops or
-        rewrites.
+        """Return warnings about the fields that the server drops or rewrites.
+
+        `obj` is the object as the client sent it.
         """
         return ()
 

@@ -475,8 +475,9 @@ class StorageClassStrategy(Strategy):
     fixed = ("volumeBindingMode",)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
-        """Refuse changes of `parameters`, `provisioner`, `reclaimPolicy` and
-        `volumeBindingMode`.
+        """Refuse changes of a StorageClass's immutable fields.
+
+        These are `parameters`, `provisioner`, `reclaimPolicy` and `volumeBindingMode`.
         """
         wrong: list[Cause] = []
         for name in ("parameters", "provisioner", "reclaimPolicy"):

@@ -51,8 +51,9 @@ def outdated_containers(cluster: LocalCluster, record: SettingsRecord) -> list[s
 
 
 def files_outside_volume(cluster: LocalCluster, part: str) -> list[str]:
-    """Return what pods or the user have added to a machine's container, and a new one would
-    lack.
+    """Return the files that would be lost if a machine's container were replaced.
+
+    These are the files that pods or the user have added outside its mounts.
     """
     if not is_machine(part):
         return []

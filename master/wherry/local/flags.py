@@ -141,8 +141,9 @@ def _parse_mount(text: str, folder: Path | None = None) -> HostMount:
 
 
 def _parse_up_arg(text: str) -> UpArg:
-    """Parse an `--up-arg`, and check it as `wherry up` will; files that it names are a
-    machine's.
+    """Parse an `--up-arg`, and check it as `wherry up` will.
+
+    The files that it names are not checked, because they are on a machine of the cluster.
     """
     from wherry.machine.settings import flags as up  # slow to import
 

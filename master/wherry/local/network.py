@@ -22,8 +22,10 @@ def find_subnet(engine: ContainerEngine, cluster: str) -> IPv4Network | None:
 def find_free_subnet(
     engine: ContainerEngine, cluster: str, reserved: Collection[IPv4Network]
 ) -> IPv4Network:
-    """Return a range for a new cluster: that of a network which `delete` had to leave, or a free
-    one.
+    """Return the subnet for a new cluster.
+
+    If `wherry local delete` had to leave the cluster's network, its subnet is used again. Otherwise
+    the result is a free one.
 
     Only the engine knows which range is free, but Docker fixes addresses only in a range that was
     given. So a probe network asks for one, and another program may take it before `create_network`

@@ -39,7 +39,8 @@ class DataDirectoryEntry:
         replaced: A restore replaces the folder as a whole: a certificate of another authority, or
             a later manifest, must not stay.
         reserved: No backup has a file there.
-        own_files: If given, the owner may have files in this folder too, and only these are Wherry's.
+        own_files: If given, the owner may have files in this folder too, and only these are
+            Wherry's.
     """
 
     patterns: str

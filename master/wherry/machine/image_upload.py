@@ -50,8 +50,10 @@ def uncompressed_archive(file: Path) -> Iterator[Path]:
 
 @contextmanager
 def importable_archive(archive: Path, shown: Path) -> Iterator[Path]:
-    """Yield an uncompressed archive, or a copy whose indexes list only the platforms that it
-    has.
+    """Yield a version of the uncompressed `archive` that a node can import.
+
+    If its indexes list platforms that it lacks, that is a temporary copy without those entries.
+    Otherwise it is `archive` itself.
     """
     if not (entries := reduced_indexes(archive, shown)):
         yield archive

@@ -94,8 +94,9 @@ def grpc_endpoints(addresses: Sequence[str], port: int, *, first: str) -> tuple[
 
 
 def endpoint_addresses(endpoints: Mapping[str, Any]) -> list[str]:
-    """Return the addresses of an Endpoints object: for that of Service `kubernetes`, the
-    masters.
+    """Return the addresses in an Endpoints object.
+
+    Those of the Service `kubernetes` are the masters' addresses.
     """
     return [
         entry["ip"]

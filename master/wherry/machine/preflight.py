@@ -57,10 +57,10 @@ def run_preflight(machine: MachineConfig) -> None:
 
 
 def check_master_files(machine: MachineConfig) -> None:
-    """Refuse to start a master that has lost `ca.crt`, `sa.key`, its list of masters or the only
-    store.
+    """Refuse to start a master that has lost files which it cannot create again.
 
-    Creating these anew would begin another cluster.
+    These are `ca.crt`, `sa.key`, its list of masters, and the cluster's only store. Creating them
+    anew would begin another cluster.
 
     Raises:
         ConfigError: names the file and where to get it.

@@ -84,7 +84,8 @@ class DeployWaiter:
 
     Attributes:
         conditions: The `depends_on` conditions that each workload has fulfilled at some time.
-        late: The objects that were not ready at the last `update_from_snapshot`, with the known causes.
+        late: The objects that were not ready at the last `update_from_snapshot`, with the known
+            causes.
         failure: Set when the deploy must stop.
         settled: Everything is ready, and has been so for long enough.
     """
@@ -229,8 +230,9 @@ def _progress_lines(workload: StackWorkload, conditions: set[str]) -> list[str]:
 def _permanent_failure(
     workload: StackWorkload, actual: Object | None, seen: StackSnapshot
 ) -> DeployFailure:
-    """Return the `DeployFailure` of a workload that can no longer become ready, with a pod's
-    cause.
+    """Return the failure of a workload that can no longer become ready.
+
+    The message ends with the cause that its pods show, if there is one.
     """
     why = permanent_failure_reason(workload.object, actual)
     pods = current_pods(workload.object, seen.pods)

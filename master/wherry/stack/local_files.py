@@ -37,8 +37,9 @@ class ReadablePaths:
         return any(_real_path(path).is_relative_to(root) for root in self._roots)
 
     def read(self, path: Path) -> Local:
-        """Return the `LocalFile` or `LocalFolder` at a local path, or `MissingPath`, `OutsidePath`
-        or `UnusablePath`.
+        """Read the file or folder at a local path.
+
+        If it is not read, the result says why: `MissingPath`, `OutsidePath` or `UnusablePath`.
         """
         if path not in self and not path.is_relative_to(self._directory):
             return OutsidePath()

@@ -191,9 +191,7 @@ class ComposeMapping:
         return default if value is None else value
 
     def child(self, key: str) -> "ComposeMapping":
-        """Return the nested mapping at `key` as `ComposeMapping`; it is empty if the key is
-        absent.
-        """
+        """Return the nested mapping at `key`, which is empty if the key is absent."""
         return self._child(key, self.consume(key))
 
     def child_list(self, key: str) -> list["ComposeMapping"]:

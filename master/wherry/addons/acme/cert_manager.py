@@ -84,8 +84,10 @@ def format_names(names: Sequence[str]) -> str:
 
 
 def status_line(data: Mapping[str, bytes]) -> str | None:
-    """Return a line for `wherry status` if the challenges' Secret tells of cert-manager's
-    objects.
+    """Return the line about cert-manager for `wherry status`, or None.
+
+    `data` is that of the challenges' Secret. It may name a cert-manager for which the add-on stands
+    back, or Certificates that nothing renews.
     """
     if name := data.get(STANDS_BACK, b"").decode(errors="replace"):
         return (

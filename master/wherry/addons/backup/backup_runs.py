@@ -55,8 +55,10 @@ class ResticSnapshot(msgspec.Struct, frozen=True):
 
     @property
     def restore_subdirectory(self) -> str:
-        """Where restic must put the snapshot to give a directory `data`; one of files holds
-        that.
+        """The subdirectory of the target into which restic must restore this snapshot.
+
+        A restore has to produce a directory `data`. A snapshot of files contains that directory
+        already, and a snapshot of a dump does not.
         """
         return "data" if self.tag_value("kind") == "dump" else ""
 

@@ -156,9 +156,7 @@ class BackupHealth:
         return ". ".join(said) or None
 
     def databases_problem(self) -> str | None:
-        """Return a line for `wherry status` on databases that are copied while they run, or
-        None.
-        """
+        """Return a line for `wherry status` if databases are copied while they run, else None."""
         return ". ".join(self._finding_lines(databases=True)) or None
 
     def _finding_lines(self, *, databases: bool) -> list[str]:

@@ -346,8 +346,10 @@ async def _wait_for_other_replicas(work: TaskAttempt, claim: PersistentVolumeCla
 
 
 async def _announce_stop(work: TaskAttempt, claim: PersistentVolumeClaim) -> None:
-    """Note the stop on the PVC, for its replicas' backups, and warn of budgets that it
-    overrules.
+    """Announce that the backup stops the pods of `claim`.
+
+    The PVC gets a warning for each PodDisruptionBudget that the stop overrules. If a ready pod is
+    stopped, an annotation on the PVC tells the backups of its replicas.
     """
     world = work.world()
     meta = claim.metadata

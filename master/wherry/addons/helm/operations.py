@@ -141,8 +141,9 @@ class ReleaseOperations:
 async def open_operations(
     account: ServiceAccountClient, records: Sequence[ReleaseRecord]
 ) -> AsyncIterator[ReleaseOperations]:
-    """Yield `ReleaseOperations` for the HelmChart's release, with a confined helm and a
-    kubeconfig.
+    """Yield the `ReleaseOperations` for the HelmChart's release.
+
+    They run helm in a sandbox, with the kubeconfig of `account`.
     """
     with sandboxed_helm(driver=account.chart.spec.driver, direct=account.address) as helm:
         await helm.check_version()

@@ -1,7 +1,8 @@
-"""Reconciles one HelmChart: reads live, takes the step that `next_operation.py` chooses, and
-reports.
+"""Reconciles one HelmChart.
 
-The condition Ready says where the release stands and what comes next; Failed has the last error.
+A pass reads the live state, takes the step that `next_operation.py` chooses, and reports the
+result. The condition Ready says where the release stands and what comes next; Failed has the last
+error.
 """
 
 import contextlib

@@ -129,8 +129,9 @@ class IngressClusterView:
     def _resolve_external_name(
         self, service: Service, port: int | str, aliases: int
     ) -> ResolvedBackend:
-        """Resolve an ExternalName Service's port as ingress-nginx does; a number need not be
-        listed.
+        """Resolve a port of an ExternalName Service, as ingress-nginx does.
+
+        A port that is given by number need not be listed in the Service.
         """
         meta = service.metadata
         for each in service.spec.ports:

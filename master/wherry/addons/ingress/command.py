@@ -47,8 +47,9 @@ class IngressFlags:
 
 @process_command("ingress")
 def command(process: ProcessOptions, flags: IngressFlags) -> None:
-    """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs
-    none.
+    """Serve Ingresses and Gateways with this pod's HAProxy.
+
+    'wherry up --enable ingress' does not need this command.
     """
 
     async def main(runtime: ProcessRuntime) -> None:

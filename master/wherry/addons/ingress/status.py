@@ -140,8 +140,9 @@ class ServedPlan:
                     yield warning(INGRESS_CLASS, state.meta, problem.reason, problem.message)
 
     def _service_of(self, address: OwnAddress | None) -> Service:
-        """Return the Service of an own address, or else the shared one; empty if it is not
-        served.
+        """Return the Service of an own address, or the shared Service if `address` is None.
+
+        The result is an empty Service if the own address is not served.
         """
         if address is None:
             return self.plan.service
@@ -176,8 +177,9 @@ class ServedPlan:
         yield from self._policy_status_patches()
 
     def _policy_status_patches(self) -> Iterator[Patch]:
-        """Yield the BackendTLSPolicies' statuses, with an entry for each Gateway that uses a
-        target.
+        """Yield the status patches of the BackendTLSPolicies.
+
+        A status has one entry for each Gateway that uses a target of the policy.
         """
         users = defaultdict[str, set[str]](set)
         for route in self.plan.routes if self.plan.policies else ():

@@ -28,8 +28,9 @@ class ValidationRule(NamedTuple):
     """A CEL validation of the values at some paths of a route or policy.
 
     Attributes:
-        name: Of its variable in the admission policy.
-        paths: A regular expression for the end of the paths that it is for; see `definitions._collect_cel`.
+        name: The name of its variable in the admission policy.
+        paths: A regular expression for the end of the paths that it is for; see
+            `_collect_cel` in `crds.py`.
         holds: CEL about `self`, the value there.
         message: Follows the path, and the value if that is a string.
     """

@@ -83,8 +83,9 @@ class WorkloadSelector(StrictView, frozen=True, kw_only=True):
 
 
 class MutualTls(StrictView, frozen=True, kw_only=True):
-    """STRICT refuses plain text, PERMISSIVE accepts both; UNSET takes the mode of the wider
-    scope.
+    """Whether a pod requires mutual TLS.
+
+    STRICT refuses plain text, and PERMISSIVE accepts both. UNSET takes the mode of the wider scope.
     """
 
     mode: Literal["UNSET", "DISABLE", "PERMISSIVE", "STRICT"] = "UNSET"
@@ -170,8 +171,9 @@ class AuthorizationPolicy(StrictView, frozen=True, kw_only=True):
 
 
 class StringMatch(StrictView, frozen=True, kw_only=True):
-    """Matches a string exactly, by prefix, or by a whole-text RE2 expression; if empty, any
-    string.
+    """Matches a string exactly, by prefix, or by an RE2 expression.
+
+    The expression must match the whole text. If no field is set, any string matches.
     """
 
     exact: Text | None = None
@@ -273,8 +275,9 @@ class HttpRewrite(NonEmptyView, frozen=True, kw_only=True):
 
 
 class HttpRule(StrictView, frozen=True, kw_only=True):
-    """What happens to the requests that one of `match` matches; the first rule that does,
-    counts.
+    """What happens to the requests that an entry of `match` selects.
+
+    The first rule that matches a request applies.
     """
 
     name: str = ""
@@ -307,8 +310,9 @@ class LoadBalancer(NonEmptyView, frozen=True, kw_only=True):
 
 
 class ClientTls(StrictView, frozen=True, kw_only=True):
-    """A DestinationRule's `tls`; by default, sidecars use mutual TLS towards pods with a
-    sidecar.
+    """The `tls` settings of a DestinationRule.
+
+    By default, sidecars use mutual TLS towards pods with a sidecar.
     """
 
     mode: Literal["ISTIO_MUTUAL", "DISABLE"]

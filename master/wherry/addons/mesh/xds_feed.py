@@ -76,9 +76,7 @@ class XdsFeed:
         return self._prepared.get(name, self._entries.get(name))
 
     def publish(self) -> None:
-        """Release the Envoy resources that `stage_resources` has staged, and wake the nodes'
-        streams.
-        """
+        """Publish the resources that `stage_resources` has staged, and wake the nodes' streams."""
         prepared = self._prepared
         self._prepared = {}
         for name, entry in prepared.items():

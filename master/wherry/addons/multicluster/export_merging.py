@@ -4,8 +4,9 @@ The import has the ports of all exports. Where they disagree, this cluster's exp
 oldest link. The API's rule, that the oldest export wins, would let a peer redefine a local Service
 by claiming a date.
 
-    local  http 80/TCP                  import  http 80/TCP      local; west if no local pod is ready
-    west   web 80/TCP, admin 81/TCP             admin 81/TCP     west
+    exports                               import           served by
+    local  http 80/TCP                    http 80/TCP      local; west if no local pod is ready
+    west   web 80/TCP, admin 81/TCP       admin 81/TCP     west
 
 Two ports are the same if protocol and number are. A port is left out if another has its name, or if
 it would stand beside a port without a name, which no Service may have.

@@ -4,7 +4,8 @@
       `- Service clusterset-HASH     without a selector; has the ClusterSet IP, and DNS finds it
            |- ServiceImport NAME
            |- EndpointSlices         copies of the exported Service's, if it is exported here
-           `- EndpointSlices         one for each peer: its gateway, for the ports without a near pod
+           `- EndpointSlices         one for each peer: its gateway, for the ports without a
+                                     near pod
 
 Each is owned by the one above, so the garbage collector removes them all.
 """

@@ -72,7 +72,8 @@ class ManagedFieldsTracker(msgspec.Struct, frozen=True):
         manager: The name of the request's field manager.
         now: The time for the manager's entry, in RFC 3339.
         subresource: The subresource of the request.
-        custom: The versions of a custom kind. With them, a method may raise `ConversionNeededError`.
+        custom: The versions of a custom kind. With them, a method may raise
+            `ConversionNeededError`.
         conversion: The conversion between the API versions of a kind that has two.
         unowned: Paths that the manager never owns, nor any path below them.
         has_status: The kind has the status subresource.

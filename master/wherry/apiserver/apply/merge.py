@@ -102,8 +102,9 @@ def prune(
 
 
 def restore_nulls(pruned: Any, config: Any, typ: MergeType | None) -> Any:
-    """Put each null of `config` in the place of a map or list that pruning has emptied or
-    removed.
+    """Put the nulls of `config` back into a pruned object.
+
+    A null takes the place of a map or list that pruning has emptied or removed.
     """
     if typ is None or not is_granular(pruned, typ):
         return pruned

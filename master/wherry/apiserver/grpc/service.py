@@ -302,8 +302,9 @@ class ClusterService(ClusterServicer):
     # How a call is carried out
 
     def _read_backend(self, request: ApiRequest) -> Verbs | ResourceMetricsApi:
-        """Return the backend for a get or list: `ResourceMetricsApi` for metrics.k8s.io, else
-        storage.
+        """Return the backend for a get or list.
+
+        That is `ResourceMetricsApi` for metrics.k8s.io, and the registry's verbs otherwise.
         """
         measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs

@@ -157,9 +157,7 @@ class HistoryTables:
         )
 
     def load_state(self) -> RecorderState:
-        """Return the history recorder's saved progress; an empty `RecorderState` for a new
-        database.
-        """
+        """Return the recorder's saved progress, which is empty in a new database."""
         return msgspec.json.decode(
             self._query_scalar("SELECT json FROM state") or "{}", type=RecorderState
         )

@@ -108,8 +108,9 @@ class _OpenBlock:
 
 
 class _BatchBuilder:
-    """Packs store changes into a `HistoryBatch` for the history; `last` is the latest change's
-    time.
+    """Packs changes of the store into a `HistoryBatch`.
+
+    Its attribute `last` is the time of the latest change.
     """
 
     def __init__(self, encryption: EncryptionPolicy, last: int) -> None:
@@ -170,9 +171,7 @@ class _BatchBuilder:
                 )  # the rest of this revision is the namespace's content
 
     def take_batch(self) -> HistoryBatch:
-        """Return the collected `HistoryBatch` with all its blocks packed, and start an empty
-        one.
-        """
+        """Return the collected batch with all its blocks packed, and start an empty one."""
         for place in [*self._open]:
             self._close_block(place)
         batch = self._batch

@@ -48,8 +48,10 @@ def pack_block(
 
 
 def unpack_block(encryption: EncryptionPolicy, block: VersionBlock) -> list[Version]:
-    """Decrypt and decompress the object versions of a history block, or raise
-    `HistoryCorruptError`.
+    """Decrypt and decompress the object versions in a block of the history.
+
+    Raises:
+        HistoryCorruptError: the block cannot be read.
     """
     try:
         return _decode(zlib.decompress(_decrypt_block(encryption, block)))

@@ -236,8 +236,10 @@ class ServiceAllocator:
         return ""
 
     def _pick_ip(self, network: IpNetwork, requested_ip: str | None) -> str:
-        """Return the IP `requested_ip` if it is in `network`, or a free IP if none is asked; else
-        "".
+        """Return `requested_ip`, or a free IP of `network` if none is requested.
+
+        The result is "" if the requested IP cannot be allocated from `network`, or if no IP is
+        free.
         """
         if requested_ip:
             return requested_ip if is_allocatable_ip(network, requested_ip) else ""

@@ -160,8 +160,6 @@ def normalize_mutated(resource: Resource, obj: Object, *, applied: bool = False)
 
 
 def to_write_result(outcome: WriteOutcome, *, created: bool = False) -> WriteResult:
-    """Convert a write's `WriteOutcome` to the response value: the object with its
-    resourceVersion.
-    """
+    """Convert a write's outcome to the response: the object with its resourceVersion."""
     raw = with_revision(outcome.value, outcome.revision) if outcome.revision else outcome.value
     return WriteResult(raw, created=created, deleted=outcome.deleted)

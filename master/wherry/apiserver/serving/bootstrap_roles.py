@@ -116,8 +116,9 @@ class BootstrapRoles:
             )
 
     async def recreate_deleted(self) -> None:
-        """Create the components' roles and bindings again when they are deleted, until
-        cancelled.
+        """Create the components' roles and bindings again whenever they are deleted.
+
+        This runs until it is cancelled.
         """
         await self.done.wait()
         caches = [self._registry.caches[BUILT_IN[kind]] for kind in RBAC_KINDS]

@@ -31,8 +31,9 @@ _PERIOD_S: Final = 5.0
 
 
 def desired_slice(service: Object | None) -> Object | None:
-    """Return the EndpointSlice for the Service kube-dns; None if that is missing or selects
-    pods.
+    """Return the EndpointSlice for the Service kube-dns.
+
+    The result is None if that Service is missing or has a selector.
     """
     if service is None or service["spec"].get("selector"):
         return None
@@ -54,8 +55,9 @@ def desired_slice(service: Object | None) -> Object | None:
 
 
 async def sync_dns_endpoint(verbs: Verbs, *, enabled: bool) -> None:
-    """Keep the EndpointSlice of kube-dns until cancelled; without `enabled`, remove it and
-    return.
+    """Maintain the EndpointSlice of kube-dns until cancelled.
+
+    If `enabled` is false, remove the EndpointSlice and return.
     """
     failure = ""
     while True:

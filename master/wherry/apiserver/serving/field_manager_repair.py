@@ -29,8 +29,9 @@ _FLOW_SPECS: Final = {
 
 
 async def repair_field_managers(verbs: Verbs, defaults: Iterable[tuple[Kind, str, Object]]) -> None:
-    """Repair `defaults` (kind, namespace, object) and the API server's other objects; retry
-    refusals.
+    """Repair the field managers of `defaults` and of the API server's other objects.
+
+    Each default is a kind, a namespace and an object. A repair that is refused is tried again.
     """
     left = [*defaults, *_other_objects()]
     backoff = Backoff(None, first_s=1.0, most_s=600.0)

@@ -18,8 +18,9 @@ PROTOCOLS: Final = ("http/1.1", "h2")
 
 
 class SharedPortServer(HttpServer):
-    """An HTTP/1.1 server that hands HTTP/2 connections to a protocol from `http2`, if that is
-    set.
+    """An HTTP/1.1 server that can hand HTTP/2 connections to another protocol.
+
+    It does so if `http2` is set, which is the factory of that protocol.
     """
 
     http2: Callable[[], asyncio.Protocol] | None = None

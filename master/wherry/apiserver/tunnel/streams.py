@@ -286,8 +286,9 @@ class PodStreams:
 
 
 def _network_target(request: ApiRequest, query: QueryParameters) -> str:
-    """Return the agent's path for a request about a pod's sockets, files or connections, else
-    "".
+    """Return the agent's path for a request about a pod's sockets, files or connections.
+
+    The result is "" for any other request.
     """
     pod = f"{quote(request.namespace, safe='')}/{quote(request.name, safe='')}"
     if request.subresource == "portforward" and query.flag(SOCKETS):

@@ -1,5 +1,6 @@
-"""Serves `exec` and `attach` over WebSocket v5, and speaks SPDY to the node, as kube-apiserver
-does.
+"""Serves `exec` and `attach` over WebSocket v5, and speaks SPDY to the node.
+
+kube-apiserver does the same.
 
 A message's first byte is its channel. v5 adds the message (255, CHANNEL), which closes a channel:
 a command can read to the end of its input, and the client still gets output and exit status.
@@ -150,8 +151,9 @@ class WebSocketSpdyTranslator:
                         begun = b"" if event.message_finished else piece[:1]
 
     def _to_spdy_frame(self, piece: bytes) -> spdy.Frame | None:
-        """Return the frame for a channel's number and data; None if the node has no use for
-        them.
+        """Convert a channel's number and data to a SPDY frame.
+
+        The result is None if the node has no use for them.
         """
         if len(piece) < 2:
             return None

@@ -71,8 +71,9 @@ def _search_manual(words: str) -> list[str]:
 
 
 def _lines_with_headings(text: str) -> Iterator[tuple[str, int, str]]:
-    """Yield each line with its heading's depth and GitHub-style anchor; 0 and "" for other
-    lines.
+    """Yield each line with its depth as a heading and its GitHub-style anchor.
+
+    A line that is not a heading has the depth 0 and the anchor "".
     """
     in_code = False
     for line in text.splitlines(keepends=True):

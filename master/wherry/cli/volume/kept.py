@@ -173,8 +173,10 @@ def _choose(
 async def _release_displaced(
     api: RestApi, namespace: str, ids: Sequence[str]
 ) -> dict[str, tuple[str, str]]:
-    """Turn the displaced PersistentVolumes among `ids` into old directories; return their
-    places.
+    """Turn the displaced PersistentVolumes among `ids` into old directories.
+
+    Each PersistentVolume is deleted. The result has the node and the path of its directory, by the
+    volume's name.
     """
     displaced = await _displaced_volumes(api, namespace) if ids else {}
     places = {}

@@ -1,7 +1,6 @@
-"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`), by
-`approval_policy.py`.
+"""Approves or denies CertificateSigningRequests for nodes (`csrapproving`). Pure.
 
-Pure. Source: kubernetes `pkg/controller/certificates/approver`.
+The rules are in `approval_policy.py`. Source: kubernetes `pkg/controller/certificates/approver`.
 """
 
 from contextlib import suppress

@@ -3,13 +3,15 @@
 A pass first puts every node in order, and takes a step of a rolling update only when there was
 nothing to put in order:
 
-    the node should have a pod and has none     create one
-    the node may not keep its pods              delete them
-    a pod has ended                             delete it, later and later if it keeps failing
-    several pods on one node                    keep the oldest (and during a surge the newest template's)
+    the node should have a pod and has none  create one
+    the node may not keep its pods           delete them
+    a pod has ended                          delete it, later and later if it keeps failing
+    several pods on one node                 keep the oldest (and during a surge the newest
+                                             template's)
 
-    RollingUpdate, maxUnavailable    delete old pods; new ones follow when those are gone
-    RollingUpdate, maxSurge          create new pods beside old ones, which go when those are available
+    RollingUpdate, maxUnavailable  delete old pods; new ones follow when those are gone
+    RollingUpdate, maxSurge        create new pods beside old ones, which go when the new ones are
+                                   available
 
 Source: kubernetes `pkg/controller/daemon`.
 """

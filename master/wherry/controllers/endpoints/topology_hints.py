@@ -119,7 +119,8 @@ def add_hints_by_cpu_share(
 
     Args:
         slices: The endpoints of each slice, and what the slice has now. One that changes in nothing
-            else keeps its hints if they still fit, because every proxy reads each slice that changes.
+            else keeps its hints if they still fit, because every proxy reads each slice that
+            changes.
         shares: See `zone_cpu_shares`.
     """
     ready = [[e for e in new if _is_endpoint_ready(e)] for new, _ in slices]

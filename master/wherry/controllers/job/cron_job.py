@@ -350,8 +350,9 @@ class CronJobController:
         self.indices = (Index(JOB, CONTROLLER_UID, controller_uid_index),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Run the CronJob `key`; an active Job that the cache lacks is first looked up on the
-        server.
+        """Reconcile the CronJob `key`.
+
+        An active Job that is missing from the cache is first looked up on the API server.
         """
         cron: CronJob | None = env.caches[CRON_JOB].get(key)
         if cron is None:

@@ -55,8 +55,9 @@ class MeshLeftoverReporter:
         return self._problem
 
     async def run(self) -> None:
-        """Check regularly for remains of the mesh; return if the add-on is on or nothing
-        remains.
+        """Check regularly for remains of the mesh.
+
+        This returns at once if the add-on is on, and otherwise when nothing remains.
         """
         with suppress(OSError):
             if mesh.BINDING.encode() in self._manifest.read_bytes():

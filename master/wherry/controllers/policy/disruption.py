@@ -141,7 +141,8 @@ def reconcile(
     Args:
         budget: The budget.
         pods: The pods that the budget selects.
-        scales: The workloads' desired replicas, or why they are unknown, by the uid of the pods' controller.
+        scales: The workloads' desired replicas, or why they are unknown, by the uid of the pods'
+            controller.
         now: The current time, in epoch seconds.
     """
     try:

@@ -4,10 +4,10 @@ With `podManagementPolicy: OrderedReady` a pass walks the list below and ends at
 is missing, going, or not available yet; so a pod is made only when all before it serve, and one
 goes only when all after it are gone. With `Parallel` nothing waits but the update.
 
-    each wanted pod, from the lowest ordinal     create it, or replace it when it has ended
-    each pod beyond `replicas`, from the highest delete it
-    each pod of an old revision, from the highest and down to the partition
-                                                 delete it, while at most maxUnavailable pods are away
+    each wanted pod, from the lowest ordinal        create it, or replace it when it has ended
+    each pod beyond `replicas`, from the highest    delete it
+    each pod of an old revision, from the highest   delete it, while at most maxUnavailable
+      and down to the partition                       pods are away
 
 A pod is never deleted by force: while a node is silent its pod may still run, and a second one
 of the same name could write to the same disk.

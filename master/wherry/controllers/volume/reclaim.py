@@ -63,9 +63,7 @@ def _volume_keys_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class VolumeReclaimer:
-    """Keeps each PersistentVolume's phase current, and reclaims the volume when its claim is
-    gone.
-    """
+    """Keeps each PersistentVolume's phase current, and reclaims a volume whose PVC is gone."""
 
     name = "persistentvolume-reclaimer"
     indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM, Index(POD, CONTROLLER_UID, controller_uid_index))

@@ -35,8 +35,9 @@ class ConfirmationDialog:
         (self.cancel if danger else self._go).props("data-autofocus")
 
     def confirm(self) -> None:
-        """Accept the dialog, if `wait_for_confirmation` is waiting and the confirm button is
-        enabled.
+        """Accept the dialog.
+
+        Nothing happens unless `wait_for_confirmation` is waiting and the confirm button is enabled.
         """
         if self._answer and not self._answer.done() and not self._go.props.get("disabled"):
             self._answer.set_result(True)

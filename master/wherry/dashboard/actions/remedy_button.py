@@ -100,9 +100,7 @@ async def _dry_run_write(session: ViewSession, write: Write) -> tuple[ActionRequ
 
 
 def _with_preconditions(patch: Json | list[Json], seen: Json) -> Json | list[Json]:
-    """Return `patch` so that it fails if it would not make the change that the user has
-    reviewed.
-    """
+    """Add preconditions to `patch`, so that it makes only the change that the user has reviewed."""
     meta = seen["metadata"]
     if isinstance(patch, dict):
         return patch | {"metadata": patch.get("metadata", {}) | {"uid": meta["uid"]}}

@@ -1,5 +1,6 @@
-"""The page Packet: the path of a connection from a pod to a Service, as
-`wherry why --from --to`.
+"""The Packet page: the path of a connection from a pod to a Service.
+
+It shows what `wherry why --from --to` prints.
 """
 
 from collections.abc import Sequence

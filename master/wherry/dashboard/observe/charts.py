@@ -1,5 +1,6 @@
-"""The tab Metrics: CPU and memory over time, of a node, a pod's containers, or a workload's
-pods.
+"""The Metrics tab: charts of CPU and memory over time.
+
+A chart shows a node, the containers of a pod, or the pods of a workload.
 """
 
 import asyncio
@@ -140,9 +141,7 @@ def _reference_lines(subject: ShownObject, resource: str) -> dict[str, float]:
 
 
 def _metrics_target(subject: ShownObject) -> tuple[MetricsTarget, tuple[str, ...]]:
-    """Return the metrics `MetricsTarget` for an object, and the matching `kubectl top`
-    arguments.
-    """
+    """Return the `MetricsTarget` of an object, and the matching arguments of kubectl."""
     name = subject.name
     namespace = subject.namespace
     if subject.kind == NODE:

@@ -1,5 +1,6 @@
-"""Reads lines into a `LogBuffer`: from running containers, from crashed ones, or from the nodes'
-archives.
+"""Reads log lines into a `LogBuffer`.
+
+The lines come from running containers, from crashed ones, or from the nodes' archives.
 """
 
 import asyncio

@@ -41,8 +41,9 @@ def copy_tree(node: Expr) -> Expr:
 
 @lru_cache(maxsize=512)
 def _template_identifiers(template: str) -> list[tuple[str, tuple[int, ...]]]:
-    """Return the identifiers of a template, each with the indices of the children that lead to
-    it.
+    """Return the identifiers of a template, each with its path in the tree.
+
+    A path has the index of the child to take at each level, from the root.
     """
     found = []
     stack: list[tuple[Expr, tuple[int, ...]]] = [(_parsed(template), ())]
@@ -127,8 +128,9 @@ class Rewriter:
         return f"@index{list(self._used).index(name)}"
 
     def _rewrite_variable_test(self, node: Expr, name: str) -> None:
-        """Rewrite `has(variables.x)` or `variables.?x`: x is present unless its expression
-        fails.
+        """Rewrite `has(variables.x)` or `variables.?x`.
+
+        The variable x is present unless its expression fails.
         """
         value = Expr()
         value.ident.name = self._variable_slot(name) if name in self._definitions else name

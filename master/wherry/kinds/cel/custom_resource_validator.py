@@ -35,9 +35,7 @@ class Validator:
         return bool(self._root)
 
     def compile_in_steps(self) -> Iterator[object]:
-        """Compile the schema's CEL rules ahead of their first use, yielding after each
-        expression.
-        """
+        """Compile the schema's CEL rules before their first use; yield after each expression."""
         return self._root.compile_in_steps()
 
     def __call__(self, value: Any, old: Any = None, path: str = "") -> list[Cause]:

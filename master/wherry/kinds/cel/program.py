@@ -50,9 +50,7 @@ class Activation:
         self.native = _shared_runtime().activation({k: self.wrap(v) for k, v in variables.items()})
 
     def wrap(self, value: Any) -> Any:
-        """Replace an `OpaqueValue` value by a handle for the CEL engine; return others
-        unchanged.
-        """
+        """Replace an `OpaqueValue` by a handle for the engine; return other values unchanged."""
         if not isinstance(value, OpaqueValue):
             return value
         number = self._numbers.setdefault(value, len(self._values))
@@ -71,9 +69,7 @@ class Activation:
         return {HANDLE: [number, *_FORMS[index]]}
 
     def unwrap(self, value: Any) -> Any:
-        """Return the `OpaqueValue` value that a handle stands for; return other values
-        unchanged.
-        """
+        """Return the `OpaqueValue` that a handle stands for; return other values unchanged."""
         if not (isinstance(value, dict) and HANDLE in value):
             return value
         if not isinstance(value[HANDLE], list):

@@ -86,8 +86,9 @@ def _list_types(typ: CelType) -> list[object]:
 
 
 def unordered_operand_type(function: str, types: Sequence[CelType]) -> CelType | None:
-    """Return the type for `apply_unordered` if a call with such operands involves a `set` or `map`
-    list.
+    """Return the operand type that `apply_unordered` needs for a call of `function`.
+
+    The result is None unless the call involves a list of type `set` or `map`.
     """
     if function == "_+_":
         return types[0] if types[0].list_type != "atomic" else None

@@ -78,8 +78,9 @@ class PodStrategy(Strategy):
             new["spec"][_GRACE] = 1
 
     def prepare_status(self, new: Object, old: Object) -> None:
-        """Keep `qosClass` and `observedGeneration` if a status update omits them; default the
-        IPs.
+        """Keep `qosClass` and `observedGeneration` if a status update omits them.
+
+        This also fills in the defaults of the pod's IPs.
         """
         new_status = new.setdefault("status", {})
         qos = old.get("status", {}).get("qosClass")

@@ -1,6 +1,4 @@
-"""Asks the old cluster's masters before a restore whether they have a quorum, and what they
-hold.
-"""
+"""Asks the old cluster's masters, before a restore, about their quorum and their data."""
 
 import asyncio
 import tempfile
@@ -37,8 +35,12 @@ def old_masters(directory: Path, saved: Mapping[str, bytes]) -> ClusterFile:
 
 @dataclass(frozen=True, slots=True)
 class OldCluster:
-    """The content of the living masters' stores; the other fields are those of
-    `RestoreEnvironment`.
+    """What the old cluster's masters have answered.
+
+    Attributes:
+        majority: The reason to refuse the restore, if the old cluster still has a quorum.
+        other_authority: The masters whose CA is neither the backup's nor this machine's.
+        stores: The content of the living masters' stores.
     """
 
     majority: str

@@ -1,5 +1,6 @@
-"""The part of a restore that changes nothing: reads the backup and the present, and makes the
-plan.
+"""Reads the backup and the present state, and makes the plan of a restore.
+
+This part of a restore changes nothing.
 """
 
 import asyncio

@@ -1,5 +1,6 @@
-"""Saves the store and every key, token and setting of a running or stopped master to one
-archive.
+"""Saves a master's store and all its keys, tokens and settings to one archive.
+
+The master may be running or stopped.
 """
 
 import asyncio

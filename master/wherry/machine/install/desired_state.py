@@ -36,8 +36,9 @@ _DEFAULT_DNS = "10.96.0.10"
 
 
 def _installed_flags() -> Values:
-    """Return the installation's flags: `config.yaml`, and a unit of the old provisioning
-    scripts.
+    """Return the flags of the present installation.
+
+    They come from `config.yaml`, and from the unit that the old provisioning scripts wrote.
     """
     own = _legacy_unit_flags() | read_if_present(paths.SETTINGS)
     for flag in NOT_KEPT:

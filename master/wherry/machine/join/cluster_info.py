@@ -42,9 +42,7 @@ class JoinTarget(Protocol):
         ...
 
     def certificate_client(self, ca: bytes, certificate: Path, key: Path) -> CreateGetApi:
-        """Return a client that verifies the server by `ca`, and authenticates with a
-        certificate.
-        """
+        """Return a client that verifies the server by `ca`, and presents `certificate`."""
         ...
 
 
@@ -57,8 +55,9 @@ class ClusterInfo:
 
 
 async def fetch_cluster_info(server: JoinTarget) -> ClusterInfo:
-    """Read cluster-info from an unverified server: the caller checks the authority by the token's
-    hash.
+    """Read cluster-info from a server that is not verified yet.
+
+    The caller must check the CA in the result against the hash in the token.
 
     Raises:
         ConfigError: the server has no such ConfigMap, or does not show it.

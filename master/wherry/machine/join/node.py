@@ -115,8 +115,8 @@ class JoinNode:
         By default `address` is the local address of the connection to the master.
 
         Raises:
-            ConfigError: another cluster, a token that is not good (any more), a name that is another
-                node's, a request denied.
+            ConfigError: another cluster, a token that is not good (any more), a name that is
+                another node's, a request denied.
             UnavailableError: no answer.
         """
         if why := why_invalid_node_name(name):

@@ -1,6 +1,8 @@
 """Keeps a master's store a member: adds it as a learner, and promotes it when it can serve.
 
-    look at the members -> `membership.next_membership_change` -> change them, or remember them -> look again
+    look at the members -> `membership.next_membership_change` -> change them, or remember them
+            ^                                                                   |
+            +-------------------------------------------------------------------+
 
 The list of masters goes into `cluster.yaml` and into the list of API servers that the processes of
 this machine follow. The local store is asked first, which costs nothing while nothing changes.

@@ -26,9 +26,7 @@ from wherry.store.members.membership import (
 
 
 class MemberStatus(Enum):
-    """A master's Raft status when `next_membership_change` has no change to make: voter, or
-    removed.
-    """
+    """A master's status in Raft when `next_membership_change` has no change to make."""
 
     VOTER = "voter"
     REMOVED = "removed"

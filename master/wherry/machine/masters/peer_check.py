@@ -156,9 +156,7 @@ class PeerMasterChecker:
 
 
 def make_peer_checker(machine: MachineConfig, network: Network) -> PeerMasterChecker:
-    """Return a `PeerMasterChecker` that probes the other masters listed in `machine`'s
-    `cluster.yaml`.
-    """
+    """Return a `PeerMasterChecker` for the other masters in the machine's `cluster.yaml`."""
 
     def other_masters() -> list[ClusterHost]:
         masters = read_masters(machine.directory).masters

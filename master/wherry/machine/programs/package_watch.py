@@ -45,8 +45,9 @@ Stamps = frozenset[tuple[Path, int, int]]
 
 
 class ProgramWatcher:
-    """Keeps the installation in `directory` on the packaged programs; `problems` is for the
-    status.
+    """Keeps the installation in `directory` on the programs of its packages.
+
+    Its `problems` are what `wherry status` shows.
     """
 
     def __init__(self, directory: Path, *, has_containerd: bool) -> None:

@@ -1,6 +1,7 @@
 """Gives a cluster its backup location, and writes the recovery file.
 
-    1  FILE.unfinished, with the passwords: no repository is ever made with one that a kill would lose
+    1  FILE.unfinished, with the passwords: no repository is ever made with a password that a
+       kill would lose
     2  both repositories are opened, or made
     3  FILE.unfinished becomes FILE: an older FILE is replaced only by one that works
     4  the Secrets

@@ -131,9 +131,7 @@ class RotationState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def step_requirements(self) -> StepRequirements:
-        """Return the `StepRequirements` of the current step: processes to restart, and whether
-        nodes act.
-        """
+        """Return which processes the current step restarts, and whether nodes act in it."""
         return STEPS[self.credential][self.step]
 
     @property
@@ -293,8 +291,9 @@ def nodes_allowed_to_act(
 
 
 def next_for_nodes(state: RotationState, nodes: Sequence[NodeProgress]) -> RotationWait | None:
-    """Return a `RotationWait` naming the nodes that have not completed the step; None if all
-    have.
+    """Return a wait that names the nodes which have not completed the step.
+
+    The result is None if every node has completed it or is skipped.
     """
     reasons = []
     pending = [

@@ -81,9 +81,7 @@ class RotationRecords:
         return await self._txn_if_unchanged(revision, DeleteRange(PREFIX, prefix_end(PREFIX)))
 
     async def finish(self, found: RotationSnapshot) -> bool:
-        """Delete the rotation as `delete` does, and add what it has replaced to the retired
-        list.
-        """
+        """Delete the rotation as `delete` does, and list the replaced credentials as retired."""
         listed = await retired_keys.read(self._store)
         for report in found.reports.values():
             listed |= report.retired

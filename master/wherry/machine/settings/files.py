@@ -1,5 +1,6 @@
-"""Reads a machine's settings files, and moves what `join` and `restore` write into the right
-one.
+"""Reads a machine's settings files.
+
+It also moves the settings that `wherry join` and `wherry restore` write into the right file.
 """
 
 import logging

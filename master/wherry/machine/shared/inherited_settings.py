@@ -1,5 +1,6 @@
-"""What a master's token carries beside the keys: shared flags, names, encryption keys,
-manifests.
+"""The settings that a joining master gets with its token.
+
+Beside the cluster's keys, the token carries shared flags, names, encryption keys and manifests.
 """
 
 import logging

@@ -251,8 +251,9 @@ async def probe_readiness(directory: Path, address: str) -> EndpointProbe:
 
 
 async def fetch_store_members(directory: Path, address: str) -> set[str]:
-    """Return the members of the store behind the API server at `address`; none if it cannot
-    tell.
+    """Return the members of the store behind the API server at `address`.
+
+    The set is empty if that server cannot tell.
     """
     with suppress(WherryError, TimeoutError, msgspec.DecodeError):
         async with (

@@ -143,11 +143,11 @@ def read_newest_store_copy(
 def choose_current_store(
     found: Iterable[StoreState | None], saved: StoreState
 ) -> StoreState | None:
-    """Return the best witness of what has happened since `saved`; the first of `found` is
-    preferred.
+    """Return the store that shows best what has happened since the backup `saved`.
 
-    A member that was behind when the backup was made knows nothing of that. Another cluster's
-    store is returned only if there is no other, since a restore replaces it too.
+    Stores that come earlier in `found` are preferred. A member that was behind when the backup was
+    made knows nothing of what happened since. Another cluster's store is returned only if there is
+    no other, since a restore replaces it too.
     """
     stores = sorted(filter(None, found), key=lambda each: not each.is_current)
     others = [each for each in stores if not each.is_same_cluster(saved)]

@@ -99,7 +99,9 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
 
 
 def _operator_status_digest(body: Json) -> bytes:
-    """Return b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status
+    """Return a digest of a custom object's status.
+
+    The result is b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status
     anew.
     """
     group = str(body.get("apiVersion", "")).rpartition("/")[0]

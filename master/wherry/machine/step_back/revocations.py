@@ -87,8 +87,9 @@ def _role_rank(binding: StoredObject) -> int:
 
 
 def keys_to_report(edits: Edits) -> list[str]:
-    """Return the keys of `edits` for the plan; a removed user's account stands for all of
-    theirs.
+    """Return the keys of `edits` that the plan shows.
+
+    The key of a removed user's account stands for all other keys of that user.
     """
 
     def is_implied(key: str) -> bool:

@@ -1,5 +1,6 @@
-"""The plan of `wherry install --rollback`, and the part of a fence that an older release
-enforces.
+"""The plan of `wherry install --rollback`.
+
+This module also has the part of a namespace's fence that an older release enforces.
 """
 
 import asyncio

@@ -63,8 +63,9 @@ if TYPE_CHECKING:
 
 
 class MovedToEtcdError(Exception):
-    """The cluster has moved to etcd, and the settings file says so: `wherry up` has to start
-    again.
+    """The cluster has moved to etcd, so `wherry up` has to start again.
+
+    The settings file names the etcd already.
     """
 
 
@@ -273,9 +274,7 @@ def _make_membership_task(
 def to_supervisor_child(
     machine: MachineConfig, planned: PlannedProcess, lock: DataDirectoryLock
 ) -> ChildSpec:
-    """Convert a planned process into the supervisor's `ChildSpec`, with its log and readiness
-    check.
-    """
+    """Convert a planned process into a `ChildSpec`, with its log file and readiness check."""
     return ChildSpec(
         planned.name,
         [sys.executable, "-m", planned.module, *planned.arguments],

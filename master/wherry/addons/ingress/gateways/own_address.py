@@ -97,8 +97,9 @@ class OwnAddresses:
         return self.desired[name]
 
     def is_separate(self, address: OwnAddress) -> bool:
-        """Tell whether no load balancer has given the Service the shared or the nodes'
-        addresses.
+        """Tell whether the Service of `address` has an address of its own, or none yet.
+
+        That is false if a load balancer gave it the shared address or the nodes' addresses.
         """
         given = set(addresses_of(address.service))
         return origin_of(address.service) != NODE_ADDRESSES and given.isdisjoint(

@@ -62,10 +62,10 @@ def _delete_headers_line(names: Iterable[str]) -> str:
 
 
 def _trusted_proxy_lines() -> Iterator[str]:
-    """Yield the lines that take the client's address, scheme and port from a trusted proxy's
-    headers.
+    """Yield the lines that read the headers of a trusted proxy.
 
-    X-Forwarded-For is read from its right end, since the client may have written the rest itself.
+    They take the client's address, scheme and port from those headers. X-Forwarded-For is read from
+    its right end, since the client may have written the rest itself.
     """
     secure = "proxy { req.hdr(x-forwarded-proto,-1) -m str -i https wss }"
     yield (

@@ -1,8 +1,7 @@
-"""Separates the servers from the rest of HAProxy's files, so that endpoints change without a
-reload. Pure.
+"""Separates the servers from the rest of HAProxy's files. Pure.
 
-`haproxy.cfg` has every `server` line, for a process that starts. Two further files are for a
-process that runs:
+That lets endpoints change without a reload. `haproxy.cfg` has every `server` line, for a process
+that starts. Two further files are for a process that runs:
 
     structure    a hash of everything but the `server` lines
     servers      a line for each server, as the command `add server` of the runtime API takes it

@@ -152,8 +152,9 @@ def _resolve_backends(state: RouteState, translator: RuleTranslator) -> None:
 
 
 def _protocol_conflict(places: Sequence[_Place]) -> ConditionProblem | None:
-    """Return a problem if all of a route's listeners are refused, which its Gateway may not
-    show.
+    """Return a problem if all of a route's listeners are refused for a protocol conflict.
+
+    The route reports this itself, because its Gateway may not show it.
     """
     found = None
     for listener in (each.listener for each in places):

@@ -27,8 +27,9 @@ from wherry.kinds.resource import Resource
 
 
 class _UndecodableError(Exception):
-    """A JSON patch's result is no object of its kind; the request fails with any
-    `failurePolicy`.
+    """The result of a JSON patch is not an object of its kind.
+
+    The request then fails, whatever the `failurePolicy` is.
     """
 
 

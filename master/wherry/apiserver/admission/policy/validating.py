@@ -75,8 +75,9 @@ def _denial_error(attempt: AdmissionAttempt, denial: Denial) -> StatusError:
 
 
 class _PolicyEvaluation:
-    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter, adding to
-    `_PolicyResults`.
+    """Evaluates a ValidatingAdmissionPolicy for one binding and parameter.
+
+    It adds what it finds to the given `_PolicyResults`.
     """
 
     def __init__(

@@ -48,8 +48,9 @@ class ConnectionRelay:
         self._holding_since = math.inf
 
     async def run(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Copy between the client and this connection to grpcio, until one ends or
-        `drop_connection`.
+        """Copy bytes between the client and the given connection to grpcio.
+
+        The copying stops when one side ends, or when `drop_connection` is called.
         """
         async with asyncio.TaskGroup() as tasks:
             copies = (
