@@ -6,6 +6,15 @@
     client.py    Client   --- HTTPS ----->  in_process_cluster.py  API server, controllers, nodes
                                             processes.py           the operators, its children
 
+Begin with `cluster.py`, which is what a test sees, and go on to `in_process_cluster.py`, which is
+what it gets. `control_socket.py` is the channel between the two processes, and
+`virtual_time_loop.py` lets a test move the cluster's clock. Four packages build on these modules:
+
+    faults/     injects faults into API requests, and sweeps over an operator's writes
+    stand_ins/  answers exec and port-forward for hollow pods
+    command/    offers the kit to programs in any language
+    envtest/    stands in for the programs that controller-runtime's envtest starts
+
 Every pytest run imports this package, so its names are loaded at their first use.
 """
 

@@ -1,5 +1,9 @@
 """`wherry undo`: writes objects of the history back through the API (docs/undo.md).
 
+Begin with `state_plan_types.py`, which defines `UndoState` and `UndoPlan`, and go on to `plan.py`.
+An undo passes the modules in the first column from top to bottom. Those in the last column do parts
+of each stage.
+
     state_reader.py  history and present -> UndoState  target_change.py, indirect_deletions.py,
                                                        companions.py, pvc_reader.py,
                                                        secret_values.py

@@ -7,4 +7,7 @@ Begin with `framework.py`, the interface of a controller, and go on to `driver.p
     batches       which actions of a pass run at the same time
     guarded       builds common actions
     manager       runs several controllers in a process of one's own
+
+Two modules stand beside the loop. `explanation.py` has the values in which add-ons describe a
+connection to `wherry why`. `gateway_definitions.py` installs Wherry's definitions of Gateway API.
 """

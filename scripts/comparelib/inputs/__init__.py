@@ -1,5 +1,8 @@
 """Generates cases from a seed. Each family has a file, and draws from a random source of its own.
 
+Begin with `world.py`, which has the kinds, schemas and stored samples that the families build on.
+`fields.py` is a typical family. `schemas.py` is no family: it makes random schemas for `apply.py`.
+
 Neither server may be made to call anybody but the command's own conversion webhook. So a webhook,
 APIService or definition with a generated address is only ever sent as a dry run, and the stored
 samples of these kinds name nobody to call. ComponentStatuses are never read:

@@ -1,1 +1,25 @@
-"""The store's own protocol: between clients and members, and among members."""
+"""The store's own protocol: between clients and members, and among members.
+
+Begin with `messages.py`, which defines the protocol, and go on to `client.py` and `server.py`.
+
+The client:
+
+    client                implements `Store`, and retries what fails
+    channel               chooses a store, and matches answers to requests
+    attempts              keeps listening for the answers of attempts that are overdue
+    cluster_pin           keeps the client from using a store of another cluster
+    probe, member_status  ask one store, or all members, for their status
+
+The member:
+
+    server                serves the API servers
+    forwarding            sends a follower's requests to the leader
+    peer                  carries Raft's messages between members
+
+Below both:
+
+    framed_connections    sends length-prefixed frames over Unix sockets and TLS
+    certificate_reload    loads a renewed certificate without a restart
+    peer_trust            refuses peers whose CA was removed
+    shared_revision       shares the newest revision with API servers of the same machine
+"""

@@ -1,16 +1,22 @@
 """Operator's tools: inspect a member's files, back up, restore, recover.
 
-    read_only_directory.py     a member's directory, opened for reading only
-    inspection.py              what log and snapshots hold, and what is wrong with them   (verify)
-    wal_dump.py                records, commands and snapshots in words                   (dump)
-    snapshot_file.py           snapshot files: save, status                               (snapshot ...)
-    offline_state_copy.py      a copy of a stopped member's state                         (wherry backup)
-    data_directory_builder.py  a new member's directory out of a state                    (snapshot restore)
-    recovery.py                a cluster of one out of the survivors                      (recover)
-    rejoin.py                  a place in that cluster for those who lost theirs          (rejoin)
-    command.py, recover_command.py, rejoin_command.py: the subcommands of `wherry store`;
-    `snapshot restore` is in cli/maintain/store.py
+Begin with `command.py`, which has the subcommands of `wherry store`, together with
+`recover_command.py`, `rejoin_command.py` and `flags.py`. Only `snapshot restore` is elsewhere, in
+cli/maintain/store.py. The commands use these modules:
 
-Nothing here runs in a member. The tools only read a member's directory, except `recover` and
-`rejoin`, which put a new one in its place and keep the old one beside it.
+    read_only_directory.py     opens a member's directory for reading only
+    inspection.py              finds what log and snapshots hold, and what is wrong (verify)
+    wal_dump.py                describes records, commands and snapshots in words (dump)
+    snapshot_file.py           saves and reads snapshot files (snapshot save, snapshot status)
+    offline_state_copy.py      copies the state of a stopped member (wherry backup)
+    data_directory_builder.py  writes a new member's directory from a state (snapshot restore)
+    recovery.py                makes a cluster of one from the survivors (recover)
+    rejoin.py                  prepares another member to join that cluster (rejoin)
+    old_cluster.py             checks whether the cluster to be replaced still has a quorum
+
+The tools only read a member's directory, except `recover` and `rejoin`, which put a new one in its
+place and keep the old one beside it.
+
+A member's own process uses `diverged_directory.py`, which sets aside a directory whose history is
+not its cluster's.
 """

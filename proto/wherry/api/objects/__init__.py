@@ -4,6 +4,10 @@ A view has only the fields that decisions need; `Decoder` skips the rest. Object
 stored as JSON bytes, so a view is never written back: writers send a dict or a patch.
 camelCase exists only here, through msgspec's renaming.
 
+Begin with `view.py`, the base class, and `meta.py`, the metadata that every object has. Most other
+modules have the views of one kind or of a few related kinds; `pod.py` is a typical one. The rest
+hold names and small rules about objects that several components share, as `fence.py` does.
+
 A package that needs other fields of a kind declares its own view in the same way.
 """
 

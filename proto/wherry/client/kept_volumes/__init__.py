@@ -1,6 +1,7 @@
 """Lists, restores and erases the files that nodes keep of deleted local-path volumes.
 
-`wherry.api.volumes.kept` has the protocol.
+Begin with `wherry.api.volumes.kept`, which has the protocol. `actions.py` has the single requests,
+and `restore.py` combines them into the steps of a restore.
 """
 
 from wherry.client.kept_volumes.actions import erase_kept, keeping_nodes, list_kept

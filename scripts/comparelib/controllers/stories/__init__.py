@@ -1,4 +1,9 @@
-"""The families of generated stories, and the controllers that each one exercises."""
+"""The families of generated stories, and the controllers that each one exercises.
+
+A family is a function that takes a random source and yields the steps of one story. This file lists
+the families. Each module has those of one area; read `batch.py` first. `parts.py` has the objects
+and random choices that they share.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
