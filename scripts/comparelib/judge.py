@@ -1,7 +1,8 @@
 """Compares two answers. Each difference is a line, with Kubernetes on the left of `<>`:
 
     Pod create: object .spec.hostNetwork: nothing <> false
-    Role create: null: .rules                     in a built-in kind, Kubernetes has null and Wherry nothing or []
+    Role create: null: .rules                     in a built-in kind, Kubernetes has null and
+                                                  Wherry nothing or []
     Pod create: status 422 <> 201: spec.hostname: Invalid value: "A": ...
     Pod create: cause spec.hostname: Required value <> nothing
     Deployment apply: owner a/Apply .spec.replicas: yes <> no
@@ -10,7 +11,8 @@
     Ingress table: object .Hosts.cell: "a" <> "b"
     ConfigMap list: message: ... <> ...
     ConfigMap list: final newline: yes <> no
-    Pod create: type in "cannot unmarshal": v1.Protocol <> string     all else in the two messages is the same
+    Pod create: type in "cannot unmarshal": v1.Protocol <> string
+                                                  all else in the two messages is the same
 
 What two runs of one server would not have in common is masked first: uids, resourceVersions, the
 present time, allocated addresses, generated names, and the order of causes and of managers. Of a

@@ -381,8 +381,9 @@ def _webhook_problems(kind: Kind, reader: CachedReader, chain: Chain) -> list[An
 def _with_dependency_problems(
     answer: Answer, whole: Json, reader: CachedReader, chain: Chain
 ) -> Answer:
-    """Add the problems of what a well-known kind depends on: a Gateway, an issuer, a metrics
-    API.
+    """Add the problems of the objects that a well-known kind depends on.
+
+    Examples of such objects are a Gateway, an issuer and a metrics API.
     """
     kind = answer.about.kind
     refs = list[Ref]()

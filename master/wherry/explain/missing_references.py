@@ -93,8 +93,10 @@ def _is_controller_account(subject: FieldReference) -> bool:
 def _is_spare_subject(
     subject: FieldReference, named: Sequence[FieldReference], reader: CachedReader
 ) -> bool:
-    """Tell whether a binding that works for other accounts names this one for an optional
-    component.
+    """Tell whether a binding's missing subject probably belongs to an optional component.
+
+    That is so if another account of the binding exists, and the missing name is no misspelling of
+    an unbound account.
     """
     if not subject.field.startswith("subjects["):
         return False
@@ -255,8 +257,9 @@ def _closest_spelling(word: str, others: Sequence[str]) -> str:
 def _fix_reference(
     holder: Ref, wrong: FieldReference, reason: str, value: object, reader: CachedReader
 ) -> Fix | None:
-    """Return the fix that sets `value` wherever `holder`, or its workload, has the `wrong`
-    reference.
+    """Return the fix that replaces the `wrong` reference with `value`.
+
+    The fix changes every field with that reference, in `holder` or in the workload that owns it.
     """
     if (found := fix.workload_of(holder, reader)) is None or wrong.field.startswith(_IMMUTABLE):
         return None

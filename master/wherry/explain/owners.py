@@ -32,8 +32,9 @@ def meta_of(ref: Ref, reader: CachedReader) -> ObjectMeta | None:
 
 
 def owner_chain(ref: Ref, reader: CachedReader) -> list[Ref]:
-    """Return the controllers of a pod or workload, such as its ReplicaSet and then the
-    Deployment.
+    """Return the controllers of a pod or workload, from its direct owner upwards.
+
+    For a Deployment's pod, those are its ReplicaSet and then the Deployment.
     """
     found: list[Ref] = []
     while len(found) < _MAX_DEPTH and ref.kind in (k.POD, k.REPLICA_SET, k.JOB):

@@ -7,7 +7,9 @@ kind is listed once, and of the pods of one controller that fail alike only one 
 A key stays the same while its cause lasts. It therefore names the workload and not the pod, which
 may be replaced, and one word for all reasons through which a failing container cycles:
 
-    shop/deployment.apps/web/Failing       node/n2/NodeNotReady       shop/configmap/settings/NotFound
+    shop/deployment.apps/web/Failing
+    node/n2/NodeNotReady
+    shop/configmap/settings/NotFound
 """
 
 import hashlib

@@ -188,8 +188,9 @@ class CachedReader:
         return self._requester is not None
 
     def may_request_evidence(self, source: Source) -> bool:
-        """Tell whether a source of evidence is available, enabled, and below its limit of
-        requests.
+        """Tell whether another request may go to a source of evidence.
+
+        The source must be available, enabled, and below its limit of requests.
         """
         return (
             self.can_fetch_evidence
@@ -480,8 +481,9 @@ class CachedReader:
             return None
 
     def get_json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
-        """Get the named object as a dict with all fields that are not null; None if it is
-        missing.
+        """Return the named object as a dict, or None if it does not exist.
+
+        Fields whose value is null are left out.
         """
         if (raw := self._get_raw(kind, name, namespace)) is None:
             return None

@@ -30,8 +30,9 @@ MAX_NODE_SCORE: Final = 100
 
 
 class ClusterEvent(Flag):
-    """Changes of the cluster that may make a pending pod schedulable
-    (`wherry.scheduler.queueing_hints`).
+    """Changes of the cluster that may make a pending pod schedulable.
+
+    `wherry.scheduler.queueing_hints` decides which pods a change may help.
     """
 
     NODE_ADDED = auto()
@@ -227,8 +228,9 @@ class ScorePlugin(Protocol):
 
     @property
     def local(self) -> bool:
-        """Whether a node's score does not depend on other nodes
-        (`wherry.scheduler.equivalence`).
+        """Whether a node's score is independent of all other nodes.
+
+        `wherry.scheduler.equivalence` needs to know that.
         """
         ...
 

@@ -1,8 +1,9 @@
 """The scheduling loop, which runs while this process leads: decides one by one, binds in parallel.
 
     pods, nodes, ... --watch--> SchedulerCache, SchedulingQueue
-    queue.pop -> schedule(pod, cache, profile) -> Bind          -> assume, reserve -> task: pre-bind, bind
-                                               -> Unschedulable -> preempt, park    -> task: tell, evict
+    queue.pop -> schedule(pod, cache, profile)
+                    -> Bind          -> assume, reserve -> task: pre-bind, bind
+                    -> Unschedulable -> preempt, park   -> task: tell, evict
     a binding that fails -> forget -> queue.retry
 
 A decision never waits for I/O, so nothing changes under it. Bindings run beside it,
@@ -371,8 +372,10 @@ class SchedulingLoop:
             )
 
     def _try_preemption(self, info: PodInfo, unschedulable: Unschedulable) -> Preemption | str:
-        """Choose victims and nominate the pod to their node; or return why preemption cannot
-        help.
+        """Choose victims, and nominate the pod to their node.
+
+        If preemption cannot help, return the reason as text. It is "" if the profile does not
+        preempt.
         """
         profile = self._profile_for(info)
         if profile.preemption is None:

@@ -84,8 +84,9 @@ def pods_helped_by_claim_change(
 
 
 def are_pods_related(pod: PodInfo, other: PodInfo, cluster: ClusterView, profile: Profile) -> bool:
-    """Tell whether a claim or a scheduling rule ties two pods, so that `other`'s change may
-    help.
+    """Tell whether a change of `other` may help `pod` to be scheduled.
+
+    It may if the two pods share a claim, or if a scheduling rule ties one to the other.
     """
     if not set(pod.claims).isdisjoint(other.claims):
         return True

@@ -237,10 +237,9 @@ class Cluster(Client):
             clean_up_killed_cluster(self.kubeconfig.parent)
 
     def call(self, call: str, /, **arguments: object) -> Any:
-        """Call the method `call` of `ClusterProcess` in the cluster's process, and return its
-        result.
+        """Call a method of `ClusterProcess` in the cluster's process, and return its result.
 
-        For use within the test kit, not by tests.
+        `call` is the method's name. For use within the test kit, not by tests.
         """
         if self._unusable:
             raise ConfigError(self._unusable)

@@ -1,5 +1,6 @@
-"""The calls that a test can make into its cluster's process: the `ClusterProcess` methods in
-`CALLS`.
+"""The calls that a test can make into its cluster's process.
+
+Each call is a method of `ClusterProcess`, and `CALLS` lists them.
 """
 
 import asyncio

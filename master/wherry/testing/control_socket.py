@@ -33,8 +33,9 @@ def encode_line(message: dict[str, Any]) -> bytes:
 
 
 def error_reply(error: WherryError) -> dict[str, Any]:
-    """Return the reply to a failed call, which makes the caller's `receive_result` raise
-    `error`.
+    """Return the reply to a call that has failed with `error`.
+
+    The caller's `receive_result` raises the error again when it reads this reply.
     """
     return (
         {"status": error.to_status()} if isinstance(error, StatusError) else {"error": str(error)}

@@ -1,5 +1,6 @@
-"""Stops and starts hollow nodes, and ends containers, for `Cluster.stop_node` and
-`Cluster.crash`.
+"""Stops and starts hollow nodes, and ends containers.
+
+A test asks for that with `Cluster.stop_node` and `Cluster.crash`.
 """
 
 import asyncio

@@ -194,8 +194,10 @@ class ClusterLoop(asyncio.SelectorEventLoop):
 
 
 class ListenerClock:
-    """The `Clock` of an HTTP server: the cluster's date, and real time for its clients'
-    deadlines.
+    """The `Clock` of an HTTP server in a test cluster.
+
+    Its date is the cluster's virtual one. Its monotonic time is real, because it measures the
+    deadlines of clients.
     """
 
     def __init__(self, loop: ClusterLoop) -> None:

@@ -1,10 +1,10 @@
 """Finds the state that belongs to an object although no ownerReference or finalizer says so.
 
-    an operator's object   its StatefulSets, PVCs and Secrets carry its name, and were written by its
-                           operator or deleted soon after it
+    an operator's object   its StatefulSets, PVCs and Secrets carry its name, and were written by
+                           its operator or deleted soon after it
     any deleted object     the PVCs and Secrets that it uses, if they were deleted with it
-    a PVC                  the ConfigMaps and Endpoints that its pods have made anew, in which Patroni
-                           for one notes the identity of its database
+    a PVC                  the ConfigMaps and Endpoints that its pods have made anew, in which
+                           Patroni for one notes the identity of its database
 
 Other PVCs and Secrets that were deleted around that time are only named, with their commands.
 """
@@ -42,8 +42,10 @@ def carries_name(ref: Ref, obj: Json, name: str) -> bool:
 
 
 def likeliest_parent(ref: Ref, obj: Json, parents: Sequence[Ref]) -> Ref | None:
-    """Return whose name an object carries: `data-pg-2-0` is of `pg` if a label says so, or of
-    `pg-2`.
+    """Return the one of `parents` whose name an object carries, or None.
+
+    If several names fit, one that is also the value of a label wins, and then the longest. So
+    `data-pg-2-0` belongs to `pg` if a label says so, and otherwise to `pg-2`.
     """
     labels = obj["metadata"].get("labels", {}).values()
     named = [each for each in parents if carries_name(ref, obj, each.name)]

@@ -87,8 +87,9 @@ class Displacer:
         self.set_aside: list[str] = []
 
     async def check(self, step: UndoStep) -> None:
-        """Try the first writes of a `refill` or `recreate` step; the sender makes them a dry
-        run.
+        """Try the first writes of a `refill` or `recreate` step.
+
+        Nothing changes, because the sender makes each write a dry run.
         """
         actual = step.actual or {}
         claims = Objects()
@@ -219,8 +220,9 @@ class Displacer:
         return found
 
     async def _orphan_restored(self, owner: Ref, obj: Json, namespace: str) -> None:
-        """Keep the garbage collector from an object's Secrets, and its PVCs that have their
-        data.
+        """Keep the garbage collector from deleting an object's Secrets and restored PVCs.
+
+        Each of them loses its ownerReference to the object.
         """
         found = await list_objects(self._api, k.SECRET, namespace)
         claims = await list_objects(self._api, k.PERSISTENT_VOLUME_CLAIM, namespace)

@@ -62,8 +62,9 @@ def helm_release(ref: Ref, obj: Json) -> tuple[str, str] | None:
 
 
 def is_deployed_by(ref: Ref, obj: Json, parent_ref: Ref, parent: Json) -> bool:
-    """Tell whether a HelmChart, HelmRelease, Kustomization or Application has deployed an
-    object.
+    """Tell whether `parent` has deployed an object.
+
+    The parent is a HelmChart, a HelmRelease, a Kustomization or an Application.
     """
     deployer = deployer_of(obj)
     if deployer and (deployer.kind, deployer.name) == (parent_ref.kind.kind, parent_ref.name):

@@ -201,8 +201,9 @@ class IndirectDeletionReader:
         return found
 
     async def is_deleted(self, ref: Ref, then: Json) -> bool:
-        """Tell whether a dependent is gone or going; wait while the garbage collector is at
-        work.
+        """Tell whether a dependent object is deleted or terminating.
+
+        If it has lost its owners, first wait for the garbage collector to act on it.
         """
 
         async def is_settled() -> bool:

@@ -308,8 +308,10 @@ def _removed_subjects(situation: UndoState, desired: Json, actual: Json | None) 
 
 
 def _with_secret_values(situation: UndoState, ref: Ref, obj: Json) -> Json | None:
-    """Return `obj` without anything that the history has emptied; None if its values are
-    unknown.
+    """Return a past Secret with the values that the history does not keep.
+
+    The result has nothing that the history has emptied. Return None if the values are unknown. An
+    object of another kind is returned unchanged.
     """
     if ref.kind != k.SECRET:
         return obj

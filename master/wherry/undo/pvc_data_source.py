@@ -94,8 +94,9 @@ def had_volume(claim: Json) -> bool:
 
 
 def last_files(found: DeletedClaim, listed: Sequence[KeptVolume]) -> KeptVolume | None:
-    """Return the entry with the files that a deleted claim had last; `listed` is the oldest
-    first.
+    """Return the kept volume with the files that a deleted claim had last, or None.
+
+    `listed` must have the oldest volume first.
     """
     uid = uid_of(found.claim)
     volume = found.deleted_volume

@@ -161,8 +161,10 @@ def is_restored(state: UndoState, ref: Ref) -> bool:
 
 
 def claims_described_by(state: UndoState, ref: Ref) -> tuple[Ref, ...]:
-    """Return the PVCs that get or have got their former files, and whose pods have made `ref`
-    anew.
+    """Return the PVCs whose files the object `ref` describes.
+
+    Those are the PVCs of the pods that have made `ref` anew. A PVC counts only if it has got its
+    former files back, or will get them.
     """
 
     def returns(claim: Ref) -> bool:

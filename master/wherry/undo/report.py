@@ -248,8 +248,9 @@ def _mask_secret(secret: Json, present: Json | None) -> Json:
 
 
 def format_yaml(steps: Sequence[UndoStep], target: Ref) -> tuple[str, dict[Ref, str]]:
-    """Return the objects of `steps` for `kubectl apply`, and those that only the command can
-    write.
+    """Return the objects of `steps` as YAML for `kubectl apply`, and those left out.
+
+    Only `wherry undo` itself can write an object that is left out. Each comes with the reason.
     """
     objects = list[Json]()
     left = dict[Ref, str]()

@@ -190,8 +190,10 @@ class _UndoStateReader:
                 situation.were_ready[ref] = obj
 
     async def _read_workloads(self) -> Objects:
-        """Return the past workloads that the target has made, or that still use a desired
-        object.
+        """Return the past versions of the workloads that the undo concerns.
+
+        Those are the workloads that the target has made, and those that still exist and use a
+        desired object.
         """
         situation = self._situation
         namespace = self._target.namespace

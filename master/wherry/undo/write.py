@@ -263,8 +263,9 @@ class PlanWriter:
     async def _write_descriptions(
         self, steps: Sequence[UndoStep], restored: Collection[Ref]
     ) -> None:
-        """Write the objects whose PVCs are back, over whatever the pods have written since the
-        plan.
+        """Write the objects that describe a PVC's files, once those PVCs are restored.
+
+        This overwrites whatever the pods have written to these objects since the plan was made.
         """
         wanted = {*self._plan.missing, *(step.ref for step in self._plan.steps if step.data)}
         waiting = wanted - set(restored)
@@ -370,8 +371,10 @@ class PlanWriter:
         await self._sender.send("DELETE", rest_path(ref), options)
 
     async def _restore_pool_address(self, step: UndoStep) -> None:
-        """Give a LoadBalancer Service its former address; the controller keeps what a status
-        has.
+        """Give a LoadBalancer Service its former address from the pool.
+
+        The address is written to the Service's status, because the controller keeps an address that
+        it finds there.
         """
         status = step.desired.get("status", {})
         own = [c for c in status.get("conditions", ()) if c["type"] == load_balancer.CONDITION]

@@ -46,11 +46,12 @@ def _parse_discovery_entry(group: str, version: str, entry: Mapping[str, Any]) -
 
 
 def find_kind(word: str, served: Iterable[Served]) -> Kind:
-    """Return the kind that a user means by `pod`, `po`, `deployments.apps` or
-    `deployments.v1.apps`.
+    """Return the kind that a user means by `word`.
+
+    Examples of such words are `pod`, `po`, `deployments.apps` and `deployments.v1.apps`.
 
     Raises:
-        ConfigError: the cluster has none.
+        ConfigError: the cluster has no such kind.
     """
     wanted = word.lower()
     for each in served:

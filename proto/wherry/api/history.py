@@ -117,10 +117,11 @@ class Raft(msgspec.Struct, frozen=True):
 
 
 def parse_moment(text: str, now: float, zone: tzinfo | None = None) -> float:
-    """Parse `10m` or `3d` (ago), `03:00` (the last such time) or a date with a time, into epoch
-    seconds.
+    """Parse a moment that a user has typed, and return it in epoch seconds.
 
-    A time without an offset is in `zone`, by default the machine's.
+    The text is a duration such as `10m` or `3d`, which means so long ago; a time of day such as
+    `03:00`, which means the last such time; or a date with a time. A time without an offset is in
+    `zone`, by default the machine's.
 
     Raises:
         ValueError: the text is none of these.

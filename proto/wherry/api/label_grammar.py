@@ -3,7 +3,8 @@
 As apimachinery's `labels.Parse`, its messages included: kubectl prints them as they are.
 
     selector    = [ requirement { "," requirement } ]
-    requirement = "!" key | key | key ("=" | "==" | "!=" | ">" | "<") value | key ("in" | "notin") set
+    requirement = "!" key | key | key ("=" | "==" | "!=" | ">" | "<") value
+                | key ("in" | "notin") set
     set         = "(" [ value { "," value } ] ")"
 """
 

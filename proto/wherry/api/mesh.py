@@ -68,8 +68,9 @@ def is_own_definition(definition: ObjectMeta) -> bool:
 
 
 def is_off(bindings: Collection[str]) -> bool:
-    """Tell by the names of all ClusterRoleBindings whether the mesh is off; False if none is
-    known.
+    """Tell whether the mesh is off, from the names of all ClusterRoleBindings.
+
+    Return False if no binding is known.
     """
     return bool(bindings) and BINDING not in bindings
 

@@ -59,8 +59,9 @@ def parse_quantity(text: str) -> Fraction:
 
 @lru_cache(maxsize=2048)
 def cpu_millicores(text: str) -> int:
-    """Parse a CPU quantity into whole millicores, rounded up so that a request is never
-    under-counted.
+    """Parse a CPU quantity into whole millicores.
+
+    The result is rounded up, so that a request is never under-counted.
     """
     return _ceil(parse_quantity(text) * 1000)
 

@@ -1,7 +1,7 @@
-"""Label and field selectors, in the grammar of apimachinery `labels.Parse` and
-`fields.ParseSelector`.
+"""Label and field selectors.
 
-Both are parsed once and matched many times. An empty selector matches everything.
+Their grammar is that of apimachinery's `labels.Parse` and `fields.ParseSelector`. Both are parsed
+once and matched many times. An empty selector matches everything.
 """
 
 import re

@@ -1,5 +1,6 @@
-"""The version of Kubernetes whose API is served: `/version`, nodes and `scripts/schema` follow
-it.
+"""The version of Kubernetes whose API is served.
+
+`/version`, the nodes and `scripts/schema` all take it from here.
 """
 
 from typing import Final

@@ -12,8 +12,9 @@ from wherry.api.objects.storage import BOUND_BY_CONTROLLER, PersistentVolume, Pe
 
 
 def mismatch(volume: PersistentVolume, claim: PersistentVolumeClaim) -> str:
-    """Return why a volume cannot serve a claim, "" if it can; a reserved one may be of any
-    class.
+    """Return why a volume cannot serve a claim, or "" if it can.
+
+    A volume that is reserved for the claim may be of any storage class.
     """
     has = volume.spec
     wants = claim.spec

@@ -133,8 +133,9 @@ def decode_all(
     Args:
         text: The content of the file.
         as_written: Keep the spelling of scalars, so that the caller can convert them by the type
-            of their field. A scalar becomes a number or a boolean only if `original_text` returns the same
-            text: `12` and `true` do, while `012`, `1.10` and `yes` stay strings. Tags are ignored.
+            of their field. A scalar becomes a number or a boolean only if `original_text` returns
+            the same text: `12` and `true` do, while `012`, `1.10` and `yes` stay strings. Tags are
+            ignored.
         data: The name that `text` had in release 8e0634af.
 
     Raises:

@@ -78,8 +78,10 @@ class Api(Protocol):
     async def update(
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
-        """Replace the object; a resourceVersion in `body` must be the stored one
-        (`ConflictError`).
+        """Replace the object.
+
+        Raises:
+            ConflictError: `body` has a resourceVersion that is not the stored one.
         """
         ...
 
@@ -138,7 +140,8 @@ class Api(Protocol):
         continue_token: str = "",
         propagation: str = "",
     ) -> str:
-        """Delete a page of a namespace's objects; return the token of the next page, "" at the
-        end.
+        """Delete one page of a namespace's objects.
+
+        Return the continue token of the next page, or "" after the last page.
         """
         ...

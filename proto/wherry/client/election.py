@@ -215,8 +215,9 @@ class LeaderElector:
         await asyncio.sleep(max(0.0, due_s - self._clock.monotonic()))
 
     async def _try_once(self) -> bool:
-        """Acquire or renew once; False if another candidate holds the Lease or no server
-        answers.
+        """Try once to acquire or renew the Lease.
+
+        Return False if another candidate holds it, the write is refused, or no server answers.
         """
         try:
             async with asyncio.timeout(max(self._retry_s, self._renew_s / 2)):

@@ -71,9 +71,9 @@ class GrpcApi:
     `wherry.client.AsyncClient` adds a kubeconfig, discovery, and watches that resume.
 
     Args:
-        endpoints: `host:port` of the servers' gRPC listeners, or `file:///path` with a line for each,
-            which is read again when a server fails. Which one is used first is drawn by `rng`,
-            so that many clients spread.
+        endpoints: `host:port` of the servers' gRPC listeners, or `file:///path` with a line for
+            each, which is read again when a server fails. Which one is used first is drawn by
+            `rng`, so that many clients spread.
         ca: The cluster's authority, PEM.
         cert: Our certificate, PEM.
         key: Its key, PEM.
@@ -192,8 +192,9 @@ class GrpcApi:
         fields: str = "",
         revision: int,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """Yield changes after `revision`; ends when the server drains or certificates are
-        renewed.
+        """Yield the changes after `revision`.
+
+        The watch ends when the server drains, or when the certificates are renewed.
         """
         request = pb.WatchRequest(
             resource=_resource_message(kind),

@@ -73,7 +73,8 @@ async def search(
     `namespace` may be `ALL_NAMESPACES`.
 
     Raises:
-        StatusError: the user may not read these logs, the namespace is gone, or the query is invalid.
+        StatusError: the user may not read these logs, the namespace is gone, or the query is
+            invalid.
         UnavailableError: no API server answers at the start.
     """
     failure: BaseException | None = None

@@ -67,7 +67,8 @@ class RestApi:
     Args:
         config: The server and the credentials, from `wherry.client.kubeconfig`.
         user_agent: The API server's name for this client, and its field manager.
-        timeout_s: How long the server may take to begin a response, and to end one that is no stream.
+        timeout_s: How long the server may take to begin a response, and to end one that is not a
+            stream.
         connect_s: How long a new connection may take, with its TLS handshake.
         least_tls: The oldest version of TLS that is accepted.
 
@@ -342,8 +343,9 @@ def _revision(obj: _ObjectEnvelope) -> int:
 
 
 def _with_kind(kind: Kind, item: msgspec.Raw) -> bytes:
-    """Return an item of a list with `apiVersion` and `kind`, which REST omits for built-in
-    kinds.
+    """Return an item of a list with its `apiVersion` and `kind`.
+
+    REST omits those fields from the items of built-in kinds.
     """
     if msgspec.json.decode(item, type=_ObjectEnvelope).kind:
         return bytes(item)

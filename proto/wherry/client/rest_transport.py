@@ -48,10 +48,10 @@ class NoAnswerError(UnavailableError):
 
 
 class Response:
-    """A response whose body is still to be read; reading raises `UnavailableError` if it breaks
-    off.
+    """A response whose body is still to be read.
 
-    After an upgrade (status 101) `connection` is the raw connection.
+    Reading raises `UnavailableError` if the body breaks off. After an upgrade (status 101),
+    `connection` is the raw connection.
     """
 
     def __init__(self, answer: ClientResponse, server: str) -> None:
@@ -254,8 +254,9 @@ class Transport:
 
 
 def _encode_header(name: str, value: str) -> tuple[str, str]:
-    """Return a header as `send_request` takes it: the value in UTF-8, one character for each
-    byte.
+    """Return a header in the form that `send_request` takes.
+
+    The value is encoded as UTF-8, and each byte becomes one character of the result.
     """
     if not _HEADER_NAME.fullmatch(name) or re.search(r"[\r\n\0]", value):
         raise ConfigError(f"cannot send the header {name!r}: it has a forbidden character")

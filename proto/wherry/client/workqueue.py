@@ -34,8 +34,9 @@ class _Timer:
 
 
 class WorkQueue:
-    """A queue of keys to reconcile, with delays and back-off; use it from the event loop's
-    thread.
+    """A queue of keys to reconcile, with delays and back-off.
+
+    Use it only from the event loop's thread.
     """
 
     def __init__(self, rng: Random, *, most_delay_s: float = MAX_DELAY_S) -> None:

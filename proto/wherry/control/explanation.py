@@ -91,7 +91,8 @@ class Step:
     """One stage of a connection that `wherry why` traces; a broken step ends its branch.
 
     Attributes:
-        stage: `client`, `dns`, `service`, `egress`, `overlay`, `ingress`, `port`, or an add-on's word.
+        stage: `client`, `dns`, `service`, `egress`, `overlay`, `ingress`, `port`, or a word that an
+            add-on has chosen.
         state: `fine` if the connection passes; `waiting` if that cannot be known.
         reason: A word for programs, such as `NetworkPolicyDenies`.
         text: What happens here, as a sentence.

@@ -74,8 +74,9 @@ class Patch:
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Apply `body` server-side, with the controller's name as field manager; conflicts are
-    forced.
+    """Apply `body` server-side, with the controller's name as field manager.
+
+    The apply is forced, so it takes over the fields that conflict with another manager.
     """
 
     kind: Kind

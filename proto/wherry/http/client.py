@@ -56,8 +56,9 @@ class ClientConnection:
             raise UnsolicitedBytesError(message)
 
     def moved_bytes(self) -> int:
-        """Return the bytes that have passed in both directions; 0 where the system does not
-        tell.
+        """Return how many bytes have passed in both directions together.
+
+        Return 0 on a system that does not report this.
         """
         return moved_bytes(self.writer)
 
@@ -159,11 +160,12 @@ class ClientResponse:
             self.connection.close()
 
     async def read(self, most_bytes: int | None = None) -> bytes:
-        """Return the whole body; `keep_alive` then says whether the connection takes another
-        request.
+        """Return the whole body.
+
+        Afterwards, `keep_alive` says whether the connection can take another request.
 
         Raises:
-            BadGatewayError: it broke off, or is longer than `most_bytes`.
+            BadGatewayError: the body broke off, or is longer than `most_bytes`.
         """
         body = bytearray()
         async with aclosing(self._read_body_chunks()) as pieces:

@@ -23,8 +23,9 @@ _READER_BYTES: Final = 64 * 1024
 
 
 async def resolve(host: str, port: int) -> list[str]:
-    """Return the addresses of `host`, the resolver's first choice first, in alternating
-    families.
+    """Return the addresses of `host`, in the order in which to try them.
+
+    The resolver's first choice comes first. After it, the IP families take turns.
     """
     with suppress(ValueError):
         ip_address(host)

@@ -55,8 +55,9 @@ def node_subject(name: str, address: str) -> Subject:
 
 
 def node_certificate_subjects(name: str, address: str) -> dict[str, Subject]:
-    """Return the subjects of all certificates that a node needs, by file name, the agent's
-    first.
+    """Return the subjects of all certificates that a node needs, by file name.
+
+    The agent's certificate comes first.
     """
     return {f"agent-{name}": node_subject(name, address), **HELPERS}
 

@@ -46,7 +46,8 @@ def read_config(path: Path, shape: type[T]) -> T:
     """Read the YAML or JSON file at `path`, which must not be empty, into the struct `shape`.
 
     Raises:
-        ConfigError: the content does not fit; the message names the file, and the line or the field.
+        ConfigError: the content does not fit; the message names the file, and the line or the
+            field.
     """
     try:
         found = single_document(read_text(path))

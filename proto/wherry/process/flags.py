@@ -120,8 +120,10 @@ def parse_minutes_or_off(text: str) -> int:
 
 
 def with_flags(function: Callable[..., None]) -> Callable[..., None]:
-    """Give a command an option for each `Annotated` parameter, and for each field of a
-    dataclass.
+    """Give a command its options from the parameters of `function`.
+
+    An `Annotated` parameter becomes one option. A parameter that is a dataclass becomes an option
+    for each of its fields.
     """
 
     @functools.wraps(function)

@@ -145,8 +145,9 @@ def _probe_source_address() -> tuple[str, int] | None:
 
 
 async def fetch(port: int, path: str) -> tuple[bool, str] | None:
-    """GET a path on a loopback port; return whether it was 200 and the body, None without
-    answer.
+    """GET a path on a loopback port.
+
+    Return whether the status was 200, and the body. Return None if there is no answer.
     """
     try:
         async with asyncio.timeout(PROBE_S):

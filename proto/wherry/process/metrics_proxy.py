@@ -48,8 +48,9 @@ class NeighbourFlags:
 
 
 async def with_neighbour_metrics(own: bytes, ports: Mapping[str, int]) -> bytes:
-    """Return a page of metrics with those of the processes at `ports`, and whether each is
-    ready.
+    """Return the page of metrics `own`, with those of the processes at `ports` added.
+
+    The page also gets a gauge that says whether each of those processes is ready.
     """
     if not ports:
         return own

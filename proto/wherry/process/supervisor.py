@@ -187,11 +187,12 @@ class Supervisor:
             await (life.tried if name in unless_failing else life.ready_once).wait()
 
     async def restart(self, name: str) -> None:
-        """End a child, start it again at once, and wait until it is ready; that counts as no
-        failure.
+        """End a child, start it again at once, and wait until it is ready.
+
+        Such a restart does not count as a failure of the child.
 
         Raises:
-            ConfigError: it keeps failing.
+            ConfigError: the child keeps failing.
         """
         life = self._lives[name]
         life.outcome.clear()

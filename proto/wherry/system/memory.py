@@ -41,8 +41,9 @@ def trim_heap() -> None:
 
 
 def collect_regularly(after_s: float = _COLLECT_S) -> None:
-    """Have the running loop free reference cycles every minute, or as often as takes 0.2 % of the
-    time.
+    """Have the running loop free reference cycles regularly.
+
+    It does so every minute, or less often if that would take more than 0.2 % of the time.
 
     A cancelled watch is such a cycle, and holds buffers of gRPC that Python does not count. In a
     quiet process the collector by itself would come after hours.
@@ -71,8 +72,9 @@ class HeapTrimmer:
         self._rest_in = 0  # sweeps; 0: there is none
 
     def count_freed(self, size: int) -> None:
-        """Count `size` bytes as freed, towards the threshold at which `trim_if_due` trims the
-        heap.
+        """Count `size` bytes as freed.
+
+        `trim_if_due` trims the heap when the count has reached its threshold.
         """
         self._bytes += size
 

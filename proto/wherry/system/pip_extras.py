@@ -85,8 +85,10 @@ def install_command(installation: Installation, extra: str) -> str:
 
 
 def install_advice(installation: Installation, extra: str) -> str:
-    """Return how a child of `wherry up` gets `extra`; a machine's or uvx's copy cannot be
-    changed.
+    """Return what the user must do so that a child of `wherry up` gets `extra`.
+
+    A machine's installed copy and the copy of uvx cannot be changed, so the advice for those is to
+    install Wherry again.
     """
     if installation.tool in ("other", "uvx"):
         return "install Wherry again with it"

@@ -1,5 +1,4 @@
-"""Which Wherry this is: its version, its git revision, and the dependencies that it was tested
-with.
+"""Which Wherry this is: its version, its git revision, and its tested dependencies.
 
 A checkout asks git and reads `requirements/`. For a wheel, a build hook writes the answers to
 `release.json` beside this module, and `wherry install` does the same for its copy. The hook
@@ -44,8 +43,9 @@ def tested_versions() -> dict[str, str]:
 
 
 def manual_pages() -> dict[str, Path]:
-    """Return the pages of `docs/` and the changelog by name; a wheel has them inside the
-    package.
+    """Return the pages of `docs/` and the changelog, by name.
+
+    A wheel has them inside the package, and a checkout has them at their usual paths.
     """
     if MANUAL.exists():
         return {page.stem: page for page in MANUAL.glob("*.md")}

@@ -3,7 +3,8 @@
 Usage: python3 - ADDRESS NAME [POD:PORT...]. Each second it prints what ended since, a JSON line for
 each second in which any of that began:
 
-    {"second": 1700000000, "http": [ok, failed], "dns": [ok, failed], "pod": [ok, failed], "errors": ["..."]}
+    {"second": 1700000000, "http": [ok, failed], "dns": [ok, failed], "pod": [ok, failed],
+     "errors": ["..."]}
 
 So a request that hung is counted when it was sent, not when it was given up. A request is a new
 connection and fails after 2 s; a name that takes longer than 1 s has failed, whatever the

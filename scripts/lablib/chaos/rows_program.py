@@ -3,7 +3,8 @@
 Usage: python3 - HOST... It prints a JSON line for each write that was committed, with the times
 at which it was sent and acknowledged, and the server's timeline:
 
-    {"member": "patroni-0.patroni", "timeline": "00000002", "sent": 1700000000.1, "acked": 1700000000.2}
+    {"member": "patroni-0.patroni", "timeline": "00000002",
+     "sent": 1700000000.1, "acked": 1700000000.2}
 """
 
 import importlib

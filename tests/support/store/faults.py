@@ -25,7 +25,8 @@ be left out. Whom `leader` means is found out when its time comes.
     delay A B           each takes between A and B seconds: they overtake each other
     hide C M            the client C does not reach M
     clock M S           its date jumps by S seconds
-    say M WHAT          power is lost right after a message of that kind has left (Vote, Ack, Append)
+    say M WHAT          power is lost right after a message of that kind has left
+                        (Vote, Ack, Append)
     deaf M              nothing reaches it, and what it says arrives
     handover            whoever leads has somebody else lead
     add N               N is added as a learner, starts, and is promoted when it has everything

@@ -21,8 +21,10 @@ _PLUGIN: Final = re.compile(r'plugin type="([a-z]+)|driver name ([a-z]+)\S* not 
 
 
 def with_node_plugin(answer: Answer, reader: CachedReader) -> Answer:
-    """Add the plugin's failing pod on the same node to a pod's answer, or that it has none
-    there.
+    """Follow a pod's CNI or CSI failure to the plugin's own pod on the same node.
+
+    If that pod is broken, its answer becomes the cause. If the plugin has no pod on the node, the
+    remedy is to make its DaemonSet run there.
     """
     about = answer.about
     named = _PLUGIN.search(answer.cause)

@@ -103,8 +103,9 @@ def possible_secret_writers(secret: Ref, reader: CachedReader) -> Iterator[Ref]:
 
 
 def requested_secret_writer(user: Ref, reader: CachedReader) -> Kind | None:
-    """Return the kind that is to write a Secret, if an annotation of its user has that kind's
-    group.
+    """Return the custom kind that `user` has asked to write a Secret, or None.
+
+    The sign of such a request is an annotation of `user` whose prefix is the kind's API group.
     """
     meta = meta_of(user, reader)
     groups = {key.partition("/")[0] for key in meta.annotations} if meta else set()

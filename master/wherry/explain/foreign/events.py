@@ -61,8 +61,9 @@ def _last_success_time(events: Sequence[Event]) -> float:
 
 
 def failing_since(events: Sequence[Event], now: float) -> float | None:
-    """Return since when a controller has failed again and again; None if it has not, or not
-    lately.
+    """Return the time since which a controller has failed again and again.
+
+    Return None if the failures have not lasted long, or if none of them is recent.
     """
     warnings = [
         each

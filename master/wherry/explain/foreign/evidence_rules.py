@@ -274,8 +274,10 @@ def _excuse_joining_node(case: _AnswerContext) -> Answer | None:
 
 
 def _excuse_scaled_to_zero(case: _AnswerContext) -> Answer | None:
-    """Call a workload at 0 replicas, or its autoscaler, `fine` if another autoscaler has it
-    there.
+    """Call a workload at 0 replicas `fine` if an autoscaler or an operator keeps it there.
+
+    The same holds for the workload's own autoscaler. If the other autoscaler is failing, its answer
+    becomes the cause instead.
     """
     answer = case.answer
     if answer.reason != "ScaledToZero":
@@ -351,8 +353,9 @@ def _downgrade_if_owner_ready(case: _AnswerContext) -> Answer | None:
 
 
 def _downgrade_superseded_run(case: _AnswerContext) -> Answer | None:
-    """Make a hint of a failed run, or of a part of one, if a later run of its series has
-    succeeded.
+    """Turn a failed run into a hint if a later run of its series has succeeded.
+
+    The same holds for an object that is part of such a run.
     """
     answer = case.answer
     about = case.answer.about

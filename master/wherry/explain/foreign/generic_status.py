@@ -329,8 +329,9 @@ def describe_bad_conditions(conditions: Sequence[Condition]) -> list[str]:
 
 
 def has_succeeded(obj: AnyObject) -> bool:
-    """Tell whether an object stands for work that has ended well, as a backup or a pipeline's
-    run.
+    """Tell whether an object stands for work that has ended well.
+
+    Examples of such objects are a backup and the run of a pipeline.
     """
     return any(says_done(each) and not each.path for each in gather_statements(obj.status))
 
@@ -355,9 +356,7 @@ def is_settled(obj: AnyObject) -> bool:
 
 
 def is_queued(obj: AnyObject) -> bool:
-    """Tell whether an object lacks only its admission by a queue, which says that it has to
-    wait.
-    """
+    """Tell whether an object's only problem is that it waits for a queue to admit it."""
     return _is_queued(_bad_findings(obj))
 
 

@@ -196,8 +196,9 @@ def _domain(group: str) -> str:
 
 
 def _family(group: str, reader: CachedReader) -> Sequence[Kind]:
-    """Return the custom kinds whose group has the domain of `group`, as those of one operator
-    do.
+    """Return the custom kinds whose API group has the same domain as `group`.
+
+    The kinds of one operator usually share a domain.
     """
     domain = _domain(group)
     return reader.memoize(

@@ -94,8 +94,9 @@ def _list_workloads(reader: CachedReader) -> Iterator[_Workload]:
 
 
 def _status_writers(kind: Kind, reader: CachedReader) -> set[tuple[str, str]]:
-    """Return the ServiceAccounts whose ClusterRole names a kind's group, and may write its
-    status.
+    """Return the ServiceAccounts that a ClusterRole allows to write a kind's status.
+
+    A rule counts only if it names the kind's API group. Each account is (namespace, name).
     """
     roles, bindings = reader.memoize(
         "cluster rights",

@@ -52,9 +52,7 @@ def foreign_owner(ref: Ref, reader: CachedReader) -> str:
 def custom_owners(
     kind: Kind, meta: ObjectMeta, reader: CachedReader
 ) -> Iterator[tuple[Ref, AnyObject]]:
-    """Yield the custom object that controls an object, then the one that controls that, and so
-    on.
-    """
+    """Yield the custom objects that control an object, from its direct owner upwards."""
     for _ in range(_MAX_OWNERS):
         if (owner := meta.controller) is None or owner.api_version in _BUILT_IN_VERSIONS:
             return

@@ -80,8 +80,10 @@ class AccessLog:
 
 
 def parse_access_log(controller: str, text: str) -> Iterator[tuple[str, LoggedRequest]]:
-    """Yield the owner and the request of each line of a pod's log that has the controller's
-    format.
+    """Yield (owner, request) for each line of an ingress pod's log.
+
+    The owner is the controller's name for the Ingress or Service that got the request. Lines that
+    do not have the controller's format are skipped.
     """
     for line in text.splitlines():
         if found := _FORMATS[controller].match(line[:2000]):

@@ -126,8 +126,9 @@ def called_hosts(manifest: ContainerManifest, lines: Sequence[str]) -> list[str]
 def _hosts_to_trace(
     pod: Pod, manifest: ContainerManifest, failures: str, reader: CachedReader
 ) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
-    """Return the (host, port) pairs to follow, the surest first, and those that the manifest
-    has.
+    """Return two lists of (host, port): those to trace, and those that the manifest names.
+
+    The first list begins with the hosts that are most surely involved in the failure.
     """
     named = [each for each in _match_hosts(_IN_OUTPUT, failures) if each[0] not in _WORDS]
     named += _pod_hosts_in_failures(failures, pod.metadata.namespace, reader)
@@ -144,8 +145,9 @@ def _hosts_to_trace(
 def _pod_hosts_in_failures(
     failures: str, namespace: str, reader: CachedReader
 ) -> Iterator[tuple[str, str]]:
-    """Yield (host, port) for each `POD.SERVICE` in `failures`, however the program words its
-    error.
+    """Yield (host, port) for each name of the form `POD.SERVICE` in `failures`.
+
+    Such a name is found however the program words its error.
     """
     with suppress(ForbiddenError):
         for pod, name, port in re.findall(

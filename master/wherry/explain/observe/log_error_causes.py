@@ -135,8 +135,10 @@ def _clue_for_line(case: _LogLineContext) -> Clue | None:
 
 
 def find_silent_clue(manifest: ContainerManifest) -> Clue | None:
-    """Return a clue for a container that exits without an error: a script that `sh -c` cuts
-    short.
+    """Return a clue for a container that exits without an error, or None.
+
+    The one cause that is detected is a script in several items, of which `sh -c` runs only the
+    first.
     """
     match manifest.command:
         case [shell, "-c", script, _, *_] if shell.endswith("sh") and not re.search(
@@ -196,8 +198,9 @@ def _move_env_first_patch(name: str, names: Sequence[str]) -> Json:
 
 
 def _unresolved_variable_clue(manifest: ContainerManifest, env: Variables) -> Clue | None:
-    """Return a clue for `$(NAME)` without such a variable, or `$NAME` in a command without a
-    shell.
+    """Return a clue for a reference to a variable that nothing expands, or None.
+
+    That is `$(NAME)` without such a variable, or `$NAME` in a command without a shell.
     """
     values = " ".join(each.get("value", "") for each in manifest.container.get("env", ()))
     for name in re.findall(r"(?<!\$)\$\(([A-Z][A-Z0-9_]+)\)", values) if env.complete else ():

@@ -105,7 +105,9 @@ def watcher_namespaces(kind: k.Kind, reader: CachedReader) -> list[str]:
 def _bound_service_accounts(
     namespace: str, wanted: Json, reader: CachedReader
 ) -> Iterator[tuple[Ref, tuple[str, str], bool]]:
-    """Yield each binding that holds in `namespace`, a ServiceAccount of it, and whether it allows
+    """Yield a tuple for each ServiceAccount of each binding that holds in `namespace`.
+
+    The tuple has the binding, the account's (namespace, name), and whether the bound role allows
     `wanted`.
     """
     for kind in (

@@ -79,8 +79,9 @@ def _active_pods(ref: Ref, reader: CachedReader) -> list[Pod]:
 
 
 def watched_containers(ref: Ref, reader: CachedReader) -> Iterator[tuple[Pod, str]]:
-    """Yield the pod of a workload whose recent output `check_ready_workload` reads, with each
-    container's name.
+    """Yield (pod, container name) for each log that `check_ready_workload` reads.
+
+    Those are the containers of the workload's first ready pod.
     """
     for pod in [each for each in _active_pods(ref, reader) if each.ready][:1]:
         yield from ((pod, each.name) for each in pod.spec.containers[:_MAX_CONTAINERS])
@@ -117,8 +118,9 @@ def check_ready_workload(kind: k.Kind, obj: Json, reader: CachedReader) -> Itera
 
 
 def _without_new_policy(hint: Answer, mistakes: Sequence[Answer]) -> Answer:
-    """Drop a remedy that adds a NetworkPolicy, if a wrong port in an existing one is to be
-    mended.
+    """Drop a remedy that adds a NetworkPolicy, if an existing policy has a wrong port.
+
+    The user should correct that port instead.
     """
     adds = hint.fix and hint.fix.writes[0].about.kind == k.NETWORK_POLICY
     if adds and any(each.reason == "ServicePortInPolicy" for each in mistakes):
@@ -418,8 +420,9 @@ def _is_data_change(change: Change) -> bool:
 
 
 def last_write_time(obj: Json, field: str = "") -> float:
-    """Return when an object was last written, except for its status; with `field`, by a manager of
-    it.
+    """Return when an object was last written, not counting writes of its status.
+
+    With `field`, only the writes of that field's managers count.
     """
     meta = obj.get("metadata", {})
     entries = (e for e in meta.get("managedFields", ()) if not e.get("subresource"))

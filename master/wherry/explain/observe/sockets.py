@@ -48,10 +48,10 @@ def sockets_path(pod: Pod) -> str:
 
 
 def sockets_of(pod: Pod, reader: CachedReader) -> Sequence[Socket] | UnavailableEvidence:
-    """Fetch the sockets on which `pod` listens from its node agent, or return
-    `UnavailableEvidence`.
+    """Fetch the sockets on which `pod` listens from its node's agent.
 
-    The user needs the permission to create `pods/portforward`.
+    Return `UnavailableEvidence` if they cannot be fetched. The user needs the permission to create
+    `pods/portforward`.
     """
     path = sockets_path(pod)
     node = pod.spec.node_name

@@ -5,8 +5,10 @@ the proxy's tests. Instead of drawing random numbers it follows every branch: th
 outcomes with their probability. It covers the first packet of a connection, in the order of
 netfilter's hooks:
 
-    from another host or a pod:  nat PREROUTING -> route -> filter INPUT | FORWARD -> nat POSTROUTING
-    from this host itself:       nat OUTPUT -> filter OUTPUT -> (if local) INPUT -> POSTROUTING
+    from another host or a pod:
+        nat PREROUTING -> route -> filter INPUT | FORWARD -> nat POSTROUTING
+    from this host itself:
+        nat OUTPUT -> filter OUTPUT -> (if local) INPUT -> POSTROUTING
 """
 
 import re

@@ -179,8 +179,9 @@ def _denied_step(
 def _allow_policy_fix(
     stage: str, own: Pod, peer: Pod | None, ports: list[Json], reader: CachedReader
 ) -> Fix | None:
-    """Return a further NetworkPolicy that allows just this connection; without `peer`, to
-    anywhere.
+    """Return a fix that adds a NetworkPolicy which allows just this connection.
+
+    Without `peer`, the policy allows the ports for any address.
     """
     labels = fix.stable_pod_labels(own.metadata.labels)
     rule = {"ports": ports}

@@ -460,8 +460,9 @@ def summarize_obstacles(found: Mapping[str, Sequence[Obstacle]]) -> str:
 def _keep_selected_nodes(
     found: Mapping[str, Sequence[Obstacle]],
 ) -> Mapping[str, Sequence[Obstacle]]:
-    """Keep the nodes that nodeSelector and affinity allow, if any: the others are beside the
-    point.
+    """Keep only the nodes that the pod's nodeSelector and node affinity allow.
+
+    The obstacles of other nodes do not matter to the user. If no node is allowed, keep them all.
     """
     allowed = {
         n: each for n, each in found.items() if all(o.plugin != "NodeAffinity" for o in each)
@@ -504,8 +505,9 @@ def _format_reason_with_nodes(what: str, on: Mapping[str, Obstacle], total: int)
 
 
 def _count_pending_replicas(pod: Pod, reader: CachedReader) -> int:
-    """Count the pods like `pod` that need a node: those that wait, and those still to be
-    created.
+    """Count the replicas of `pod`'s workload that need a node.
+
+    The count includes both the pods that wait and those that are still to be created.
     """
     owner = pod.metadata.controller
     if owner is None or owner.kind == DAEMON_SET.kind:
@@ -558,8 +560,9 @@ def _unschedulable_remedy(
 def _suggest_fewer_replicas(
     best: str, found: Mapping[str, Sequence[Obstacle]], pod: Pod, reader: CachedReader
 ) -> Remedy:
-    """Add to the remedy `best` that a Deployment which keeps its pods apart may run fewer of
-    them.
+    """Return the remedy `best`, with the alternative of running fewer replicas if that helps.
+
+    It helps a Deployment that keeps its pods apart, by inter-pod affinity or by host ports.
     """
     above = owner_chain(Ref.of(POD, pod.metadata), reader)
     is_apart = any(

@@ -97,8 +97,9 @@ def _unprogrammed_condition(gateway: Gateway, ref: Json) -> Json | None:
 
 
 def explain_class_address(answer: Answer, ingress: Json, reader: CachedReader) -> Answer | None:
-    """Say that the class of an Ingress lacks its own address or shares one; None if neither is
-    so.
+    """Explain a problem with the address of an Ingress's class; return None if there is none.
+
+    The class may lack the address of its own that it needs, or it may share an address.
     """
     meta = ingress["metadata"]
     name = ingress["spec"].get("ingressClassName") or (meta.get("annotations") or {}).get(

@@ -360,8 +360,9 @@ class _RouteDiagnoser:
         return Remedy(helps, self._strip_prefix_fix(backend) if is_root else None)
 
     def _strip_prefix_fix(self, backend: _Backend) -> Fix | None:
-        """Return the fix that strips a path's prefix, unless the annotation would hit other
-        paths.
+        """Return the fix that strips a path's prefix with the rewrite annotation.
+
+        Return None if the Ingress has other paths, because the annotation would apply to them too.
         """
         paths = [
             p

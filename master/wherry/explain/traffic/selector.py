@@ -149,8 +149,9 @@ def narrow_selector_remedy(
 def mixed_workloads_hint(
     service: Service, samples: Sequence[Pod], reader: CachedReader
 ) -> Answer | None:
-    """Return a hint if a Service spreads its requests over workloads that are not versions of
-    one.
+    """Return a hint if a Service spreads its requests over unrelated workloads.
+
+    Workloads that are versions of one program get no hint.
     """
     if len(samples) < 2 or service.spec.cluster_ip == "None":
         return None

@@ -236,8 +236,9 @@ def _set_port_fix(
 def _local_traffic_policy_hint(
     service: Service, found: Sequence[Backend], reader: CachedReader
 ) -> Answer | None:
-    """Return a hint if a traffic policy Local drops what arrives at nodes without one of the
-    pods.
+    """Return a hint if the traffic policy Local drops connections on some nodes.
+
+    It drops those that arrive at a node where none of the Service's pods runs.
     """
     spec = service.spec
     about = Ref.of(SERVICE, service.metadata)
@@ -368,8 +369,10 @@ def _explain_not_listening(
 def _is_spare_port(
     service: Service, pod: Pod, number: int, working: int, reader: CachedReader
 ) -> bool:
-    """Tell whether `pod` declares port `number` beside a working one, which another Service
-    serves.
+    """Tell whether port `number` of `pod` is probably a spare one, for a feature that is off.
+
+    The pod must declare it beside other ports, or the Service must be for metrics. Another Service
+    must also serve the pod's working port.
     """
     declared_ports = {each.container_port for each in pod.ports}
     is_metrics = (

@@ -454,8 +454,9 @@ def _rollback_remedy(r: _Rollout) -> Remedy | None:
 
 
 def _has_same_requests(new: ReplicaSet | None, sets: Sequence[ReplicaSet]) -> bool:
-    """Tell whether a new pod asks for the same resources as the old ones, so that it fits in for
-    one.
+    """Tell whether a new pod asks for the same resources as the old ones.
+
+    If it does, it fits into the room that an old pod leaves.
     """
     running = [rs for rs in sets if rs is new or rs.status.replicas]
     specs = (rs.spec.template.get("spec", {}) for rs in running)

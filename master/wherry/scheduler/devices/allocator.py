@@ -163,8 +163,9 @@ class Allocator:
         return offer.selected[text]
 
     def _search(self, requests: Sequence[Sequence[_Option]]) -> Picks | None:
-        """Search depth-first for devices for all requests; stack entry n covers the first n
-        requests.
+        """Search depth-first for devices that satisfy all requests; return None if none do.
+
+        Entry n of the stack yields the possible picks for the first n requests.
         """
         stack: list[Iterator[Picks]] = [iter([()])]
         while stack:

@@ -136,8 +136,9 @@ def taint_text(taint: Taint) -> str:
 
 
 def propose_lower_request(name: str, requested: int, lacking: int) -> ProposedChange:
-    """Propose to lower the pod's request `requested` of resource `name` by `lacking`, rounded
-    up.
+    """Propose to lower the pod's request for the resource `name`.
+
+    The request is now `requested`. It is lowered by `lacking`, which is rounded up first.
     """
     step = max(1, _display_unit(name, lacking)[0] // 100)
     less = min(requested, -(-lacking // step) * step)

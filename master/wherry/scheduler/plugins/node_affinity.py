@@ -33,8 +33,9 @@ class NodeAffinity:
     wakes: ClusterEvent = NODE_LOCAL
 
     def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:  # noqa: ARG002
-        """Reject a node that misses a label of nodeSelector, or meets none of the required
-        terms.
+        """Return a filter for the pod's nodeSelector and required node affinity.
+
+        It rejects a node that lacks a label of the selector, or meets none of the required terms.
         """
         enforced = (
             compile_node_selector(self.added.required)

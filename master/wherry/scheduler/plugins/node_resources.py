@@ -39,8 +39,9 @@ class NodeResourcesFit:
     wakes: ClusterEvent = NODE_LOCAL
 
     def pre_filter(self, pod: PodInfo, cluster: ClusterView) -> NodeFilter | None:
-        """Reject a node that lacks room for any of the pod's requests, naming each such
-        resource.
+        """Return a filter that rejects a node without room for the pod's requests.
+
+        The rejection names each resource that is short.
         """
         asked = pod.requests
         cpu = asked.cpu_millicores

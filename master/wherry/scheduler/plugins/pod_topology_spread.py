@@ -298,8 +298,9 @@ def _pod_constraints(pod: PodInfo, when: str) -> list[SpreadConstraint]:
 
 
 def _pod_group_predicate(constraint: TopologySpreadConstraint) -> Callable[[PodGroupKey], bool]:
-    """Return a test of which pods a constraint counts; as upstream, an empty selector counts
-    none.
+    """Return a function that tells whether a constraint counts a group of pods.
+
+    As in kube-scheduler, a constraint with an empty selector counts no pod.
     """
     if constraint.label_selector is None or not (selector := constraint.label_selector.compiled()):
         return lambda _: False

@@ -147,8 +147,10 @@ class ScheduledSnapshots:
         return path
 
     def _check_space(self) -> None:
-        """Raise `ConfigError` if a snapshot would leave too little disk space for the member's
-        log.
+        """Check that the disk has room for a snapshot.
+
+        Raises:
+            ConfigError: the snapshot would not fit, or would leave too little for the member's log.
         """
         replica = self._replica
         size_bytes = replica.state.size_bytes

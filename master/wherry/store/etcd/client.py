@@ -256,8 +256,9 @@ class EtcdStore:
                 return reply
 
     async def _endpoint_with_quorum(self, deadline: float) -> EtcdEndpoint:
-        """Return a member that has just answered with a quorum; concurrent callers share one
-        probe.
+        """Return a member that has just shown by an answer that it has a quorum.
+
+        If none has, a read probes the members. Concurrent callers share that probe.
         """
         loop = asyncio.get_running_loop()
         endpoint = self._endpoints.current

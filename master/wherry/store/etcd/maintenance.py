@@ -106,8 +106,9 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
 
     @unary_handler
     async def HashKV(self, request: rpc_pb2.HashKVRequest) -> rpc_pb2.HashKVResponse:
-        """Hash the keys up to a revision; members with the same compact revision get the same
-        hash.
+        """Hash the keys up to a revision.
+
+        Members that have compacted to the same revision get the same hash.
         """
         state = self.backend.replica.state
         revision = request.revision if request.revision > 0 else state.revision

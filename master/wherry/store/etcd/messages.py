@@ -74,8 +74,9 @@ def _has_custom_sort(request: rpc_pb2.RangeRequest) -> bool:
 
 
 def range_op(request: rpc_pb2.RangeRequest) -> Range:
-    """Convert etcd's RangeRequest to a `Range`; `filter_sort_and_limit` later filters, sorts and
-    limits.
+    """Convert etcd's RangeRequest to a `Range`.
+
+    `filter_sort_and_limit` later applies the request's filters, order and limit to the result.
     """
     _check_key(request.key)
     limit = max(0, request.limit)

@@ -115,8 +115,10 @@ class EtcdBackend:
         self._has_caught_up = asyncio.Event()
 
     async def run(self) -> None:
-        """Catch up with the cluster once, and end streams that lose their leader; until
-        cancelled.
+        """Run the background work of etcd's services until cancelled.
+
+        The member catches up with the cluster once. Whenever it is cut off, the streams that
+        require a leader are ended.
         """
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._cut_off.run(self._end_streams_requiring_leader))

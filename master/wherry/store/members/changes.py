@@ -55,8 +55,9 @@ class MembershipChanges:
 
     @property
     def has_pending_changes(self) -> bool:
-        """Whether a leader transfer or a member removal is pending, so `continue_pending` must be
-        called.
+        """Whether a leadership transfer or the removal of a member is pending.
+
+        While one is, the caller must call `continue_pending`.
         """
         return bool(self._leaving or self._moving)
 
@@ -91,8 +92,9 @@ class MembershipChanges:
     def _retrying_reply(
         self, command: RemoveMember, reply: MembersReply, deadline: float
     ) -> MembersReply:
-        """Wrap `reply` so that a lost member removal, which is idempotent, is retried until
-        `deadline`.
+        """Wrap `reply` so that a removal without a result is retried until `deadline`.
+
+        The retry is safe, because the removal of a member is idempotent.
         """
 
         def on_reply(got: tuple[MemberInfo, ...] | MemberError | NoResult) -> None:

@@ -1,7 +1,8 @@
 """How an added member learns cluster, id and members from the others.
 
     wherry store member add m4 --peer-addr 192.0.2.4:2380 --learner
-    wherry store --name m4 --initial-cluster-state existing --initial-cluster m1=...,m4=192.0.2.4:2380
+    wherry store --name m4 --initial-cluster-state existing
+                 --initial-cluster m1=...,m4=192.0.2.4:2380
 
 The members recognise the new one by the address at which it listens. It stores their answer before
 it uses it, and so asks once.

@@ -62,8 +62,9 @@ class Lessor:
         return None
 
     def expired_leases(self, now: float) -> list[tuple[int, int]]:
-        """Return (lease, serial) of every expired lease; each call repeats those not yet
-        revoked.
+        """Return (lease, serial) for every lease that has expired.
+
+        A lease is returned again by each call until it has been revoked.
         """
         over: list[tuple[float, int, int]] = []
         while (deadline := self.next_deadline()) is not None and deadline <= now:

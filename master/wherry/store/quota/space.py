@@ -86,7 +86,8 @@ class SpaceUsage:
         free_bytes: What the disk has left; None if it is not measured.
         spare: Whether the other members would be a majority without this one.
         log_room_bytes: What is left of the log's current segment.
-        needed_low: On the leader: voters with `DiskSpaceLevel.LOW` or less, if the majority needs one.
+        needed_low: On the leader: voters with `DiskSpaceLevel.LOW` or less, if the majority needs
+            one of them.
         needed_full: The same with `DiskSpaceLevel.NONE`.
     """
 

@@ -13,7 +13,9 @@ from wherry.store.raft.message import Ack
 
 @dataclass(frozen=True, slots=True)
 class UnsyncedAck:
-    """A follower's log matches up to before `next_index`, but was durable only to
+    """An acknowledgement that a follower owes for entries that are not on its disk yet.
+
+    Its log matches the leader's up to the entry before `next_index`, but was durable only up to
     `durable_index`.
     """
 

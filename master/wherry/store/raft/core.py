@@ -657,8 +657,10 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def _longest_election_s(self) -> float:
-        """Return the longest election timeout of all voters: as measured, or as before the
-        start.
+        """Return the longest election timeout that any voter may have.
+
+        That is the measured one or the one stored in the log, whichever is longer. The stored one
+        covers the time after a start, when nothing has been measured yet.
         """
         measured_s = self._latencies.longest_election_s(self._other_voter_names)
         return max(measured_s, self._wal.election_s)
@@ -1112,8 +1114,9 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def members_catching_up(self) -> tuple[str, ...]:
-        """Return the members that do not count for the majority because their disk is new or rolled
-        back.
+        """Return the members that do not count for the quorum yet.
+
+        Those are the members whose disk is new or was rolled back. A follower reports only itself.
         """
         now = self.configuration
         if not self.is_leader:

@@ -104,8 +104,9 @@ class Disk(DiskReader, Protocol):
         ...
 
     def open_for_append(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
-        """Open for appending at `end`: later bytes are discarded, earlier bytes are made
-        durable.
+        """Open a file for appending at the offset `end`.
+
+        The bytes from `end` on are discarded, and those before it are made durable.
         """
         ...
 

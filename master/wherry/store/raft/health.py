@@ -170,8 +170,9 @@ class DiskHealth:
 
 
 def _acknowledgements_needed(voters: Sequence[Voter], quorum: int, election_s: float) -> int:
-    """Return how many followers must have an entry to show that a quorum is fast without the
-    leader.
+    """Return how many followers must acknowledge an entry to form a quorum without the leader.
+
+    If that many have the entry early, a quorum is fast without the leader's disk.
 
     A voter that the leader does not hear counts as fast if another follower reaches it, because a
     successor could use it. If none does, the next leader would wait for this disk as well, and an
@@ -253,8 +254,9 @@ class LinkHealth:
 
 
 def _quorum_s(times_s: Collection[float], quorum: int) -> float:
-    """Return how long a member waits for a quorum that includes itself, if the others take so
-    long.
+    """Return how long a member waits for a quorum that includes itself.
+
+    `times_s` has the time that each other member takes. With too few of them the wait is infinite.
     """
     ascending = [0.0, *sorted(times_s)]
     return ascending[quorum - 1] if len(ascending) >= quorum else math.inf
@@ -302,8 +304,10 @@ class NotReady(Enum):
 
 
 def judge_follower(*, behind_s: float, unanswered_s: float, evidence_s: float) -> NotReady | None:
-    """Judge a follower that was current `behind_s` ago, and has waited `unanswered_s` for its
-    leader.
+    """Return why a follower is not ready, or None if it is ready.
+
+    The follower was last up to date `behind_s` ago, and has waited `unanswered_s` for its leader.
+    It is not ready if either time exceeds `evidence_s`.
     """
     if behind_s > evidence_s:
         return NotReady.CATCHING_UP

@@ -126,8 +126,9 @@ class Latencies:
         }
 
     def unanswered_s(self, member: str, now: float) -> float:
-        """Return how long the oldest probe to `member` has waited; infinite without a
-        connection.
+        """Return how long the oldest unanswered probe to `member` has waited.
+
+        The time is infinite if there is no connection to `member`.
         """
         peer = self._peers.get(member)
         if peer is None:
@@ -147,9 +148,7 @@ class Latencies:
             self._peers[member].trials_s = trials_s
 
     def trials_of(self, member: str) -> Mapping[str, float]:
-        """Return how long `member` has lately needed to send `TRIAL_BYTES` to each of the
-        others.
-        """
+        """Return how long `member` has lately needed to send `TRIAL_BYTES`, by receiving member."""
         return self._peers[member].trials_s if member in self._peers else {}
 
     def adapt(self, voters: Collection[str], now: float) -> None:

@@ -48,8 +48,9 @@ class Proposals(Generic[R]):
         return batch
 
     def finish(self, index: int, term: int, result: R | NoResult) -> None:
-        """Answer with the result of an applied entry, unless another leader has replaced that
-        entry.
+        """Answer the proposal at `index` with the result of the entry that was applied there.
+
+        If another leader has replaced the proposal's entry, the answer is `NoResult.UNKNOWN`.
         """
         if index in self._appended:
             appended_in, reply = self._appended.pop(index)

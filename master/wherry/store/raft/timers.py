@@ -87,10 +87,10 @@ class RollbackGuard:
         return not self.is_caught_up and now < self._started_at + 2 * longest_s
 
     def timeout_to_store(self, measured_s: float, stored_s: float, now: float) -> float:
-        """Return the longest election timeout that the log should keep; 0 stands for the configured
-        one.
+        """Return the longest election timeout, as the log should store it.
 
-        A lower one is stored only when a distant leader has had the time to tell its own.
+        0 stands for the configured timeout. A lower value than the stored one is returned only when
+        a distant leader has had the time to tell its own.
         """
         wanted_s = math.ceil(measured_s) if measured_s > self._election_min_s else 0
         is_measured = self.is_caught_up and now - self._started_at > _MEASURING_S

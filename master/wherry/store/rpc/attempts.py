@@ -36,8 +36,10 @@ class OverdueAttempts:
         self._pending[endpoint] = answer
 
     def record_refusal(self) -> None:
-        """Return sooner to a store that refused during an election: the next may be the sick
-        one.
+        """Note that a store has refused the request, and shorten the wait for later attempts.
+
+        A store refuses during an election, and the next store may be the one that has failed. The
+        client should then return soon to the store that refused.
         """
         self.patience_s = _PATIENCE_AFTER_REFUSAL_S
 

@@ -317,9 +317,7 @@ class StoreEndpoints:
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
     def pick_other(self, now: float, besides: Collection[str]) -> str | None:
-        """Return the first endpoint that is neither skipped nor in `besides`; None if there is
-        none.
-        """
+        """Return the first endpoint that is neither being skipped nor in `besides`, or None."""
         others = (endpoint for endpoint in self._endpoints if endpoint not in besides)
         return next((one for one in others if self._barred.get(one, 0.0) <= now), None)
 

@@ -263,8 +263,10 @@ class NetworkLink:
     def _check_answer(
         self, answer: Answer, connection: Connection, member: str, receiver: LinkReceiver
     ) -> Hello:
-        """Return the `Hello` with which `member` has accepted a connection, or raise
-        `ValueError`.
+        """Return the `Hello` with which `member` has accepted a connection.
+
+        Raises:
+            ValueError: `member` has refused, its `Hello` is wrong, or this member has stopped.
         """
         if isinstance(answer, Refused) and answer.removed:
             receiver.on_removed()

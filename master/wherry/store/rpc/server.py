@@ -149,8 +149,9 @@ class ClientConnection:
             self._backup.cancel()
 
     def cancel_watches(self) -> None:
-        """Fail this client's watches with "no leader", so that it resumes them on another
-        member.
+        """Fail this client's watches with "no leader".
+
+        The client then resumes them on another member.
         """
         watches = self._watches
         self._watches = {}
@@ -309,8 +310,10 @@ class ClientConnection:
         self._send(why)
 
     async def _send_snapshot(self, number: int) -> None:
-        """Send a snapshot; a client that stalls is dropped, because an open snapshot pins
-        memory.
+        """Send a snapshot to the client, piece by piece.
+
+        A client that stalls is disconnected, because an open snapshot keeps memory from being
+        freed.
         """
         try:
             async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
@@ -416,8 +419,9 @@ class WatchSender:
 
 
 def may_use_store(identity: PeerIdentity) -> bool:
-    """Whether a certificate's identity may use the store: API servers, stores and
-    `system:masters`.
+    """Tell whether a certificate's identity may use the store.
+
+    API servers, stores and members of the group `system:masters` may.
     """
     return (
         identity.user in ("system:apiserver", "system:store") or "system:masters" in identity.groups

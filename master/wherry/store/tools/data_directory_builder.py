@@ -59,8 +59,9 @@ class SourceState:
 
 
 def first_session_id(cluster: str) -> int:
-    """Return a cluster's first session id, derived from its id so that clusters' sessions
-    differ.
+    """Return the first session id of a cluster.
+
+    It is derived from the cluster's id, so that two clusters use different session ids.
     """
     return (int(cluster[:8], 16) << _SESSION_BITS) | 1
 

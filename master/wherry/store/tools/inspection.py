@@ -77,8 +77,9 @@ class Inspection:
 
     @property
     def usable(self) -> bool:
-        """Whether a member can start from the directory; damage to an unneeded file does not
-        count.
+        """Whether a member can start from the directory.
+
+        Damage to a file that the member does not need does not count.
         """
         return self.wal is not None and self.meta is not None and not self.problems
 

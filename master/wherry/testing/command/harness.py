@@ -207,7 +207,9 @@ def open_harness(setup: HarnessFlags) -> Iterator[Harness]:
 
 @contextmanager
 def _self_cleaning_directory() -> Iterator[Path]:
-    """Yield a private directory for sockets, which `process_cleanup.py` removes when this process
+    """Yield a private directory for sockets.
+
+    `process_cleanup.py` runs as a process of its own, and removes the directory when this process
     ends.
     """
     is_short = len(os.fsencode(tempfile.gettempdir())) <= _MAX_DIRECTORY_BYTES

@@ -13,8 +13,9 @@ class ClusterCaller(Protocol):
     """The part of `Cluster` that the fault controls need: calls into the cluster's process."""
 
     def call(self, call: str, /, **arguments: Any) -> Any:
-        """Run the method `call` of `ClusterProcess` in the cluster's process, and return its
-        result.
+        """Call a method of `ClusterProcess` in the cluster's process, and return its result.
+
+        `call` is the method's name.
         """
         ...
 

@@ -66,15 +66,17 @@ class Injector:
         return self.operators.restarts
 
     def clear_records(self) -> None:
-        """Clear the record of the operators' requests and processes, which a fork must not
-        inherit.
+        """Clear the record of the operators' requests and processes.
+
+        A fork of the cluster must not inherit that record.
         """
         self._schedule.record = RequestRecord()
         self.operators.clear_records()
 
     def wrap_verbs(self, verbs: Verbs) -> Verbs:
-        """Wrap the API server's `verbs` so that they can fail; call this once, before
-        `handle_control_message`.
+        """Wrap the API server's `verbs` so that faults can be injected into them.
+
+        Call this once, before `handle_control_message`.
         """
         self._verbs = FaultyVerbs(verbs, self._schedule, self)
         return self._verbs
@@ -195,8 +197,9 @@ class Injector:
         return self.revision()
 
     def do_hold(self, **fields: Any) -> int:
-        """Start withholding watch events as `WatchHold(**fields)` says; return the hold's
-        number.
+        """Start to hold back watch events, and return the number of the hold.
+
+        `fields` are those of a `WatchHold`, which says which events are held.
         """
         hold = WatchHold(**fields)
         if hold.revision > self.revision():
@@ -252,8 +255,9 @@ class Injector:
         return {"rests": False, "busy": [f"{call} ({count} times)" for call, count in busiest]}
 
     def do_writes(self) -> list[tuple[Any, ...]]:
-        """Return the operators' successful API writes, each as the tuple of a `ApiCall`'s
-        fields.
+        """Return the operators' successful API writes.
+
+        Each write is a tuple with the fields of an `ApiCall`.
         """
         calls = self._schedule.record.calls
         return [astuple(call) for call in calls if call.is_sweep_target and not call.by_test]

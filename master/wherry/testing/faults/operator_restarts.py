@@ -138,8 +138,9 @@ class OperatorSupervisor:
     # -- killing and starting ---------------------------------------------------------------
 
     def kill(self, user: str = "") -> None:
-        """Kill the operators that run as `user` (all if ""), and keep them down until
-        `restart_killed`.
+        """Kill the operators that run as `user`, or all operators if `user` is "".
+
+        They stay down until `restart_killed` is called.
         """
         for name, process in self._wanted_processes().items():
             if user in ("", process.user):
@@ -162,8 +163,9 @@ class OperatorSupervisor:
         self.restart_killed()
 
     async def restart_exited(self) -> None:
-        """Restart operators that exit, as a kubelet would: exiting on an error is correct
-        behaviour.
+        """Restart the operators that exit, as a kubelet would.
+
+        An operator that exits on an error behaves correctly.
         """
         while True:
             await asyncio.sleep(_RESTART_S)

@@ -70,10 +70,10 @@ class FaultyWatch:
 
 
 def initial_events(kind: Kind, page: ListPage, *, mark_end: bool) -> list[WatchEvent]:
-    """Convert a list `page` into the initial ADDED events of a watch, like
-    `watch_with_initial_events`.
+    """Convert a list `page` to the initial ADDED events of a watch.
 
-    With `mark_end`, a BOOKMARK with the annotation `k8s.io/initial-events-end` follows.
+    The events are like those of `watch_with_initial_events`. With `mark_end`, a BOOKMARK with the
+    annotation `k8s.io/initial-events-end` follows.
     """
     events = [
         WatchEvent(EventType.ADDED, raw, int(orjson.loads(raw)["metadata"]["resourceVersion"]))

@@ -31,8 +31,10 @@ _FLAGS: Final = {"stdin": "input", "stdout": "output", "stderr": "error", "resiz
 
 @dataclass(frozen=True, slots=True)
 class StandIn:
-    """A rule of `Cluster.stand_in`: which pods, their ports and program, and the test's
-    environment.
+    """A rule that a test has made with `Cluster.stand_in`.
+
+    It says which pods it applies to, which ports and which program stand in for theirs, and the
+    test's environment in which that program runs.
     """
 
     match: ContainerMatch

@@ -22,8 +22,9 @@ class AggregatedResource(View, frozen=True):
 
 
 class AggregatedApi(View, frozen=True):
-    """The API of an APIService that has a Service; `resources` is None while it is not
-    available.
+    """The API of an APIService that is backed by a Service.
+
+    `resources` is None while that API is not available.
     """
 
     metadata: ObjectMeta

@@ -55,8 +55,9 @@ PortKey = tuple[str, str, int]
 
 
 class Offer(View, frozen=True, kw_only=True):
-    """A port of an exported Service, which answers on `link_port` of its cluster's tunnel
-    address.
+    """A port of an exported Service.
+
+    It answers on `link_port` of its cluster's tunnel address.
     """
 
     namespace: Label

@@ -22,8 +22,10 @@ _MAX_LIFETIMES: Final = 8
 
 
 class AddressRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The last address of a name, the lifetime of its latest object, and those of `earlier`
-    ones.
+    """The last address of a name, and the lifetimes of the objects that have had that name.
+
+    `since_s` and `deleted_s` are those of the latest object. `earlier` has both times for each
+    object before it.
     """
 
     address: str = ""

@@ -292,8 +292,9 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
 
 
 def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
-    """Return the finding on a database that is copied while it runs, unless the owner has
-    chosen.
+    """Return the finding that a database's files are copied while it runs.
+
+    Return None if the claim's annotations show that its owner has decided about that.
     """
     refused = claim.annotations.get(STOP, "").strip().lower() in ("false", "f", "0")
     if refused or is_true(claim.annotations, STOP) or left_out(claim.annotations):

@@ -258,10 +258,10 @@ class Client:
         labels: Labels = "",
         timeout: float = WAIT_S,
     ) -> Any:
-        """Return `get(what)` once `until` holds: `create`, `delete`, `condition=TYPE` or a
-        function.
+        """Wait until the condition `until` holds, and return `get(what)`.
 
-        The function runs in the caller's thread, and may call this client.
+        `until` is `create`, `delete`, `condition=TYPE` or a function. The function runs in the
+        caller's thread, and may call this client.
         """
         __tracebackhide__ = True
         wait = Wait(what, until, timeout, self._poll_s)

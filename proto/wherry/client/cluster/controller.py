@@ -1,7 +1,7 @@
 """Runs a function of one object as a controller (ADR 184).
 
     informer of the kind ------- its key --------> queue --> workers --> reconcile(object)
-    informers of owned kinds --- its owner's key ----^        (only while this process has the Lease)
+    informers of owned kinds --- its owner's key ----^     (only while this process has the Lease)
 
 A standby runs its informers too. It can then take over at once, and their regular lists move its
 connection away from a master without a quorum.

@@ -148,8 +148,9 @@ def _complete(result: Future[object], function: Callable[[], object]) -> None:
 
 @contextmanager
 def on_termination(callback: Callable[[], None]) -> Iterator[None]:
-    """In the main thread, call `callback` at the first SIGTERM or SIGINT; a second acts as
-    usual.
+    """Call `callback` at the first SIGTERM or SIGINT during the block.
+
+    A second signal acts as usual. Outside of the main thread this does nothing.
     """
     with ExitStack() as handlers:
 

@@ -132,8 +132,10 @@ class SocketMonitor:
         return timeout_ms == self.user_timeout_ms
 
     def _shut_down(self) -> None:
-        """End the connection, through a copy: grpcio's threads may reuse the descriptor any
-        time.
+        """End the connection.
+
+        This works on a copy of the descriptor, because grpcio's threads may reuse the original at
+        any time.
         """
         with suppress(OSError):
             copy = os.dup(self._descriptor)
