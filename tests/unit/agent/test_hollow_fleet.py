@@ -301,6 +301,33 @@ def test_a_resize_waits_until_another_pod_leaves_room() -> None:
     play(scenario)
 
 
+def test_deferred_resizes_are_granted_by_priority_then_qos_then_age() -> None:
+    def asks(cpu: str, *, guaranteed: bool = False) -> list[Json]:
+        amounts = {"cpu": cpu, "memory": "1Mi"}
+        resources = {"requests": amounts, "limits": amounts if guaranteed else {}}
+        return [{"name": "c", "image": "nginx", "resources": resources}]
+
+    async def scenario(bench: Bench) -> None:
+        await bench.create("large", containers=asks("20"))  # of the 32 that a hollow node has
+        await bench.until(ready, "large")
+        for name in ("older", "newer", "guaranteed", "important"):
+            guaranteed = name == "guaranteed"
+            priority = 1000 if name == "important" else 0
+            await bench.create(name, containers=asks("1", guaranteed=guaranteed), priority=priority)
+            await bench.until(ready, name)
+            body = orjson.dumps({"spec": {"containers": asks("20", guaranteed=guaranteed)}})
+            await bench.api.patch(POD, name, body, "default")
+            await bench.until(lambda pod: "Deferred" in str(pod["status"]), name)
+            await asyncio.sleep(2)
+        leaving = "large"
+        for name in ("important", "guaranteed", "older", "newer"):
+            await bench.api.delete(POD, leaving, "default")
+            await bench.until(lambda pod: pod["status"]["allocatedResources"]["cpu"] == "20", name)
+            leaving = name
+
+    play(scenario)
+
+
 @pytest.mark.parametrize("added", [False, True])
 @pytest.mark.parametrize(("policy", "restarts"), [("NotRequired", 0), ("RestartContainer", 1)])
 def test_pod_level_resources_are_resized(policy: str, restarts: int, *, added: bool) -> None:

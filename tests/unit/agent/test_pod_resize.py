@@ -133,6 +133,8 @@ def test_status_shows_actual_resources_and_resize_conditions() -> None:
     huge = status(seen(resized({**BIG, "requests": {"cpu": "2"}}), made_with(SMALL)))
     assert resizing(huge) == [("PodResizePending", "Infeasible")]
     assert huge["containerStatuses"][0]["allocatedResources"] == SMALL["requests"]
+    of_pod = [each["allocatedResources"] for each in (before, during, huge)]
+    assert of_pod == [SMALL["requests"], BIG["requests"], SMALL["requests"]]
 
 
 MORE_CPU = {**SMALL, "requests": {"cpu": "600m", "memory": "32Mi"}}

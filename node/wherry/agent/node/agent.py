@@ -31,6 +31,7 @@ from wherry.agent.pod.actions import NodeDependencies
 from wherry.agent.pod.checkpoint import Checkpoint, SavedPod
 from wherry.agent.pod.host_resources import PodHost
 from wherry.agent.pod.isolation.plugin import IsolationPlugin
+from wherry.agent.pod.lifecycle.resize_queue import unavailable_to
 from wherry.agent.pod.pleg import RECONNECT_S, Pleg
 from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.pod.status.writer import StatusWriter
@@ -368,10 +369,10 @@ class Agent:
     def _deleted_pods(self) -> list[Pod]:
         return [w.deleted_pod for w in self._workers.values() if w.deleted_pod is not None]
 
-    def _reserved_by_other_pods(self, uid: str) -> CpuAndMemory:
-        """Return the sum of the resources reserved by the node's pods, except pod `uid`."""
-        others = (w.reserved_resources for known, w in self._workers.items() if known != uid)
-        return sum(others, CpuAndMemory())
+    def _reserved_by_other_pods(self, pod: Pod) -> CpuAndMemory:
+        """Return the resources that a resize of `pod` must leave to the node's other pods."""
+        reservations = [each for worker in self._workers.values() if (each := worker.reservation)]
+        return unavailable_to(pod, reservations, self._services.settings.allocatable)
 
     def _new_worker(self, ref: PodRef) -> PodWorker:
         if self._tasks is None:

@@ -54,8 +54,8 @@ class NodeDependencies:
     container_slots: asyncio.Semaphore
     clock: Clock
     rng: Random
-    others: Callable[[str], CpuAndMemory]
-    """Returns the resources reserved by all pods of the node but the one with this uid."""
+    others: Callable[[Pod], CpuAndMemory]
+    """Returns the resources that a resize of this pod must leave to the node's other pods."""
     host_dns: Callable[[], DnsSettings]
     """The node's own resolver settings, which may change while it runs."""
 

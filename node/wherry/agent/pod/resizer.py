@@ -43,7 +43,7 @@ class Resizer:
         """Return the resources reserved by the node's other pods; zero unless `pod` is resized."""
         if pod is None or with_actual_resources(pod, runtime, self.applied) is pod:
             return CpuAndMemory()
-        return self._node.others(pod.metadata.uid)
+        return self._node.others(pod)
 
     async def fit_pod_cgroup(self, snapshot: PodSnapshot) -> None:
         """Set the limits of the pod's cgroup; called before the actions of each plan."""

@@ -19,6 +19,7 @@ from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
 from wherry.agent.pod.actions import ContainerActions, NodeDependencies
 from wherry.agent.pod.failures import CrashLoopReporter, PodFailures, begin_image_backoff
+from wherry.agent.pod.lifecycle.resize_queue import Reservation
 from wherry.agent.pod.lifecycle.state import (
     containers_with_new_image,
     hastens_deletion,
@@ -48,7 +49,6 @@ from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.resources import (
-    CpuAndMemory,
     requested_cpu_and_memory,
     with_status_resources,
 )
@@ -130,12 +130,13 @@ class PodWorker:
         return self._rejection
 
     @property
-    def reserved_resources(self) -> CpuAndMemory:
-        """Return the cpu and memory that the pod reserves on the node; zero once it has ended."""
+    def reservation(self) -> Reservation | None:
+        """Return the cpu and memory that the pod reserves on the node; None once it has ended."""
         pod = self._pod
         if pod is None or pod.status.phase in ("Succeeded", "Failed"):
-            return CpuAndMemory()
-        return requested_cpu_and_memory(self._resizer.granted or with_status_resources(pod))
+            return None
+        granted = self._resizer.granted or with_status_resources(pod)
+        return Reservation(pod, requested_cpu_and_memory(granted))
 
     def update(self, pod: Pod | None) -> None:
         """Give the worker the pod's latest state from the API; None means that it was deleted."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.spec.volume_views import Quantity
 from wherry.api.objects import ResourceRequirements
-from wherry.api.quantity import cpu_millicores, parse_whole_units
+from wherry.api.quantity import cpu_millicores, format_bytes, parse_whole_units
 
 Qos = Literal["Guaranteed", "Burstable", "BestEffort"]
 STORAGE: Final = "ephemeral-storage"
@@ -69,6 +69,19 @@ def pod_limits(pod: Pod) -> Counter[str]:
 def parse_amounts(quantities: Mapping[str, Quantity]) -> Counter[str]:
     """Convert a resource list to integers: millicores for cpu, whole units for all else."""
     return Counter({name: parse_amount(name, quantity) for name, quantity in quantities.items()})
+
+
+def format_amounts(amounts: Mapping[str, int]) -> dict[str, str]:
+    """Convert the result of `parse_amounts` back to a resource list."""
+    quantities = {}
+    for name, amount in amounts.items():
+        if name == "cpu":
+            quantities[name] = f"{amount}m" if amount % 1000 else str(amount // 1000)
+        elif name in ("memory", STORAGE) or name.startswith(HUGEPAGES):
+            quantities[name] = format_bytes(amount)
+        else:
+            quantities[name] = str(amount)
+    return quantities
 
 
 def effective_pod_amounts(

@@ -7,4 +7,6 @@ one into the other. It asks the other modules:
     restart      whether and when a container that has ended restarts
     resize       which containers get new resources
     termination  the order and the deadline in which containers stop
+
+`resize_queue.py` orders the resizes of all pods of the node.
 """

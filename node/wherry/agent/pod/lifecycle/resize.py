@@ -39,6 +39,8 @@ from wherry.agent.spec.resources import (
     COMPUTE,
     CpuAndMemory,
     cpu_and_memory_amounts,
+    format_amounts,
+    pod_requests,
     requested_cpu_and_memory,
     same_cpu_and_memory,
     with_cpu_and_memory,
@@ -283,10 +285,14 @@ def resource_fields(pod: Pod, container: Container, snapshot: PodSnapshot) -> di
 def pod_level_fields(pod: Pod, snapshot: PodSnapshot) -> dict[str, Any]:
     """Return the pod status fields `resources` and `allocatedResources`.
 
-    The dict is empty if the pod has no pod-level resources.
+    A pod without pod-level resources has only `allocatedResources`: the sum of its requests.
     """
     if (asked := pod.spec.resources) is None:
-        return {}
+        granted = with_actual_resources(pod, snapshot.runtime, snapshot.applied)
+        if granted is not pod and not resize_pending_reason(snapshot, pod)[0]:
+            granted = pod
+        requests = format_amounts(pod_requests(granted))
+        return {"allocatedResources": requests} if requests else {}
     return _resource_status_fields(
         asked, _old_pod_level_resources(pod, snapshot.runtime, snapshot.applied), pod, snapshot
     )
