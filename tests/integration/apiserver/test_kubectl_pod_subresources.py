@@ -145,18 +145,14 @@ def test_a_resize_reaches_the_status(kubectl: Session) -> None:
 
 
 @newest
-def test_a_resize_that_the_node_has_no_room_for_is_pending(kubectl: Session) -> None:
+def test_a_resize_that_is_larger_than_the_node_is_refused(kubectl: Session) -> None:
     kubectl("apply", "-f", "-", stdin=POD)
     kubectl("wait", "--for=condition=Ready", "pod/p", "--timeout=90s")
     resources = {"requests": {"cpu": "1000"}, "limits": {"cpu": "1000"}}
     patch = {"spec": {"containers": [{"name": "c", "resources": resources}]}}
-    kubectl("patch", "pod", "p", "--subresource=resize", "-p", json.dumps(patch))
-    kubectl("wait", "--for=condition=PodResizePending", "pod/p", "--timeout=90s")
-    pod = kubectl.json("pod", "p")
-    (condition,) = [c for c in pod["status"]["conditions"] if c["type"] == "PodResizePending"]
-    assert condition["reason"] == "Infeasible"
-    (status,) = pod["status"]["containerStatuses"]
-    assert status["allocatedResources"]["cpu"] == "100m"
+    refused = kubectl.attempt("patch", "pod", "p", "--subresource=resize", "-p", json.dumps(patch))
+    assert "node didn't have enough allocatable resources: cpu, requested: 1000000" in refused.err
+    assert kubectl.json("pod", "p")["status"]["allocatedResources"]["cpu"] == "100m"
 
 
 @newest

@@ -24,6 +24,7 @@ from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLife
 from wherry.apiserver.admission.builtin.node_restriction import NodeRestriction
 from wherry.apiserver.admission.builtin.object_size_limits import ObjectBounds
 from wherry.apiserver.admission.builtin.owner_references import OwnerReferencesPermissionEnforcement
+from wherry.apiserver.admission.builtin.pod_resize import PodResizeValidator
 from wherry.apiserver.admission.builtin.priority import Priority, SystemPriorityClasses
 from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.builtin.quota import ResourceQuota
@@ -118,6 +119,7 @@ ROWS: Final = (
     PluginRegistration("DefaultIngressClass", lambda _: defaulting_plugins.DefaultIngressClass()),
     PluginRegistration("DenyServiceExternalIPs", lambda _: DenyServiceExternalIPs(), "off"),
     PluginRegistration("PodTopologyLabels", lambda _: defaulting_plugins.PodTopologyLabels()),
+    PluginRegistration("PodResizeValidator", lambda _: PodResizeValidator()),
     PluginRegistration("NamespaceFence", lambda _: NamespaceFence(), "always"),
     PluginRegistration("ClusterPorts", lambda _: ClusterPortProtection(), "always"),
     PluginRegistration("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
