@@ -34,11 +34,15 @@ class OverlayFlags:
 
     client: ClientFlags
     node_name: Annotated[str, "Name of this node's Node object."]
-    iface: Annotated[str, "Interface to the other hosts; default: by address."] = ""
+    iface: Annotated[
+        str,
+        "Interface to the other hosts; default: the one that has --public-ip, or without that "
+        "flag the one of the default route.",
+    ] = ""
     public_ip: Annotated[
         str,
-        "This node's address for the other hosts; without it and --iface that of the default "
-        "route. Behind NAT, give both.",
+        "This node's address for the other hosts; default: the interface's first. Behind NAT, "
+        "give the outer address, and --iface too.",
     ] = ""
     public_ipv6: Annotated[
         str, "The IPv6 address, for dual stack; default: the interface's first."
@@ -98,6 +102,7 @@ def command(process: ProcessOptions, flags: OverlayFlags) -> None:
 
     async def main(runtime: ProcessRuntime) -> None:
         _check_cni_plugins(flags.cni_bin_dir)
+        # The overlay need not notice a lost master quickly, and gRPC's keepalive pings cost CPU.
         api = flags.client.connect(runtime.rng, ping_s=RARE_PING_S)
         host = HostThread()
         kernel = NetlinkKernel(host)

@@ -9,6 +9,8 @@ from wherry.api.families import IpAddress
 MacAddress = NewType("MacAddress", str)
 IpInterface = IPv4Interface | IPv6Interface
 VTEP_PREFIX = "0a:77:"
+"""The start of the MAC address of our VXLAN devices. 0a makes it a locally administered unicast
+address. `kernel.py` also recognizes by this prefix which devices it may delete."""
 
 
 def vtep_mac(public_ip: IpAddress) -> MacAddress:
@@ -26,13 +28,13 @@ class Underlay:
     interface: str
     address: IpInterface
     mtu: int
-    nat: IpAddress | None = None
-    """The address that a router translates to `address`."""
+    nat_outer_ip: IpAddress | None = None
+    """Behind NAT, the outer address, which a router translates to `address`. Otherwise None."""
 
     @property
     def public_ip(self) -> IpAddress:
         """Return the address to which other hosts send."""
-        return self.nat or self.address.ip
+        return self.nat_outer_ip or self.address.ip
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,9 @@ one:
     route   10.244.2.0/24 via <the node's public address> dev eth0
 
 A route through the tunnel whose neighbour or FDB entry is missing drops packets in silence,
-so the order is part of the result: entries are put bottom-up and deleted top-down, and
-after every single operation each route still has its neighbour and FDB entry.
+so the order is part of the result. The FDB entry is put first, then the neighbour, then the route.
+They are deleted in the reverse order. After every single operation each route thus still has its
+neighbour and FDB entry, provided that the kernel has refused none of them.
 """
 
 from collections.abc import Iterable
@@ -87,7 +88,7 @@ def desired_tables(peers: Iterable[OverlayPeer]) -> ForwardingTables:
     tables = ForwardingTables({}, {}, {})
     for peer in peers:
         subnet = peer.subnet
-        if not peer.identity:
+        if not peer.is_tunnelled:
             tables.routes[subnet] = SubnetRoute(subnet, peer.public_ip, direct=True)
             continue
         gateway = subnet.network_address

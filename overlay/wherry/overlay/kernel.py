@@ -1,6 +1,7 @@
 """Configures the host's network: devices by pyroute2, WireGuard by wg(8), routes by rtnetlink.
 
-When the underlay goes down the kernel drops every route through it, and brings none back.
+The functions below `NetlinkKernel` block, so they run on the host's thread. Their first argument,
+`netlink`, is pyroute2's `IPRoute`: a netlink socket for links and addresses as well as for routes.
 """
 
 import errno
@@ -72,7 +73,7 @@ class NetlinkKernel:
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
-        self._route: Any = None
+        self._netlink: Any = None
 
     async def find_underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
         """Find the interface that carries traffic between hosts."""
@@ -115,18 +116,18 @@ class NetlinkKernel:
 
     async def close(self) -> None:
         """Close the netlink socket."""
-        if self._route is not None:
-            await self._host.call(self._route.close)
-            self._route = None
+        if self._netlink is not None:
+            await self._host.call(self._netlink.close)
+            self._netlink = None
 
     async def _call(
         self, function: Callable[Concatenate[Any, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
         def call_with_netlink() -> R:
-            if self._route is None:
-                self._route = IPRoute()
+            if self._netlink is None:
+                self._netlink = IPRoute()
             try:
-                return function(self._route, *args, **kwargs)
+                return function(self._netlink, *args, **kwargs)
             except (NetlinkError, OSError) as error:
                 raise HostError(f"netlink: {function.__name__.lstrip('_')}: {error}") from error
 
@@ -147,54 +148,65 @@ def _require_ifindex(name: str) -> int:
     raise HostError(f"no interface {name}")
 
 
-def _find_underlay(route: Any, interface: str, public_ip: str, version: int) -> Underlay:
-    candidates = addresses(route, version)
-    if interface or not public_ip:
-        outputs = (
-            {_require_ifindex(interface)} if interface else _default_interfaces(route, version)
-        )
-        candidates = [a for a in candidates if a[0] in outputs]
-    nat = None
+def _find_underlay(netlink: Any, interface: str, public_ip: str, version: int) -> Underlay:
+    """Find the underlay from --iface and --public-ip, each of which may be "".
+
+    With both flags, a `public_ip` that the interface does not have is taken as the outer address of
+    a NAT. The host cannot tell that from a mistyped address.
+    """
+    all_addresses = addresses(netlink, version)
+    if interface:
+        indexes = {_require_ifindex(interface)}
+    elif public_ip:
+        indexes = {index for index, _ in all_addresses}
+    else:
+        # Metrics are not compared. With several default routes, the first address wins.
+        indexes = _default_interfaces(netlink, version)
+    candidates = [(index, address) for index, address in all_addresses if index in indexes]
+    nat_outer_ip = None
     if public_ip:
-        own = [a for a in candidates if a[1].ip == ip_address(public_ip)]
-        if own or not interface:
-            candidates = own
+        wanted_ip = ip_address(public_ip)
+        matching = [(index, address) for index, address in candidates if address.ip == wanted_ip]
+        if interface and not matching:
+            nat_outer_ip = wanted_ip
         else:
-            nat = ip_address(public_ip)
+            candidates = matching
     if not candidates:
         wanted = interface or public_ip or "the default route"
         raise HostError(f"no underlay: {wanted} has no IPv{version} address here; set --iface")
     index, address = candidates[0]
-    link = route.get_links(index)[0]
-    return Underlay(link.get_attr("IFLA_IFNAME"), address, int(link.get_attr("IFLA_MTU")), nat)
+    link = netlink.get_links(index)[0]
+    mtu = int(link.get_attr("IFLA_MTU"))
+    return Underlay(link.get_attr("IFLA_IFNAME"), address, mtu, nat_outer_ip)
 
 
-def _default_interfaces(route: Any, version: int) -> set[int]:
-    found = route.get_default_routes(family=FAMILY[version])
+def _default_interfaces(netlink: Any, version: int) -> set[int]:
+    """Return the indexes of the default routes' interfaces. A multipath route names none."""
+    found = netlink.get_default_routes(family=FAMILY[version])
     return {index for each in found if (index := each.get_attr("RTA_OIF"))}
 
 
-def _keep_accepting_ra(route: Any) -> None:
+def _keep_accepting_ra(netlink: Any) -> None:
     """Raise `accept_ra` from 1 to 2 on the interfaces with an IPv6 default route.
 
     With 1, the host loses its router-advertised default route once forwarding is enabled.
     """
     settings = Path("/proc/sys/net/ipv6/conf")
     if (settings / "all/forwarding").read_text().strip() == "1":
-        return
-    for index in _default_interfaces(route, 6):
+        return  # the overlay is not about to enable forwarding, so it endangers no route
+    for index in _default_interfaces(netlink, 6):
         accept_ra = settings / socket.if_indextoname(index) / "accept_ra"
         if accept_ra.read_text().strip() == "1":
             accept_ra.write_text("2")
 
 
-def _ensure_bridge(route: Any, bridge: Bridge) -> None:
+def _ensure_bridge(netlink: Any, bridge: Bridge) -> None:
     if not _find_ifindex(bridge.name):
-        _add_link(route, bridge.name, "bridge", address=bridge.mac)
-    _configure_link(route, bridge.name, bridge.addresses, bridge.mtu, bridge.mac)
+        _add_link(netlink, bridge.name, "bridge", address=bridge.mac)
+    _configure_link(netlink, bridge.name, bridge.addresses, bridge.mtu, bridge.mac)
 
 
-def _ensure_vxlan(route: Any, vxlan: Vxlan) -> None:
+def _ensure_vxlan(netlink: Any, vxlan: Vxlan) -> None:
     fixed = {
         "vxlan_id": vxlan.vni,
         "vxlan_link": _require_ifindex(vxlan.underlay),
@@ -204,11 +216,11 @@ def _ensure_vxlan(route: Any, vxlan: Vxlan) -> None:
         **({"vxlan_gbp": True} if vxlan.gbp else {}),
     }
     index = _find_ifindex(vxlan.name)
-    if index and _vxlan_options(route.get_links(index)[0]) != fixed:
-        route.link("del", index=index)
+    if index and _vxlan_options(netlink.get_links(index)[0]) != fixed:
+        netlink.link("del", index=index)
     if not _find_ifindex(vxlan.name):
-        _add_link(route, vxlan.name, "vxlan", address=vxlan.mac, **fixed)
-    _configure_link(route, vxlan.name, [ip_interface(vxlan.address)], vxlan.mtu, vxlan.mac)
+        _add_link(netlink, vxlan.name, "vxlan", address=vxlan.mac, **fixed)
+    _configure_link(netlink, vxlan.name, [ip_interface(vxlan.address)], vxlan.mtu, vxlan.mac)
 
 
 def _vxlan_options(link: Any) -> dict[str, Any]:
@@ -224,17 +236,17 @@ def _vxlan_options(link: Any) -> dict[str, Any]:
     }
 
 
-def _ensure_wireguard(route: Any, wireguard: Wireguard) -> None:
+def _ensure_wireguard(netlink: Any, wireguard: Wireguard) -> None:
     if not _find_ifindex(wireguard.name):
-        _add_link(route, wireguard.name, "wireguard")
+        _add_link(netlink, wireguard.name, "wireguard")
     if not shutil.which("wg"):
         raise HostError("the wireguard backend needs the program wg: install wireguard-tools")
-    _configure_link(route, wireguard.name, [ip_interface(wireguard.address)], wireguard.mtu)
+    _configure_link(netlink, wireguard.name, [ip_interface(wireguard.address)], wireguard.mtu)
 
 
-def _add_link(route: Any, name: str, kind: str, **options: Any) -> None:
+def _add_link(netlink: Any, name: str, kind: str, **options: Any) -> None:
     try:
-        route.link("add", ifname=name, kind=kind, **options)
+        netlink.link("add", ifname=name, kind=kind, **options)
     except NetlinkError as error:
         if error.code != errno.EOPNOTSUPP:
             raise
@@ -242,42 +254,50 @@ def _add_link(route: Any, name: str, kind: str, **options: Any) -> None:
 
 
 def _configure_link(
-    route: Any, name: str, wanted: Sequence[IpInterface], mtu: int, mac: MacAddress | None = None
+    netlink: Any, name: str, wanted: Sequence[IpInterface], mtu: int, mac: MacAddress | None = None
 ) -> None:
     """Give a device its hardware address, MTU and one address of each family, and set it up."""
     index = _require_ifindex(name)
-    link = route.get_links(index)[0]
+    link = netlink.get_links(index)[0]
     if mac and link.get_attr("IFLA_ADDRESS") != mac:
-        route.link("set", index=index, address=mac)
+        netlink.link("set", index=index, address=mac)
     if link.get_attr("IFLA_MTU") != mtu:
-        route.link("set", index=index, mtu=mtu)
+        netlink.link("set", index=index, mtu=mtu)
     for address in wanted:
-        present = {a for at, a in addresses(route, address.version) if at == index}
+        # These are global addresses only, so the link-local one is never deleted as stale.
+        present = {a for at, a in addresses(netlink, address.version) if at == index}
         if address not in present:
             # The lease makes the address unique; duplicate address detection would only delay it.
             flags = _IFA_F_NODAD if address.version == 6 else 0
             length = address.network.prefixlen
-            route.addr("add", index=index, address=str(address.ip), prefixlen=length, flags=flags)
+            netlink.addr("add", index=index, address=str(address.ip), prefixlen=length, flags=flags)
         for stale in present - {address}:
             length = stale.network.prefixlen
-            route.addr("delete", index=index, address=str(stale.ip), prefixlen=length)
+            netlink.addr("delete", index=index, address=str(stale.ip), prefixlen=length)
     if not link["flags"] & _IFF_UP:
-        route.link("set", index=index, state="up")
+        netlink.link("set", index=index, state="up")
 
 
-def _remove_tunnels(route: Any, keep: Collection[str]) -> None:
+def _remove_tunnels(netlink: Any, keep: Collection[str]) -> None:
+    """Delete the overlay's tunnel devices, except those named in `keep`.
+
+    A VXLAN device is ours if its MAC address has our prefix. A WireGuard device has no MAC address,
+    so its name decides. A VXLAN device that flanneld has left is not deleted. A first installation
+    refuses a host with flannel.1, and a return from flannel includes a reboot
+    (docs/network-plugins.md).
+    """
     for index, name in socket.if_nameindex():
         if name.startswith("flannel") and name not in keep:
-            mac = route.get_links(index)[0].get_attr("IFLA_ADDRESS") or ""
+            mac = netlink.get_links(index)[0].get_attr("IFLA_ADDRESS") or ""
             if mac.startswith(VTEP_PREFIX) or name.startswith("flannel-wg"):
-                route.link("del", index=index)
+                netlink.link("del", index=index)
 
 
-def _read(_route: Any, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
+def _read(_netlink: Any, underlay: Underlay, tunnel: Tunnel | None) -> ForwardingTables:
     return read_tables(underlay.address.version, *_ifindexes(underlay, tunnel))
 
 
-def _apply(_route: Any, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
+def _apply(_netlink: Any, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
     apply_ops(ops, *_ifindexes(underlay, tunnel))
 
 

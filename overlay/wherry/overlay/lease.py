@@ -3,12 +3,17 @@
 The API server keeps one `NetworkConfig` named `config` (flannel's net-conf.json) and one
 `SubnetLease` for each node, named after its subnet: `10.244.1.0-24`. The name is the lock: when two
 nodes choose the same subnet, both try to create the same object, and the one that is refused
-chooses again. With dual stack the name is `10.244.1.0-24&fd00:10:244:1::-64`. The IPv6 subnet
-follows from the IPv4 one, so the name still locks both.
+chooses again.
 
-A Node's `podCIDR` is the one source of its subnet, because it outlasts a change of the network
-plug-in. A node that has one leases it. Any other node chooses a subnet and writes it there. A node
-cannot read other Nodes, so it is the API server that refuses a lease of another Node's `podCIDR`.
+With dual stack the name is `10.244.1.0-24&fd00:10:244:1::-64`. When the overlay chooses, the IPv6
+subnet follows from the IPv4 one, so the name still locks both. A Node's `podCIDRs` can be any pair.
+Such a pair is protected by the API server, which refuses a lease that overlaps the `podCIDRs` of
+another Node. The overlay cannot check that itself, because a node cannot read other Nodes.
+
+A node's lease and its Node's `podCIDR` should agree, because the `podCIDR` outlasts a change of the
+network plug-in (ADR 202). A node that has a `podCIDR` therefore leases it. Any other node chooses a
+subnet and writes it there. A node that already holds a different lease keeps that lease, because
+its running pods would otherwise lose their network.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -88,7 +93,7 @@ class TakeSubnet:
 class SubnetsExhausted:
     """No subnet is free: each is leased to a node that exists or may return."""
 
-    subnets: int
+    subnet_count: int
 
 
 Choice = KeepLease | TakeSubnet | SubnetsExhausted
@@ -108,11 +113,18 @@ def allocate(
 ) -> Choice:
     """Choose this node's subnet.
 
-    In order of preference: the node's own lease; its `pod_cidrs`; a subnet that the node had before
-    (`preferred`); a subnet leased to the same `public_ip` under a node name that is gone; the
-    lowest free subnet.
-    Only when none is free, the longest expired lease of a deleted node is taken, so that a node
-    that is merely away finds its subnet again.
+    In order of preference:
+
+    1. The lease that the node holds already.
+    2. Its `pod_cidrs`.
+    3. A subnet that the node had before (`preferred`).
+    4. A subnet that is leased to our `public_ip` under a node name that is gone.
+    5. The lowest free subnet.
+    6. Of the leases whose node is gone, the one that expired first. This comes last, so that a
+       node that is merely away finds its subnet again.
+
+    The garbage collector deletes a lease together with the Node that owns it. Steps 4 and 6 are for
+    leases without an owner, such as that of a node that never registered.
 
     Args:
         network: What may be leased.
@@ -128,33 +140,63 @@ def allocate(
     held = {s: lease for lease in leases for s in parse_lease_name(lease.metadata.name)}
     if kept := own_lease(network, held.values(), node, pod_cidrs):
         return KeepLease(kept)
-    usable = sorted(filter(network.is_leasable, held), key=network.ranges[0].subnet_index)
-    orphans = [(s, held[s]) for s in usable if held[s].node not in nodes and s not in reserved]
-    same_host = [s for s, lease in orphans if lease.public_ip == public_ip]
+    held_in_range = sorted(filter(network.is_leasable, held), key=network.ranges[0].subnet_index)
+    orphaned = [s for s in held_in_range if held[s].node not in nodes and s not in reserved]
+    same_host = [s for s in orphaned if held[s].public_ip == public_ip]
+
     if network.fits(pod_cidrs) and pod_cidrs[0] not in reserved:
         if pod_cidrs[0] in same_host:
-            return TakeSubnet(pod_cidrs[0], held[pod_cidrs[0]])
+            return TakeSubnet(pod_cidrs[0], reclaim=held[pod_cidrs[0]])
         if not _is_taken(pod_cidrs, held):
             return TakeSubnet(pod_cidrs[0])
+
     taken = {*held, *reserved}
-    for subnet in (*preferred, *same_host):
+    for subnet in preferred:
         if subnet in same_host:
-            return TakeSubnet(subnet, held[subnet])
+            return TakeSubnet(subnet, reclaim=held[subnet])
         if network.is_leasable(subnet) and not _is_taken(network.dual_stack_subnets(subnet), taken):
             return TakeSubnet(subnet)
-    free = (s for s in network.subnets() if not _is_taken(network.dual_stack_subnets(s), taken))
-    if found := next(free, None):
-        return TakeSubnet(found)
-    expired = [(s, lease) for s, lease in orphans if lease.node and expires_at(lease) <= now]
+
+    if same_host:
+        return TakeSubnet(same_host[0], reclaim=held[same_host[0]])
+
+    for subnet in network.subnets():
+        if not _is_taken(network.dual_stack_subnets(subnet), taken):
+            return TakeSubnet(subnet)
+
+    # A lease of flanneld has neither a node nor an expiration, so it would always look expired.
+    expired = [s for s in orphaned if held[s].node and expires_at(held[s]) <= now]
     if expired:
-        return TakeSubnet(*min(expired, key=lambda found: expires_at(found[1])))
+        oldest = min(expired, key=lambda s: expires_at(held[s]))
+        return TakeSubnet(oldest, reclaim=held[oldest])
     return SubnetsExhausted(network.max_nodes)
+
+
+def new_lease_name(network: PodNetwork, choice: TakeSubnet, pod_cidrs: Sequence[IpNetwork]) -> str:
+    """Return the name of the lease to create for `choice`, which has only the IPv4 subnet.
+
+    With dual stack, this decides which IPv6 subnet is leased with it.
+    """
+    if choice.reclaim is not None:
+        # Deleting the old lease frees exactly its subnets, and flanneld pairs them at random.
+        # Another IPv6 subnet might be leased to another node.
+        return choice.reclaim.metadata.name
+    if network.fits(pod_cidrs) and choice.subnet == pod_cidrs[0]:
+        return lease_name(pod_cidrs)
+    return lease_name(network.dual_stack_subnets(choice.subnet))
 
 
 def own_lease(
     network: PodNetwork, leases: Iterable[SubnetLease], node: str, pod_cidrs: Sequence[IpNetwork]
 ) -> SubnetLease | None:
-    """Return the lease that `node` holds in this network; the lowest one if it has several."""
+    """Return the lease that `node` holds in this network; None if it holds none.
+
+    A lease of the Node's `podCIDR` counts even outside of `SubnetMin` and `SubnetMax`.
+
+    A node creates a lease only while it holds none, so several are rare. The lowest is then
+    returned, even if another one is the `podCIDR`. Changing to that one could take the network from
+    running pods (ADR 202).
+    """
     assigned = pod_cidrs[0] if network.fits(pod_cidrs) else None
     mine = {
         int(subnet.network_address): lease
@@ -170,10 +212,15 @@ def pod_cidrs_of(node: Node | None) -> tuple[IpNetwork, ...]:
     """Return a Node's `podCIDRs`; () if it has none, or they cannot be read."""
     if node is None:
         return ()
-    return parse_lease_name("&".join(node.spec.pod_cidrs or [node.spec.pod_cidr]))
+    texts = node.spec.pod_cidrs or [node.spec.pod_cidr]
+    try:
+        return tuple(ip_network(text) for text in texts)
+    except ValueError:  # also for "", the podCIDR of a Node that has none
+        return ()
 
 
 def _is_taken(subnets: Sequence[IpNetwork], held: Collection[IpNetwork]) -> bool:
+    # The fast path: a lookup finds a subnet that is held as it is, without a scan of all leases.
     if any(subnet in held for subnet in subnets):
         return True
     # Leases of another length remain from before a change of the configuration.
@@ -188,9 +235,15 @@ def expires_at(lease: SubnetLease) -> float:
         return 0.0
 
 
+def next_renewal_at(lease: SubnetLease) -> float:
+    """Return when the lease is to be renewed, in epoch seconds: an hour after its last renewal."""
+    renewed_at = expires_at(lease) - LIFETIME_S
+    return renewed_at + RENEW_AFTER_S
+
+
 def renewal_due(lease: SubnetLease, now: float) -> bool:
-    """Tell whether the 24-hour lease was last renewed at least an hour before `now`."""
-    return expires_at(lease) - now <= LIFETIME_S - RENEW_AFTER_S
+    """Tell whether the time for the lease's next renewal has come."""
+    return next_renewal_at(lease) <= now
 
 
 def lease_attributes(

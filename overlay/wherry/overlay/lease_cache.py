@@ -1,8 +1,12 @@
-"""The leases and settings that a node knows: from the API server, or from its file."""
+"""What the overlay's loops share: the settings, the informers, and the checkpoint file.
+
+The informers hold what the API server says now. The checkpoint holds a copy on disk, and the host
+is programmed from that copy. The functions at the end are used by more than one loop.
+"""
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
@@ -26,7 +30,7 @@ CONFIG_NAME = "config"
 
 @dataclass(frozen=True, slots=True)
 class OverlayConfig:
-    """Flags of `wherry overlay`.
+    """The settings of the overlay on one node. All but `settle_s` come from `OverlayFlags`.
 
     Attributes:
         node: Our node's name.
@@ -36,7 +40,7 @@ class OverlayConfig:
         backend: Overrides the network configuration's Backend.Type; must be the same everywhere.
         options: The flags that affect the CNI configuration and iptables rules.
         resync_s: How often the host is read back and repaired.
-        settle_s: Least time between two passes over the host.
+        settle_s: The pause of a loop after a successful pass, which limits the rate of passes.
     """
 
     node: str
@@ -82,10 +86,17 @@ class OverlayInformers:
 
 
 class CheckpointData(msgspec.Struct, frozen=True):
-    """The content of the overlay's checkpoint file; `node_uid` is "" until the Node was seen."""
+    """The content of the overlay's checkpoint file.
+
+    Attributes:
+        config: The NetworkConfig.
+        lease_name: The name of this node's SubnetLease; "" until it has one.
+        node_uid: The uid of this node's Node; "" until the Node was seen.
+        leases: The SubnetLeases of all nodes.
+    """
 
     config: NetworkConfig | None = None
-    own: str = ""
+    lease_name: str = msgspec.field(name="own", default="")
     node_uid: str = ""
     leases: list[SubnetLease] = []
 
@@ -93,60 +104,62 @@ class CheckpointData(msgspec.Struct, frozen=True):
 class LeaseCheckpoint:
     """The overlay's checkpoint of leases and NetworkConfig, for starting without masters.
 
+    `data` is the current content. It is updated even if the file cannot be written.
+
     Args:
         file: The checkpoint file.
-        changed: Called when `known` has changed.
+        changed: Called when `data` has changed.
     """
 
     def __init__(self, file: AtomicFile, changed: Callable[[], None]) -> None:
-        self.known = self._saved = CheckpointData()
+        self.data = self._saved = CheckpointData()
         self._file = file
         self._changed = changed
 
-    def load_checkpoint(self) -> None:
-        """Load the checkpoint file into `known`; an undecodable file counts as missing."""
+    def load(self) -> None:
+        """Load the checkpoint file into `data`; an undecodable file counts as missing."""
         raw = self._file.load()
         if raw is None:
             return
         try:
-            self.known = self._saved = msgspec.json.decode(raw, type=CheckpointData)
+            self.data = self._saved = msgspec.json.decode(raw, type=CheckpointData)
         except msgspec.DecodeError as error:
             log.warning("last known state cannot be read: %s", error)
             return
         log.info(
-            "loaded %d cached leases; this node's is %s", len(self.known.leases), self.known.own
+            "loaded %d cached leases; this node's is %s",
+            len(self.data.leases),
+            self.data.lease_name,
         )
         self._changed()
 
-    def save_checkpoint(self, views: OverlayInformers, own: SubnetLease, node: Node | None) -> None:
+    def save_own_lease(
+        self, informers: OverlayInformers, own: SubnetLease, node: Node | None
+    ) -> None:
         """Checkpoint the name of this node's lease, the NetworkConfig and the Node's uid."""
         self._update_and_save(
             msgspec.structs.replace(
-                self.known,
-                config=views.configs.get(CONFIG_NAME),
-                own=own.metadata.name,
-                node_uid=node.metadata.uid if node else self.known.node_uid,
+                self.data,
+                config=informers.configs.get(CONFIG_NAME),
+                lease_name=own.metadata.name,
+                node_uid=node.metadata.uid if node else self.data.node_uid,
             )
         )
 
-    def leases(self, views: OverlayInformers) -> Sequence[SubnetLease]:
-        """Return all SubnetLeases: the informer's once it has synced, else the checkpoint's.
+    def save_leases(self, informers: OverlayInformers) -> None:
+        """Checkpoint the informer's SubnetLeases. Until it has synced, the old ones are kept."""
+        if informers.leases.synced.is_set():
+            leases = sorted(informers.leases.values(), key=lambda lease: lease.metadata.name)
+            self._update_and_save(msgspec.structs.replace(self.data, leases=leases))
 
-        New leases are saved before they are used.
-        """
-        if views.leases.synced.is_set():
-            told = sorted(views.leases.values(), key=lambda lease: lease.metadata.name)
-            self._update_and_save(msgspec.structs.replace(self.known, leases=told))
-        return self.known.leases
-
-    def _update_and_save(self, known: CheckpointData) -> None:
-        if known != self.known:
-            self.known = known
+    def _update_and_save(self, data: CheckpointData) -> None:
+        if data != self.data:
+            self.data = data
             self._changed()
-        if known != self._saved:
+        if data != self._saved:
             try:
-                self._file.save(msgspec.json.encode(known))
-                self._saved = known
+                self._file.save(msgspec.json.encode(data))
+                self._saved = data
             except HostError as error:  # the host is programmed nevertheless
                 log.warning("last known state not saved: %s", error)
 
@@ -168,14 +181,16 @@ def network_from_config(config: NetworkConfig | None, backend: str) -> PodNetwor
 async def find_underlays(
     network: PodNetwork, config: OverlayConfig, kernel: Kernel
 ) -> list[Underlay]:
-    """Return the underlay of each family; IPv6 uses IPv4's interface unless its address is
-    given.
-    """
-    found = [await kernel.find_underlay(config.interface, config.public_ip)]
-    if len(network.ranges) > 1:
-        interface = config.interface if config.public_ipv6 else found[0].interface
-        found.append(await kernel.find_underlay(interface, config.public_ipv6, 6))
-    return found
+    """Return the underlay of each IP family, beginning with IPv4."""
+    ipv4 = await kernel.find_underlay(config.interface, config.public_ip)
+    if len(network.ranges) == 1:
+        return [ipv4]
+    if config.public_ipv6:
+        # Without --iface, this finds the interface that has the address. It may not be IPv4's.
+        ipv6 = await kernel.find_underlay(config.interface, config.public_ipv6, version=6)
+    else:
+        ipv6 = await kernel.find_underlay(ipv4.interface, public_ip="", version=6)
+    return [ipv4, ipv6]
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float) -> None:

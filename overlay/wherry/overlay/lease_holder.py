@@ -31,17 +31,15 @@ from wherry.host.file import AtomicFile
 from wherry.host.netns_thread import HostError
 from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import (
-    LIFETIME_S,
-    RENEW_AFTER_S,
     KeepLease,
     SubnetLease,
     SubnetsExhausted,
     TakeSubnet,
     allocate,
-    expires_at,
     lease_attributes,
-    lease_name,
     lease_object,
+    new_lease_name,
+    next_renewal_at,
     own_lease,
     parse_lease_name,
     pod_cidrs_of,
@@ -59,8 +57,8 @@ from wherry.overlay.lease_cache import (
 from wherry.overlay.network import WIREGUARD, PodNetwork
 from wherry.overlay.wireguard_key import load_or_create_key_pair
 
-_NO_DATA = dict.fromkeys(("VNI", "VtepMAC", "PublicKey", "Port"))
-"""In a merge patch, this removes what an earlier backend has left in `BackendData`."""
+_REMOVE_BACKEND_DATA = {"VNI": None, "VtepMAC": None, "PublicKey": None, "Port": None}
+"""In a merge patch, null removes a field. These remove what an earlier backend has left."""
 log = logging.getLogger(__name__)
 
 
@@ -72,8 +70,8 @@ class LeaseHolder:
         api: Where leases are taken.
         kernel: Finds this node's underlay address.
         key: The file with this node's WireGuard key.
-        views: The informers for NetworkConfig, SubnetLeases and the Node.
-        memory: The checkpoint, in which the lease is saved.
+        informers: The informers for NetworkConfig, SubnetLeases and the Node.
+        checkpoint: Where the name of the lease is saved.
         clock: Decides when the lease is due for renewal.
         rng: Jitter.
     """
@@ -84,8 +82,8 @@ class LeaseHolder:
         api: Api,
         kernel: Kernel,
         key: AtomicFile,
-        views: OverlayInformers,
-        memory: LeaseCheckpoint,
+        informers: OverlayInformers,
+        checkpoint: LeaseCheckpoint,
         clock: Clock,
         rng: Random,
     ) -> None:
@@ -93,8 +91,8 @@ class LeaseHolder:
         self._api = api
         self._kernel = kernel
         self._key = key
-        self._views = views
-        self._memory = memory
+        self._informers = informers
+        self._checkpoint = checkpoint
         self._clock = clock
         self._rng = rng
         self._wake = asyncio.Event()
@@ -107,7 +105,7 @@ class LeaseHolder:
 
     async def run(self) -> None:
         """Acquire this node's SubnetLease and keep renewing it, until cancelled."""
-        await self._views.wait_synced()
+        await self._informers.wait_synced()
         backoff = Backoff(self._rng, first_s=0.5, most_s=30.0)
         while True:
             self._wake.clear()
@@ -127,19 +125,25 @@ class LeaseHolder:
 
     async def _reconcile_lease(self) -> float:
         """Take, renew or correct the lease; return the seconds until the next check."""
-        network = network_from_config(self._views.configs.get(CONFIG_NAME), self._config.backend)
+        network = network_from_config(
+            self._informers.configs.get(CONFIG_NAME), self._config.backend
+        )
         if network is None:
             log.warning("no NetworkConfig %r yet", CONFIG_NAME)
             return 30.0
-        node = self._views.nodes.get(self._config.node)
+        node = self._informers.nodes.get(self._config.node)
         underlays = await find_underlays(network, self._config, self._kernel)
-        public_key = (
-            load_or_create_key_pair(self._key)[1] if network.backend.type == WIREGUARD else ""
-        )
+        public_key = ""
+        if network.backend.type == WIREGUARD:
+            public_key = load_or_create_key_pair(self._key).public
         attributes = lease_attributes(network.backend, [u.public_ip for u in underlays], public_key)
-        own = own_lease(network, self._views.leases.values(), self._config.node, pod_cidrs_of(node))
+        own = own_lease(
+            network, self._informers.leases.values(), self._config.node, pod_cidrs_of(node)
+        )
         if own is None:
-            if node is None and self._memory.known.node_uid:
+            # A missing Node that existed before was deleted. Otherwise it has yet to register.
+            node_existed = self._checkpoint.data.node_uid != ""
+            if node is None and node_existed:
                 log.warning(
                     "node %s was removed; waiting for it to register again", self._config.node
                 )
@@ -147,9 +151,9 @@ class LeaseHolder:
             own = await self._acquire(network, node, attributes)
         else:
             own = await self._renew_if_due(own, node, attributes)
-        self._memory.save_checkpoint(self._views, own, node)
+        self._checkpoint.save_own_lease(self._informers, own, node)
         await self._publish_pod_cidrs(own, node)
-        return max(1.0, expires_at(own) - LIFETIME_S + RENEW_AFTER_S - self._clock.now())
+        return max(1.0, next_renewal_at(own) - self._clock.now())
 
     async def _acquire(
         self, network: PodNetwork, node: Node | None, attributes: dict[str, Any]
@@ -158,6 +162,9 @@ class LeaseHolder:
         page = await self._api.list(kinds.SUBNET_LEASE)
         leases = [msgspec.json.decode(raw, type=SubnetLease) for raw in page.items]
         pod_cidrs = pod_cidrs_of(node)
+        # A node may not list Nodes. But a lease is deleted with the Node that owns it, so a lease
+        # with an owner shows that its Node exists.
+        existing_nodes = {lease.node for lease in leases if lease.metadata.owner_references}
         reserved: set[IpNetwork] = set()
         while True:
             choice = allocate(
@@ -166,9 +173,8 @@ class LeaseHolder:
                 node=self._config.node,
                 public_ip=attributes["PublicIP"],
                 # Pods of this node may still have addresses from the subnet of the checkpoint.
-                preferred=[*pod_cidrs[:1], *parse_lease_name(self._memory.known.own)[:1]],
-                # A node may not list Nodes; but a lease that a Node owns is deleted with it.
-                nodes={lease.node for lease in leases if lease.metadata.owner_references},
+                preferred=[*pod_cidrs[:1], *parse_lease_name(self._checkpoint.data.lease_name)[:1]],
+                nodes=existing_nodes,
                 now=self._clock.now(),
                 pod_cidrs=pod_cidrs,
                 reserved=reserved,
@@ -176,30 +182,39 @@ class LeaseHolder:
             match choice:
                 case KeepLease(lease):
                     return await self._renew_if_due(lease, node, attributes)
-                case SubnetsExhausted(subnets):
+                case SubnetsExhausted(subnet_count):
                     ranges = " and ".join(str(each.cidr) for each in network.ranges)
-                    raise ConfigError(f"all {subnets} subnets of {ranges} are leased")
+                    raise ConfigError(f"all {subnet_count} subnets of {ranges} are leased")
                 case TakeSubnet(subnet, reclaim):
-                    assigned = network.fits(pod_cidrs) and subnet == pod_cidrs[0]
-                    name = lease_name(pod_cidrs if assigned else network.dual_stack_subnets(subnet))
-                    if created := await self._create_lease(name, reclaim, node, attributes):
+                    if reclaim is not None:
+                        await self._delete_lease(reclaim)
+                    name = new_lease_name(network, choice, pod_cidrs)
+                    if created := await self._create_lease(name, node, attributes):
                         return created
                     reserved.add(subnet)
 
+    async def _delete_lease(self, lease: SubnetLease) -> None:
+        """Delete another node's lease, unless it has changed since it was listed.
+
+        Its holder may have renewed it meanwhile. The preconditions then make the deletion fail.
+        """
+        meta = lease.metadata
+        await self._api.delete(
+            kinds.SUBNET_LEASE, meta.name, uid=meta.uid, revision=meta.resource_version
+        )
+
     async def _create_lease(
-        self, name: str, reclaim: SubnetLease | None, node: Node | None, attributes: dict[str, Any]
+        self, name: str, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease | None:
-        """Create the lease `name`; return None if its subnet is the podCIDR of another Node."""
-        if reclaim is not None:
-            meta = reclaim.metadata  # its holder may renew it after the list
-            name = meta.name
-            await self._api.delete(
-                kinds.SUBNET_LEASE, name, uid=meta.uid, revision=meta.resource_version
-            )
+        """Create the lease `name`; return None if its subnet is the podCIDR of another Node.
+
+        Raises:
+            AlreadyExistsError: another node has just leased the same subnet.
+        """
         wanted = self._lease_object(name, node, attributes)
         try:
             raw = await self._api.create(kinds.SUBNET_LEASE, msgspec.json.encode(wanted))
-        except ConflictError as error:  # a lease of the same name is `AlreadyExistsError`
+        except ConflictError as error:  # the API server's answer for another Node's podCIDR
             log.info("%s", error)
             return None
         log.info("leased %s", name, extra={"node": self._config.node})
@@ -221,7 +236,7 @@ class LeaseHolder:
         patch = self._lease_object(name, node, attributes)
         patch["metadata"]["resourceVersion"] = own.metadata.resource_version
         for field in patch.keys() & {"BackendData", "BackendV6Data"}:
-            patch[field] = _NO_DATA | patch[field]
+            patch[field] = _REMOVE_BACKEND_DATA | patch[field]
         raw = await self._api.patch(kinds.SUBNET_LEASE, name, msgspec.json.encode(patch))
         log.debug("renewed %s", name)
         return msgspec.json.decode(raw, type=SubnetLease)
@@ -248,5 +263,6 @@ class LeaseHolder:
         try:
             await self._api.patch(kinds.NODE, node.metadata.name, msgspec.json.encode(patch))
         except (NotFoundError, InvalidError, ForbiddenError) as error:
-            # Another component sets spec.podCIDR in this cluster; the overlay uses the lease only.
+            # The Node is gone, it has another podCIDR that cannot be changed, or we may not write
+            # it. The pod network works all the same, because routes are made from the leases.
             log.warning("podCIDR of node %s not set: %s", node.metadata.name, error)

@@ -18,7 +18,7 @@ _VXLAN_PORT = 8472
 
 
 class BackendConfig(View, frozen=True):
-    """The `BackendConfig` section of flannel's net-conf.json: how packets travel between hosts.
+    """The `Backend` section of flannel's net-conf.json: how packets travel between hosts.
 
     `mtu` is the underlay's MTU; 0 means that of the interface.
     """
@@ -120,6 +120,9 @@ class PodNetwork:
 def parse_network(config: NetworkConfig) -> PodNetwork:
     """Validate a NetworkConfig, and return the pod network with its subnet ranges.
 
+    Two checks are left to the API server (`kinds/overlay_network.py`). It refuses a network of the
+    wrong IP family, and a `SubnetMax` below `SubnetMin`.
+
     Raises:
         ConfigError: it cannot work; says which field.
     """
@@ -127,28 +130,44 @@ def parse_network(config: NetworkConfig) -> PodNetwork:
         raise _config_error(
             f"Backend.Type must be {' or '.join(BACKENDS)}, not {config.backend.type!r}"
         )
-    ranges = [
-        _parse_range("", config.network, config.subnet_len, config.subnet_min, config.subnet_max)
-    ]
-    if config.enable_ipv6:
-        bounds = (config.ipv6_subnet_min, config.ipv6_subnet_max)
-        ranges.append(_parse_range("IPv6", config.ipv6_network, config.ipv6_subnet_len, *bounds))
-    return PodNetwork(tuple(ranges), config.backend)
+    ipv4 = _parse_range(
+        config.network, config.subnet_len, config.subnet_min, config.subnet_max, field_prefix=""
+    )
+    if not config.enable_ipv6:
+        return PodNetwork((ipv4,), config.backend)
+    ipv6 = _parse_range(
+        config.ipv6_network,
+        config.ipv6_subnet_len,
+        config.ipv6_subnet_min,
+        config.ipv6_subnet_max,
+        field_prefix="IPv6",
+    )
+    return PodNetwork((ipv4, ipv6), config.backend)
 
 
-def _parse_range(prefix: str, network: str, length: int, lowest: str, highest: str) -> SubnetRange:
+def _parse_range(
+    network: str, length: int, subnet_min: str, subnet_max: str, *, field_prefix: str
+) -> SubnetRange:
+    """Parse the fields of one IP family. In errors, `field_prefix` precedes each field's name."""
     try:
         cidr = ip_network(network)
     except ValueError as error:
-        raise _config_error(f"{prefix}Network: {error}") from error
+        raise _config_error(f"{field_prefix}Network: {error}") from error
     longest = cidr.max_prefixlen - 2
     if not cidr.prefixlen < length <= longest:
         allowed = f"{cidr.prefixlen + 1} to {longest}"
-        raise _config_error(f"{prefix}SubnetLen must be {allowed} in {cidr}, not {length}")
-    size = 1 << (cidr.max_prefixlen - length)
-    first = _parse_subnet_bound(lowest or str(cidr[size]), f"{prefix}SubnetMin", cidr, size)
-    last = _parse_subnet_bound(highest or str(cidr[-size]), f"{prefix}SubnetMax", cidr, size)
-    return SubnetRange(cidr, type(cidr)((first, length)), max(0, (last - first) // size + 1))
+        raise _config_error(f"{field_prefix}SubnetLen must be {allowed} in {cidr}, not {length}")
+    size = 1 << (cidr.max_prefixlen - length)  # the number of addresses in a subnet
+    # The defaults are flannel's, which leave out the first subnet. In 10.244.0.0/16, the leases
+    # of /24 subnets range from 10.244.1.0 to 10.244.255.0.
+    second_subnet = cidr.network_address + size
+    last_subnet = cidr.broadcast_address - (size - 1)
+    subnet_min = subnet_min or str(second_subnet)
+    subnet_max = subnet_max or str(last_subnet)
+    first = _parse_subnet_bound(subnet_min, f"{field_prefix}SubnetMin", cidr, size)
+    last = _parse_subnet_bound(subnet_max, f"{field_prefix}SubnetMax", cidr, size)
+    count = max(0, (last - first) // size + 1)
+    return SubnetRange(cidr, type(cidr)((first, length)), count)
 
 
 def _parse_subnet_bound(text: str, field: str, cidr: IpNetwork, size: int) -> int:

@@ -22,7 +22,10 @@ def network_condition(node: Node) -> Condition | None:
 
 
 def network_available_patch(node: Node, now: float) -> dict[str, Any] | None:
-    """Return the merge patch of the Node's status that says the overlay is up; None if it does."""
+    """Return a merge patch that makes the Node's status say that the overlay is up.
+
+    Return None if the status says so already.
+    """
     old = network_condition(node)
     was_available = old is not None and old.status == "False"
     if old is not None and was_available and old.reason == OVERLAY_IS_UP:
@@ -36,6 +39,8 @@ def network_available_patch(node: Node, now: float) -> dict[str, Any] | None:
         "lastHeartbeatTime": format_time(now),
         "lastTransitionTime": since or format_time(now),
     }
+    # Decoding has filled the fields that a condition lacks with "" or None. They are left out
+    # again, so that the patch adds nothing to the conditions of other writers.
     others = [
         {field: value for field, value in msgspec.to_builtins(each).items() if value}
         for each in node.status.conditions

@@ -3,12 +3,19 @@ r"""The overlay component: holds this node's lease, and keeps the host as the le
     leases, config, node --informers--> what is wanted --plan--> kernel, iptables, CNI file
                         \--allocate--> own lease, renewed each hour
 
-Two loops share one view of the world (`lease_cache.py`). `LeaseHolder` makes sure that the API
-server has our lease; `_program_loop` makes sure that the host has what the leases say: after every
-change, when the kernel reports one, and every `resync_s`, reading the actual tables back each time.
-What was known last is kept in a file: a host that boots while every master is dead programs itself
-from it, and nothing is taken away until an API server has answered. `Prober` then tries whether
-packets really arrive. Problems go to the log, and to Events about the Node.
+Two loops do the main work. They share the informers and the checkpoint of `lease_cache.py`.
+
+* `LeaseHolder` makes sure that the API server has our lease.
+* `_program_loop` makes sure that the host has what the leases say. It runs a pass when an API
+  object changes, when the kernel reports a change, and every `resync_s`. Each pass reads the actual
+  tables back.
+
+The other tasks serve these two. They run the informers, watch the host, write the Node's condition,
+send Events, and probe whether packets really arrive.
+
+The checkpoint is a file with the last known leases. A host that boots while every master is dead
+programs itself from it, and nothing is taken away until an API server has answered. Problems go to
+the log, and to Events about the Node.
 """
 
 import asyncio
@@ -58,7 +65,7 @@ from wherry.overlay.plan import (
     preferred_cni_file,
     with_chained_plugins,
 )
-from wherry.overlay.probe import PacketSender, ProbeFinding, Prober
+from wherry.overlay.probe import NodeEvent, PacketSender, Prober
 from wherry.overlay.rtnetlink import RefusedEntryError
 from wherry.overlay.wireguard_key import load_or_create_key_pair
 from wherry.process.failure_log import FailureLogger
@@ -133,32 +140,37 @@ class Overlay:
         self._files = files
         self._events = events
         self._rng = rng
-        self._programmed = False
-        self._problem = ""
-        self._refused: set[str] = set()
-        self._cni_used = CNI_FILE
-        self._other_pod_cidr = ""
+        self._ready = False
+        self._last_error = ""
+        # What the last pass found. A problem is reported only if it differs from these.
+        self._last_refusals: set[str] = set()
+        self._last_cni_file = CNI_FILE
+        self._last_other_pod_cidr = ""
         self._recorder = EventRecorder(api, clock, "overlay", config.node, rng=rng)
-        self._prober = Prober(packets, self._report_finding)
+        self._prober = Prober(packets, self._report_event)
         self._program_wake = asyncio.Event()
         self._condition_wake = asyncio.Event()
-        self._views = OverlayInformers(api, config.node, rng, self._on_change)
-        self._memory = LeaseCheckpoint(files.state, self._program_wake.set)
+        self._informers = OverlayInformers(api, config.node, rng, self._on_change)
+        self._checkpoint = LeaseCheckpoint(files.state, self._program_wake.set)
         self._holder = LeaseHolder(
-            config, api, kernel, files.key, self._views, self._memory, clock, rng
+            config, api, kernel, files.key, self._informers, self._checkpoint, clock, rng
         )
 
     def not_ready_reason(self) -> str | None:
-        """Return why this node's pod network is not ready; None once the host is programmed."""
-        if self._programmed:
+        """Return why this node's pod network is not ready; None once the host is programmed.
+
+        The overlay stays ready from then on, because the kernel keeps forwarding by the entries
+        that it has. A later pass that fails is reported by the Event PodNetworkFailed.
+        """
+        if self._ready:
             return None
-        return self._problem or self._holder.problem or "no subnet lease applied yet"
+        return self._last_error or self._holder.problem or "no subnet lease applied yet"
 
     async def run(self) -> None:
         """Hold the lease and keep the host programmed, until cancelled."""
-        self._memory.load_checkpoint()
+        self._checkpoint.load()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._views.run(), name="overlay-views")
+            tasks.create_task(self._informers.run(), name="overlay-informers")
             tasks.create_task(self._holder.run(), name="overlay-hold")
             tasks.create_task(self._program_loop(), name="overlay-program")
             tasks.create_task(self._condition_loop(), name="overlay-condition")
@@ -176,7 +188,7 @@ class Overlay:
         while True:
             await self._condition_wake.wait()
             self._condition_wake.clear()
-            node = self._views.nodes.get(self._config.node)
+            node = self._informers.nodes.get(self._config.node)
             if node is None or not (patch := network_available_patch(node, self._clock.now())):
                 continue
             body = msgspec.json.encode(patch)
@@ -191,100 +203,114 @@ class Overlay:
     # -- the host ----------------------------------------------------------------
 
     async def _watch_host(self) -> None:
+        """Start a pass when the host's links, addresses or routes change.
+
+        For example, the kernel drops every route through an underlay that goes down. It does not
+        restore them when the underlay comes back, so a pass has to.
+        """
         while True:
             await self._events.wait_for_change()
             self._program_wake.set()
 
     async def _program_loop(self) -> None:
+        """Run a pass after each change, and at least every `resync_s`.
+
+        A pass that fails is repeated after a backoff, or as soon as something changes.
+        """
         backoff = Backoff(self._rng, first_s=1.0, most_s=self._config.resync_s)
         while True:
             wait_s = self._config.resync_s
             self._program_wake.clear()
             try:
                 if await self._program_once():
+                    # A rate limit: all changes during this pause are handled by one pass.
                     await asyncio.sleep(self._config.settle_s)
                 backoff.reset()
             except (HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
-                self._problem = str(error)
-                self._report_finding(
-                    ProbeFinding("PodNetworkFailed", f"host not configured: {error}")
-                )
+                self._last_error = str(error)
+                self._report_event(NodeEvent("PodNetworkFailed", f"host not configured: {error}"))
             await wait_for_event(self._program_wake, wait_s)
 
     async def _program_once(self) -> bool:
         """Configure the host from the known leases; return False while this node has none."""
-        network = network_from_config(self._memory.known.config, self._config.backend)
-        own = self._memory.known.own
-        if network is None or not own:
+        network = network_from_config(self._checkpoint.data.config, self._config.backend)
+        own_lease_name = self._checkpoint.data.lease_name
+        if network is None or not own_lease_name:
             return False
         underlays = await find_underlays(network, self._config, self._kernel)
-        leases = self._memory.leases(self._views)
-        private_key = (
-            load_or_create_key_pair(self._files.key)[0] if network.backend.type == WIREGUARD else ""
-        )
+        self._checkpoint.save_leases(self._informers)
+        leases = self._checkpoint.data.leases
+        own_subnets = parse_lease_name(own_lease_name)
+        private_key = ""
+        if network.backend.type == WIREGUARD:
+            private_key = load_or_create_key_pair(self._files.key).private
         wanted = plan_host_network(
-            network, parse_lease_name(own), leases, underlays, self._config.options, private_key
+            network, own_subnets, leases, underlays, self._config.options, private_key
         )
-        self._report_plan_problems(wanted)
+        self._log_refused_leases(wanted)
+        self._report_foreign_cni_file()
         self._report_other_pod_cidr(str(wanted.families[0].subnet))
         try:
             await program_host(wanted, self._kernel, self._iptables)
         except RefusedEntryError:
-            self._write_cni_files(
-                wanted
-            )  # one peer's bad lease must not keep every new node NotReady
+            # Only the entries for some peers are missing. A node is NotReady until it has the CNI
+            # file, so without this call one bad lease would keep every new node NotReady.
+            self._finish_pass(wanted)
             raise
-        self._write_cni_files(wanted)
+        self._finish_pass(wanted)
         return True
 
-    def _write_cni_files(self, wanted: HostNetworkPlan) -> None:
+    def _finish_pass(self, wanted: HostNetworkPlan) -> None:
+        """Write the CNI files, declare the pod network ready, and give the prober its paths."""
         _save_if_changed(self._files.subnet_env, wanted.subnet_env)
         _save_if_changed(self._files.cni, with_chained_plugins(wanted.cni, self._files.cni.load()))
-        self._programmed = True
+        self._ready = True
         self._condition_wake.set()
         self._prober.update_paths(wanted)
 
-    def _report_plan_problems(self, wanted: HostNetworkPlan) -> None:
-        """Report refused leases and a foreign CNI configuration, each only once.
-
-        A refused lease is logged without an Event, because every node sees the same lease.
-        """
-        for message in sorted(set(wanted.refused) - self._refused):
+    def _log_refused_leases(self, wanted: HostNetworkPlan) -> None:
+        """Log each refused lease once. It gets no Event, because every node sees the same lease."""
+        for message in sorted(set(wanted.refused) - self._last_refusals):
             log.error("%s", message)
-        self._refused = set(wanted.refused)
+        self._last_refusals = set(wanted.refused)
+
+    def _report_foreign_cni_file(self) -> None:
+        """Report once that containerd prefers another CNI configuration to ours."""
         configs = self._files.cni_configs()
         used = preferred_cni_file(configs)
-        if used not in (CNI_FILE, self._cni_used) and not delegates_to_overlay(configs[used]):
+        if used == self._last_cni_file:
+            return
+        self._last_cni_file = used
+        if used != CNI_FILE and not delegates_to_overlay(configs[used]):
             message = (
                 f"containerd uses the CNI configuration {used!r} instead of {CNI_FILE}: unless "
                 "it delegates to ours, pods get addresses that other nodes cannot reach; "
                 "remove that file, or switch Wherry's pod network off with --disable overlay"
             )
-            self._report_finding(ProbeFinding("ForeignCNIConfig", message))
-        self._cni_used = used
+            self._report_event(NodeEvent("ForeignCNIConfig", message))
 
     def _report_other_pod_cidr(self, leased: str) -> None:
-        """Report once that the Node's podCIDR is not the subnet from which its pods get
-        addresses.
-        """
-        node = self._views.nodes.get(self._config.node)
+        """Report once that the Node's podCIDR differs from the `leased` subnet."""
+        node = self._informers.nodes.get(self._config.node)
         other = node.spec.pod_cidr if node and node.spec.pod_cidr != leased else ""
-        if other not in ("", self._other_pod_cidr):
+        if other == self._last_other_pod_cidr:
+            return
+        self._last_other_pod_cidr = other
+        if other:
             message = (
                 f"pods get addresses from {leased}, but the Node's podCIDR is {other}, which "
                 "another network plug-in would use: drain the node, delete the Node, and restart "
                 "Wherry on it"
             )
-            self._report_finding(ProbeFinding("PodCIDRMismatch", message))
-        self._other_pod_cidr = other
+            self._report_event(NodeEvent("PodCIDRMismatch", message))
 
-    def _report_finding(self, finding: ProbeFinding) -> None:
-        level = logging.INFO if finding.type == "Normal" else logging.WARNING
-        log.log(level, "%s", finding.message)
+    def _report_event(self, event: NodeEvent) -> None:
+        level = logging.INFO if event.type == "Normal" else logging.WARNING
+        log.log(level, "%s", event.message)
         # `kubectl describe node` looks for events whose uid is the node's name, as the kubelet's.
         node = {"kind": "Node", "name": self._config.node, "uid": self._config.node}
-        self._recorder.event(node, finding.type, finding.reason, finding.message)
+        self._recorder.event(node, event.type, event.reason, event.message)
 
 
 def _save_if_changed(file: AtomicFile, data: bytes) -> None:

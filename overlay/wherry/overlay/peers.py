@@ -8,15 +8,18 @@ one.
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address
 
 from wherry.api.families import IpAddress, IpNetwork
 from wherry.overlay.devices import Underlay
 from wherry.overlay.lease import BackendData, SubnetLease, parse_lease_name
 from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, BackendConfig, SubnetRange, overlap
 
-_MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
+_UNICAST_MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
+"""The second digit is even, because the lowest bit of the first byte marks a multicast address."""
 _NO_MAC = "00:00:00:00:00:00"
-_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+_WIREGUARD_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+"""32 bytes in base64. The last character carries only 4 bits, so only 16 characters can occur."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +40,11 @@ class OverlayPeer:
     identity: str = ""
     port: int = 0
 
+    @property
+    def is_tunnelled(self) -> bool:
+        """Tell whether a tunnel leads to this peer, and not a direct route over the underlay."""
+        return self.port != 0
+
 
 def find_peers(
     leases: Iterable[SubnetLease],
@@ -45,7 +53,11 @@ def find_peers(
     underlay: Underlay,
     backend: BackendConfig,
 ) -> tuple[list[OverlayPeer], dict[str, str]]:
-    """Return the peers in the family of `pods`, and the node of each refusal, by its message."""
+    """Return the peers in the IP family of `pods`, and the refusals.
+
+    The refusals are a dict with an item for each refused lease. Its key is a message that says why,
+    and its value is the name of the lease's node.
+    """
     found = _PeerCollector(pods, own_subnet, underlay, backend)
     oldest_first = sorted(
         leases, key=lambda lease: (lease.metadata.creation_timestamp or "", lease.metadata.name)
@@ -80,10 +92,12 @@ class _PeerCollector:
         if subnet is None:
             return f"its name is not an IPv{version} subnet"
         if subnet == self._own:
+            # Our own subnet gets no route, whichever node the lease names. A host whose Node was
+            # deleted still runs pods in that subnet, even after another node has leased it.
             return ""
         text, data = lease.for_ip_version(version)
         try:
-            public_ip = type(self._own_ip)(text.partition("%")[0])
+            public_ip = _parse_public_ip(text, version)
         except ValueError:
             return f"PublicIP {text!r} is not an IPv{version} address"
         if lease.backend_type != self._backend.type:
@@ -108,6 +122,7 @@ class _PeerCollector:
     def _why_unreachable(self, peer: OverlayPeer, data: BackendData) -> str:
         backend = self._backend
         host = peer.public_ip
+        # A /31 or /32 has no broadcast address: its last address belongs to a host.
         broadcast = host == self._segment.broadcast_address and self._segment.num_addresses > 2
         if broadcast or host.is_multicast or host.is_unspecified:
             return f"PublicIP {host} is not the address of a host"
@@ -117,15 +132,16 @@ class _PeerCollector:
                 f"{self._segment}: use the vxlan backend"
             )
         if backend.type == WIREGUARD and not (
-            _KEY.fullmatch(peer.identity) and 0 < peer.port < 65536
+            _WIREGUARD_KEY.fullmatch(peer.identity) and 0 < peer.port < 65536
         ):
             return (
                 f"PublicKey {data.public_key!r} with Port {data.port} is not a valid WireGuard peer"
             )
-        if backend.type == VXLAN and peer.port:
-            if not _MAC.fullmatch(peer.identity) or peer.identity == _NO_MAC:
+        if backend.type == VXLAN and peer.is_tunnelled:
+            if not _UNICAST_MAC.fullmatch(peer.identity) or peer.identity == _NO_MAC:
                 return f"VtepMAC {data.vtep_mac!r} is not a MAC address"
-            if data.vni not in (0, backend.vni):
+            # The VNI is 0 if the lease does not state one.
+            if data.vni and data.vni != backend.vni:
                 return f"its VNI is {data.vni}, this node's {backend.vni}"
         return ""
 
@@ -143,3 +159,13 @@ class _PeerCollector:
         if peer.identity and self._hosts.get(peer.identity, peer.public_ip) != peer.public_ip:
             return f"{peer.identity} belongs to the host {self._hosts[peer.identity]}"
         return ""
+
+
+def _parse_public_ip(text: str, version: int) -> IpAddress:
+    """Parse an address of the IP `version`, dropping a zone such as `%eth0`.
+
+    Raises:
+        ValueError: the text is no address of that version.
+    """
+    address, _, _zone = text.partition("%")
+    return IPv4Address(address) if version == 4 else IPv6Address(address)

@@ -6,8 +6,9 @@ Pure.
       -> flannel.1  10.244.1.0/32 mtu 1450     the tunnel (vxlan backend)
          cni0       10.244.1.1/24 mtu 1450     the pods' bridge, made before the CNI plugin needs it
          tables     one route (and neighbour, FDB entry) for each peer
-         iptables   masquerade only what leaves the pod network; accept pods' packets and the tunnel's,
-                    but no pod's packet to the VXLAN port
+         iptables   masquerade what leaves the pod network
+                    accept the pods' packets, and tunnel packets from the peers
+                    drop packets that a pod sends to the VXLAN port
          10-wherry.conflist, subnet.env
 
 With dual stack, each family has its own tunnel, tables and rules, over the underlay of that family.
@@ -17,6 +18,7 @@ port, or whose first ADD failed, has the address 00:00:00:00:00:00, after which 
 the plugin fails. Its MTU is the tunnel's, because larger packets are dropped without an error.
 """
 
+from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
@@ -36,7 +38,13 @@ from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, BackendConfig, Pod
 from wherry.overlay.peers import OverlayPeer, find_peers
 
 _OVERHEAD = {VXLAN: {4: 50, 6: 70}, WIREGUARD: {4: 80, 6: 80}, HOST_GW: {4: 0, 6: 0}}
-"""Bytes of headers by IP version. VXLAN: IP 20 or 40, UDP 8, VXLAN 8, inner Ethernet 14."""
+"""Bytes of headers by IP version.
+
+VXLAN: IP 20 or 40, UDP 8, VXLAN 8, inner Ethernet 14.
+WireGuard: IPv6 40, UDP 8, WireGuard 32. IPv4 would need only 60, but flannel takes 80 for both.
+"""
+_NO_PRESHARED_KEY = b64encode(bytes(32)).decode()
+"""A key of 32 zero bytes, which tells wg(8) to remove a peer's preshared key."""
 _LEAST_MTU = {4: 68, 6: 1280}
 _LARGEST_PACKET = 65535
 _MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
@@ -47,11 +55,16 @@ BRIDGE = "cni0"
 CNI_FILE = "10-wherry.conflist"
 CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
 TUNNEL_CHAIN = "WHERRY-TUNNEL"
-"""The overlay's chain for tunnel traffic. Its name does not begin with FLANNEL-, so that an
-older overlay leaves it alone."""
+"""The overlay's chain for tunnel traffic.
+
+Its name does not begin with FLANNEL-, for the sake of a downgrade. A version from before this chain
+tries to delete every FLANNEL- chain that it does not know. That fails while INPUT jumps to the
+chain, and that version would then never write its rules again.
+"""
 _PROBE_CHAIN = f"{TUNNEL_CHAIN}-PROBE"
 _GUARD_CHAIN = f"{TUNNEL_CHAIN}-GUARD"
 OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
+"""Prefixes of the names of our chains. Such a chain is deleted if the plan does not have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,8 +138,8 @@ def plan_host_network(
     families = list[FamilyPlan]()
     refused = list[str]()
     for pods, subnet, underlay in zip(network.ranges, subnets, underlays, strict=True):
-        peers, why = find_peers(leases, pods, subnet, underlay, backend)
-        refused += why
+        peers, refusals = find_peers(leases, pods, subnet, underlay, backend)
+        refused.extend(refusals.keys())
         tunnel: Tunnel | None
         if backend.type == WIREGUARD:
             tunnel = _wireguard_device(backend, subnet, mtu, peers, private_key)
@@ -138,7 +151,7 @@ def plan_host_network(
                 else None
             )
             tables = desired_tables(peers)
-        senders = [peer.public_ip for peer in peers if peer.port]
+        senders = [peer.public_ip for peer in peers if peer.is_tunnelled]
         rules = host_rules(pods.cidr, subnet, backend.udp_port(subnet.version), senders, options)
         guard = vxlan_guard_rules(pods.cidr, tunnel)
         rules = RuleSet({**rules.chains, **guard.chains}, rules.jumps + guard.jumps)
@@ -161,7 +174,8 @@ def _pod_mtu(backend: BackendConfig, underlays: Sequence[Underlay]) -> int:
     """Return the pods' MTU, which must fit the tunnel of every family: a pod has one interface."""
     most = backend.mtu if backend.mtu > 0 else _LARGEST_PACKET
     mtu = min(min(u.mtu, most) - _OVERHEAD[backend.type][u.address.version] for u in underlays)
-    version = underlays[-1].address.version
+    # With dual stack, the minimum of IPv6 applies, because it is the higher one.
+    version = max(underlay.address.version for underlay in underlays)
     if mtu < _LEAST_MTU[version]:
         raise ConfigError(
             f"pods would have an MTU of {mtu}; IPv{version} needs {_LEAST_MTU[version]}"
@@ -204,8 +218,8 @@ def _wireguard_device(
         lines += [
             "[Peer]",
             f"PublicKey = {key}",
-            # wg leaves an option that is not named as it was; a key of zeros removes it.
-            f"PresharedKey = {backend.psk or 'A' * 43 + '='}",
+            # Without this line, wg would keep a preshared key that was configured earlier.
+            f"PresharedKey = {backend.psk or _NO_PRESHARED_KEY}",
             f"Endpoint = {host}:{same[0].port}",
             f"AllowedIPs = {', '.join(str(peer.subnet) for peer in same)}",
             f"PersistentKeepalive = {backend.keepalive_s}",
@@ -226,8 +240,13 @@ def host_rules(
     Packets that the service proxy has marked (0x4000) are left to it. Traffic from elsewhere into a
     pod subnet on another host is masqueraded, so that the answer comes back this way.
 
-    A firewall of the host may drop unknown traffic. Traffic of pods is accepted, and so are
-    tunnel packets, but only from the other nodes: whoever may send them can reach every pod.
+    A firewall of the host may drop unknown traffic, so three kinds of packets are accepted:
+
+    * The pods' traffic that the host forwards.
+    * Tunnel packets from `peers`. The port is not opened to others, because whoever can send VXLAN
+      packets can reach every pod. Their packets are not dropped here, but left to the firewall.
+    * Datagrams from the pod network to `PROBE_PORT`. The probe of another node waits for the
+      kernel's answer "port unreachable", which a dropped datagram does not get.
 
     Args:
         network: The pod network.
@@ -236,17 +255,22 @@ def host_rules(
         peers: The other ends of the tunnel.
         options: Which rules are wanted.
     """
-    note = '-m comment --comment "flanneld masq"'
-    forward = '-m comment --comment "flanneld forward"'
+    # The FLANNEL- chains and the comments of their rules have the names that flanneld gives them.
+    masq_comment = '-m comment --comment "flanneld masq"'
+    forward_comment = '-m comment --comment "flanneld forward"'
     udp = "-p udp -m udp --dport"
+    multicast = _MULTICAST[network.version]
     masquerade = (
-        f"-m mark --mark 0x4000/0x4000 {note} -j RETURN",
-        f"-s {network} -d {network} {note} -j RETURN",
-        f"-s {network} ! -d {_MULTICAST[network.version]} {note} -j MASQUERADE --random-fully",
-        f"! -s {network} -d {own_subnet} {note} -j RETURN",
-        f"! -s {network} -d {network} {note} -j MASQUERADE --random-fully",
+        f"-m mark --mark 0x4000/0x4000 {masq_comment} -j RETURN",
+        f"-s {network} -d {network} {masq_comment} -j RETURN",
+        f"-s {network} ! -d {multicast} {masq_comment} -j MASQUERADE --random-fully",
+        f"! -s {network} -d {own_subnet} {masq_comment} -j RETURN",
+        f"! -s {network} -d {network} {masq_comment} -j MASQUERADE --random-fully",
     )
-    accept = (f"-s {network} {forward} -j ACCEPT", f"-d {network} {forward} -j ACCEPT")
+    accept = (
+        f"-s {network} {forward_comment} -j ACCEPT",
+        f"-d {network} {forward_comment} -j ACCEPT",
+    )
     return RuleSet(
         chains={
             Chain("nat", "FLANNEL-POSTRTG"): masquerade if options.masquerade else (),
@@ -257,8 +281,8 @@ def host_rules(
             Chain("filter", _PROBE_CHAIN): (f"-s {network} -j ACCEPT",),
         },
         jumps=(
-            Jump(Chain("nat", "POSTROUTING"), f"{note} -j FLANNEL-POSTRTG"),
-            Jump(Chain("filter", "FORWARD"), f"{forward} -j FLANNEL-FWD"),
+            Jump(Chain("nat", "POSTROUTING"), f"{masq_comment} -j FLANNEL-POSTRTG"),
+            Jump(Chain("filter", "FORWARD"), f"{forward_comment} -j FLANNEL-FWD"),
             Jump(Chain("filter", "INPUT"), f"{udp} {PROBE_PORT} -j {_PROBE_CHAIN}", first=True),
             Jump(Chain("filter", "INPUT"), f"{udp} {port} -j {TUNNEL_CHAIN}", first=True),
         ),
@@ -276,8 +300,13 @@ def vxlan_guard_rules(network: IpNetwork, tunnel: Tunnel | None) -> RuleSet:
         192.168.77.2   node 2, masqueraded as node 1     FORWARD of node 1
 
     A node does not know all addresses of its peers, so the port is closed for every destination
-    outside the pod network. The chain is in mangle: it sees a Service's endpoint, and no ACCEPT
-    of the proxy or a firewall comes first. WireGuard authenticates its peers, and needs none.
+    outside the pod network.
+
+    The chain is in the table mangle, whose INPUT and FORWARD run after DNAT and before the table
+    filter. It therefore sees the endpoint to which a Service's address was translated. And no
+    ACCEPT of the proxy or of a firewall can let a packet pass before it.
+
+    WireGuard authenticates its peers, so it needs no such rules.
     """
     chain = Chain("mangle", _GUARD_CHAIN)
     if not isinstance(tunnel, Vxlan):
@@ -343,8 +372,8 @@ def with_chained_plugins(ours: bytes, found: bytes | None) -> bytes:
     """Return the CNI conflist `ours`, plus the plugins that add-ons chained into `found`.
 
     Istio and Linkerd append an entry to the list and watch the file. Such entries keep their
-    places, and a file that says the right thing keeps its bytes, so that nobody rewrites it in
-    turn.
+    places. A file with the right content is returned byte for byte, whatever its layout. Otherwise
+    the overlay and the add-on would answer each other's writes without end.
 
         found   bridge (mtu 1450), portmap, istio-cni
         result  bridge (mtu 1420), portmap, istio-cni
@@ -352,18 +381,25 @@ def with_chained_plugins(ours: bytes, found: bytes | None) -> bytes:
     if found is None:
         return ours
     try:
-        actual = msgspec.json.decode(found, type=dict[str, Any])
-        entries = msgspec.convert(actual.get("plugins"), list[dict[str, Any]])
+        found_conflist = msgspec.json.decode(found, type=dict[str, Any])
+        found_plugins = msgspec.convert(found_conflist.get("plugins"), list[dict[str, Any]])
     except msgspec.MsgspecError:
         return ours
-    desired = msgspec.json.decode(ours)
-    own = {entry["type"]: entry for entry in desired["plugins"]}
-    named = [entry for entry in entries if isinstance(entry.get("type"), str)]
-    chain = [own.get(entry["type"], entry) for entry in named]
-    if [entry for entry in chain if entry["type"] in own] != desired["plugins"]:
-        chain = desired["plugins"] + [entry for entry in named if entry["type"] not in own]
-    desired["plugins"] = chain
-    return found if desired == actual else _format_conflist(desired)
+    conflist = msgspec.json.decode(ours)
+    conflist["plugins"] = _merge_plugins(conflist["plugins"], found_plugins)
+    return found if conflist == found_conflist else _format_conflist(conflist)
+
+
+def _merge_plugins(ours: list[dict[str, Any]], found: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return our CNI plugins together with the foreign ones in `found`."""
+    ours_by_type = {plugin["type"]: plugin for plugin in ours}
+    valid = [plugin for plugin in found if isinstance(plugin.get("type"), str)]
+    our_types_found = [plugin["type"] for plugin in valid if plugin["type"] in ours_by_type]
+    if our_types_found == list(ours_by_type):
+        # Each of our plugins is there once, and in the right order. It is updated in its place.
+        return [ours_by_type.get(plugin["type"], plugin) for plugin in valid]
+    foreign = [plugin for plugin in valid if plugin["type"] not in ours_by_type]
+    return ours + foreign
 
 
 def _format_conflist(conflist: object) -> bytes:

@@ -1,10 +1,18 @@
 """Probes the pod network to other nodes, diagnoses faults, and repairs checksum offload.
 
-Routes can be right while packets are lost. Three faults are common, and a comparison finds each:
+Routes can be right while packets are lost. The probe sends packets to a peer's gateway, which is
+the address of the pods' bridge on that node. Three faults are common, and a comparison finds each:
 
-    a small ping is lost, one to the host itself is not     a firewall drops the tunnel's port
-    a full-size ping is lost, a small one is not            the underlay has a smaller MTU than eth0
-    a datagram is lost unless we compute its checksum       the device's checksum offload is broken
+    lost                        arrives                     cause
+
+    a small ping to the         a small ping to the         a firewall drops the tunnel's port
+    gateway                     peer's host
+
+    a ping as large as the      a small ping                the underlay has a smaller MTU than
+    pods' MTU                                               its interface says
+
+    a datagram whose checksum   a datagram whose checksum   the device's checksum offload is broken
+    the device computes         the kernel computes
 
 The peer's kernel answers all of them, so nothing needs to listen there. Each node probes only the
 few nodes whose subnets follow its own: the cost does not grow with the cluster, and every node is
@@ -25,7 +33,8 @@ from wherry.overlay.plan import HostNetworkPlan
 
 log = logging.getLogger(__name__)
 _PEERS: Final = 4
-_SMALL: Final = 84
+_SMALL_PING_BYTES: Final = 84
+"""The size of a small ping's IP packet. It is what ping(8) sends by default over IPv4."""
 _SETTLE_S: Final = 5.0
 _RETRY_S: Final = 30.0
 _ROUTINE_S: Final = 600.0
@@ -40,8 +49,9 @@ class PacketSender(Protocol):
         ...
 
     async def probe_udp(self, address: IpAddress, *, offload: bool) -> bool:
-        """Tell whether a UDP datagram arrives intact; `offload` leaves its checksum to the
-        device.
+        """Tell whether a UDP datagram arrives intact.
+
+        With `offload` the device computes the checksum, otherwise the kernel.
         """
         ...
 
@@ -68,7 +78,7 @@ class ProbePath:
 
 
 @dataclass(frozen=True, slots=True)
-class ProbeFinding:
+class NodeEvent:
     """An overlay problem or recovery, to be reported as an Event about the Node."""
 
     reason: str
@@ -81,34 +91,34 @@ def paths_to_probe(plan: HostNetworkPlan) -> list[ProbePath]:
     found = []
     for family in plan.families:
         own = int(family.subnet.network_address)
-        ring = {(int(p.subnet.network_address) - own) % (1 << 128): p for p in family.peers}
-        for distance in sorted(ring)[:_PEERS]:
-            peer = ring[distance]
-            device = family.tunnel.name if family.tunnel and peer.port else ""
+        by_address = {int(peer.subnet.network_address): peer for peer in family.peers}
+        higher = sorted(address for address in by_address if address > own)
+        lower = sorted(address for address in by_address if address < own)
+        # The subnets form a ring: the lowest follows the highest.
+        for address in (higher + lower)[:_PEERS]:
+            peer = by_address[address]
+            device = family.tunnel.name if family.tunnel and peer.is_tunnelled else ""
             found.append(ProbePath(peer, device, plan.bridge.mtu, family.overhead if device else 0))
     return found
 
 
-async def probe(path: ProbePath, packets: PacketSender) -> ProbeFinding | None:
-    """Test reachability, MTU and checksums of `path`; return a Finding, or None if all work."""
+async def probe(path: ProbePath, packets: PacketSender) -> NodeEvent | None:
+    """Test reachability, MTU and checksums of `path`; return the fault, or None if all work."""
     gateway = path.peer.subnet[1]
-    if not await packets.ping(gateway, _SMALL):
-        return ProbeFinding("PodNetworkUnreachable", await _diagnose_unreachable(path, packets))
+    if not await packets.ping(gateway, _SMALL_PING_BYTES):
+        return NodeEvent("PodNetworkUnreachable", await _diagnose_unreachable(path, packets))
     if not await packets.ping(gateway, path.mtu):
-        passes = _SMALL
-        lost = path.mtu
-        while lost - passes > 1:
-            size = (passes + lost) // 2
-            passes, lost = (size, lost) if await packets.ping(gateway, size) else (passes, size)
-        return ProbeFinding(
+        path_mtu = await _measure_mtu(gateway, path.mtu, packets)
+        return NodeEvent(
             "PodNetworkMTU",
-            f"packets to {path} are lost above {passes} bytes, but pods have an MTU of {path.mtu}: "
-            f"set Backend.MTU to {passes + path.overhead} in NetworkConfig config, "
+            f"packets to {path} are lost above {path_mtu} bytes, "
+            f"but pods have an MTU of {path.mtu}: "
+            f"set Backend.MTU to {path_mtu + path.overhead} in NetworkConfig config, "
             "then recreate the pods; for the nodes' own connections, give their interfaces that "
             "MTU too, or set net.ipv4.tcp_mtu_probing=1 on all machines",
         )
     if path.device and await _repair_offload(gateway, path.device, packets):
-        return ProbeFinding(
+        return NodeEvent(
             OFFLOAD_DISABLED,
             f"packets to {path} had wrong checksums: switched off tx-checksum-ip-generic on "
             f"{path.device}, which costs throughput",
@@ -116,9 +126,22 @@ async def probe(path: ProbePath, packets: PacketSender) -> ProbeFinding | None:
     return None
 
 
+async def _measure_mtu(gateway: IpAddress, lost_size: int, packets: PacketSender) -> int:
+    """Find the size of the largest packet that arrives, by bisection below `lost_size`."""
+    largest_arrived = _SMALL_PING_BYTES
+    smallest_lost = lost_size
+    while smallest_lost - largest_arrived > 1:
+        size = (largest_arrived + smallest_lost) // 2
+        if await packets.ping(gateway, size):
+            largest_arrived = size
+        else:
+            smallest_lost = size
+    return largest_arrived
+
+
 async def _diagnose_unreachable(path: ProbePath, packets: PacketSender) -> str:
     host = path.peer.public_ip
-    if not await packets.ping(host, _SMALL):
+    if not await packets.ping(host, _SMALL_PING_BYTES):
         return f"neither {path} nor its host {host} answers a ping: it is down, or filters ICMP"
     advice = (
         f"allow UDP port {path.peer.port} between the hosts"
@@ -149,12 +172,12 @@ class Prober:
     minutes.
     """
 
-    def __init__(self, packets: PacketSender, report: Callable[[ProbeFinding], None]) -> None:
+    def __init__(self, packets: PacketSender, report: Callable[[NodeEvent], None]) -> None:
         self._packets = packets
         self._report = report
         self._paths: list[ProbePath] = []
-        self._failing: dict[ProbePath, ProbeFinding] = {}
-        self._reported: dict[ProbePath, ProbeFinding] = {}
+        self._failing: dict[ProbePath, NodeEvent] = {}
+        self._reported: dict[ProbePath, NodeEvent] = {}
         self._wake = asyncio.Event()
 
     def update_paths(self, plan: HostNetworkPlan) -> None:
@@ -181,7 +204,7 @@ class Prober:
                 log.warning("paths not probed: %s", error)
 
     def _report_fault_or_recovery(
-        self, path: ProbePath, found: ProbeFinding | None, before: ProbeFinding | None
+        self, path: ProbePath, found: NodeEvent | None, before: NodeEvent | None
     ) -> None:
         """Report a fault once it is `found` twice in a row, and report the later recovery.
 
@@ -190,7 +213,7 @@ class Prober:
         if found is None:
             if self._reported.pop(path, None):
                 self._report(
-                    ProbeFinding("PodNetworkReachable", f"{path} is reachable again", "Normal")
+                    NodeEvent("PodNetworkReachable", f"{path} is reachable again", "Normal")
                 )
         elif found.reason == OFFLOAD_DISABLED:
             self._report(found)

@@ -16,11 +16,23 @@ from wherry.overlay.plan import PROBE_PORT
 from wherry.overlay.rtnetlink import FAMILY
 
 _TRIES: Final = 3
-_MTU_DISCOVER: Final = {4: (socket.IPPROTO_IP, 10), 6: (socket.IPPROTO_IPV6, 23)}
+# Constants of Linux that Python's `socket` module lacks.
+_IP_MTU_DISCOVER: Final = 10
+_IPV6_MTU_DISCOVER: Final = 23
 _PMTUDISC_PROBE: Final = 3
 """Never fragment, and ignore the path MTU that the kernel has learned."""
 _SIOCETHTOOL: Final = 0x8946
 _ETHTOOL_STXCSUM: Final = 0x17
+
+_MTU_DISCOVER: Final = {
+    4: (socket.IPPROTO_IP, _IP_MTU_DISCOVER),
+    6: (socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER),
+}
+"""The level and the name of the socket option, by IP version."""
+_IFREQ: Final = struct.Struct("16sP16x")
+"""The ioctl's `struct ifreq`: a device's name, a pointer to the request, and padding."""
+_ICMP_ECHO: Final = struct.Struct("!BxHH")
+"""The start of an ICMP echo message: type, code (always 0), checksum and identifier."""
 
 
 class SocketPacketSender:
@@ -49,8 +61,9 @@ class SocketPacketSender:
 
     async def set_offload(self, device: str, *, on: bool) -> None:
         """Turn transmit checksum offload of `device` on or off, by an ethtool ioctl."""
-        value = array("I", (_ETHTOOL_STXCSUM, on))
-        request = struct.pack("16sP16x", device.encode(), value.buffer_info()[0])
+        ethtool_value = array("I", (_ETHTOOL_STXCSUM, on))  # the command and its argument
+        pointer, _ = ethtool_value.buffer_info()
+        request = _IFREQ.pack(device.encode(), pointer)
         with await self._socket(socket.AF_INET, socket.SOCK_DGRAM, 0) as link:
             try:
                 fcntl.ioctl(link, _SIOCETHTOOL, request)
@@ -64,11 +77,12 @@ class SocketPacketSender:
         protocol: int,
         exchange: Callable[[socket.socket], Awaitable[None]],
     ) -> bool:
+        port = PROBE_PORT if kind == socket.SOCK_DGRAM else 0  # ICMP has no ports
         with await self._socket(FAMILY[address.version], kind, protocol) as link:
             link.setsockopt(*_MTU_DISCOVER[address.version], _PMTUDISC_PROBE)
             for _ in range(_TRIES):
                 with suppress(OSError):  # no answer in time, no route, or too large
-                    link.connect((str(address), 0 if protocol else PROBE_PORT))
+                    link.connect((str(address), port))
                     async with asyncio.timeout(self._timeout_s):
                         await exchange(link)
                     return True
@@ -84,21 +98,36 @@ class SocketPacketSender:
 
 
 async def _exchange_icmp_echo(link: socket.socket, size: int) -> None:
-    ipv4 = link.family == socket.AF_INET
-    request, reply, ip_header = (8, 0, 20) if ipv4 else (128, 129, 40)
-    # The size is the identifier, and the rest is zeros, so the checksum is a sum of two words.
-    # For IPv6 the kernel computes it.
-    checksum = -((request << 8) + size) % 0xFFFF
-    packet = struct.pack("!BxHH", request, checksum, size).ljust(size - ip_header, b"\0")
+    """Send an echo request in an IP packet of `size` bytes, and wait for its reply."""
+    if link.family == socket.AF_INET:
+        request_type = 8
+        reply_type = 0
+        ip_header_bytes = 20
+    else:
+        request_type = 128
+        reply_type = 129
+        ip_header_bytes = 40
+    identifier = size
+    # The checksum is the negated sum of all 16-bit words, in one's complement arithmetic. That is
+    # arithmetic modulo 0xFFFF. Only two words are not zero: the type with its code, and the
+    # identifier. For IPv6 the kernel replaces the checksum with its own.
+    sum_of_words = (request_type << 8) + identifier
+    checksum = -sum_of_words % 0xFFFF
+    header = _ICMP_ECHO.pack(request_type, checksum, identifier)
+    packet = header.ljust(size - ip_header_bytes, b"\0")
     link.send(packet)
     while True:
         # Raw sockets of IPv4 also deliver the IP header.
         answer = (await asyncio.get_running_loop().sock_recv(link, 65536))[-len(packet) :]
-        if answer[4:] == packet[4:] and answer[0] == reply:
+        if answer[4:] == packet[4:] and answer[0] == reply_type:
             return
 
 
 async def _send_to_closed_port(link: socket.socket, *, offload: bool) -> None:
+    """Send a datagram, and wait for the peer's answer.
+
+    `ConnectionRefusedError` is the success: the peer got the datagram and said "port unreachable".
+    """
     with suppress(ConnectionRefusedError):
         if offload:
             link.send(b"wherry")

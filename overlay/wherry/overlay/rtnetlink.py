@@ -1,8 +1,12 @@
 """Routes, neighbours and FDB entries as rtnetlink(7) messages, many in one system call.
 
 pyroute2 needs half a millisecond to encode or decode one message, and there are three for each node
-(ADR 98). Routes of ours carry a protocol number of their own, so that reading back and removing
-never touches what the administrator or another program has put on the underlay.
+(ADR 98).
+
+Every route on the tunnel device counts as ours. The underlay also has routes of the administrator
+and of other programs. Ours carry `ROUTE_PROTOCOL`, and only those are read back from it, so a
+foreign route is never removed as stale. Only a foreign route to exactly a peer's subnet may be
+replaced or deleted.
 """
 
 import errno
@@ -56,6 +60,9 @@ _NTF_SELF = 0x2
 
 _BATCH: Final = 64
 """Operations in one system call: if all of them fail, the errors still fit the socket's buffer."""
+_IGNORE_ERROR: Final = _BATCH
+"""The sequence number of a message that may fail. Any other message has the index of its operation
+in the batch, which is lower."""
 _GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL)
 """The three tables' errors for deleting a missing entry."""
 
@@ -83,14 +90,17 @@ def read_tables(version: int, underlay: int, tunnel: int) -> ForwardingTables:
 
 def _dump_routes(version: int, underlay: int, tunnel: int) -> Iterator[SubnetRoute]:
     for body in _dump(_RTM_GETROUTE, _RTMSG.pack(FAMILY[version], 0, 0, 0, 0, 0, 0)):
-        _, length, table, protocol, _, kind, _ = _RTMSG.unpack_from(body)
+        _, prefix_length, table, protocol, _, kind, _ = _RTMSG.unpack_from(body)
         if (table, kind) != (_RT_TABLE_MAIN, _RTN_UNICAST) or protocol == _RTPROT_KERNEL:
             continue
         found = _parse_attributes(body, _RTMSG.size)
-        direct = protocol == ROUTE_PROTOCOL and found.get(_RTA_OIF) == _INT.pack(underlay)
-        if length and (direct or found.get(_RTA_OIF) == _INT.pack(tunnel)):
+        if prefix_length == 0:
+            continue  # a default route
+        device = found.get(_RTA_OIF)
+        direct = protocol == ROUTE_PROTOCOL and device == _INT.pack(underlay)
+        if direct or device == _INT.pack(tunnel):
             gateway = ip_address(found[_RTA_GATEWAY]) if _RTA_GATEWAY in found else None
-            yield SubnetRoute(ip_network((found[_RTA_DST], length)), gateway, direct)
+            yield SubnetRoute(ip_network((found[_RTA_DST], prefix_length)), gateway, direct)
 
 
 def _dump_neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, bytes]]:
@@ -105,6 +115,9 @@ def _dump_neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, byt
 def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
     """Send route, neighbour and FDB changes in order, continuing after one that fails.
 
+    One peer's bad entry thus does not cut off the other peers. If a neighbour or FDB entry is
+    refused, that peer's route is still added. It drops packets until a later pass succeeds.
+
     Raises:
         RefusedEntryError: names the first that failed.
     """
@@ -112,12 +125,14 @@ def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
     with _connect() as link:
         for start in range(0, len(ops), _BATCH):
             batch = ops[start : start + _BATCH]
-            link.send(b"".join(_encode(op, n, underlay, tunnel) for n, op in enumerate(batch)))
-            failed += [
-                f"{batch[number]}: {os.strerror(code)}"
-                for number, code in _read_errors(link)
-                if number < _BATCH and (isinstance(batch[number], PutEntry) or code not in _GONE)
-            ]
+            link.send(_encode_batch(batch, underlay, tunnel))
+            for number, code in _read_errors(link):
+                if number == _IGNORE_ERROR:
+                    continue
+                op = batch[number]
+                already_deleted = isinstance(op, DeleteEntry) and code in _GONE
+                if not already_deleted:
+                    failed.append(f"{op}: {os.strerror(code)}")
     if failed:
         raise RefusedEntryError(f"netlink: {failed[0]}")
 
@@ -133,6 +148,26 @@ def _read_errors(link: socket.socket) -> Iterator[tuple[int, int]]:
                 yield number, -_INT.unpack_from(body)[0]
 
 
+def _encode_batch(batch: Sequence[Op], underlay: int, tunnel: int) -> bytes:
+    """Return the messages for `batch`, with an extra deletion before each IPv6 tunnel route.
+
+    After host-gw or DirectRouting, a peer's subnet still has a direct route over the underlay. The
+    gateway of the new route lies in that subnet. IPv6 refuses an onlink gateway while a route leads
+    to it through another device, so the direct route is deleted first. Usually there is none, and
+    the deletion's error is ignored.
+    """
+    messages = []
+    for number, op in enumerate(batch):
+        entry = op.entry
+        if isinstance(op, PutEntry) and isinstance(entry, SubnetRoute):
+            has_onlink_gateway = entry.gateway is not None and not entry.direct
+            if entry.dst.version == 6 and has_onlink_gateway:
+                delete_direct = DeleteEntry(SubnetRoute(entry.dst, None, direct=True))
+                messages.append(_encode(delete_direct, _IGNORE_ERROR, underlay, tunnel))
+        messages.append(_encode(op, number, underlay, tunnel))
+    return b"".join(messages)
+
+
 def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
     put = isinstance(op, PutEntry)
     entry = op.entry
@@ -141,13 +176,7 @@ def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
         kind = _RTM_NEWNEIGH if put else _RTM_DELNEIGH
         return _encode_message(kind, flags, number, _encode_neighbour(entry, tunnel))
     body = _encode_route(entry, underlay if entry.direct else tunnel, put=put)
-    message = _encode_message(_RTM_NEWROUTE if put else _RTM_DELROUTE, flags, number, body)
-    if put and entry.dst.version == 6 and entry.gateway and not entry.direct:
-        # IPv6 refuses an onlink gateway while a route leads to it through another device, as after
-        # host-gw. The number beyond the batch says that this deletion may fail.
-        direct = DeleteEntry(SubnetRoute(entry.dst, None, direct=True))
-        return _encode(direct, _BATCH, underlay, tunnel) + message
-    return message
+    return _encode_message(_RTM_NEWROUTE if put else _RTM_DELROUTE, flags, number, body)
 
 
 def _encode_neighbour(entry: Fdb | Neigh, tunnel: int) -> bytes:
@@ -167,7 +196,10 @@ def _encode_route(route: SubnetRoute, device: int, *, put: bool) -> bytes:
     key = _encode_attribute(_RTA_DST, dst.network_address.packed) + _encode_attribute(
         _RTA_OIF, _INT.pack(device)
     )
-    if not put:  # without the gateway: a drifted one would make the kernel miss the route
+    if not put:
+        # A deletion names no gateway, because the kernel would miss a route whose gateway has
+        # drifted. Its protocol is 0, which matches any: a stray route on the tunnel has another
+        # protocol than ours, and so may the direct route that is in the way of an IPv6 gateway.
         return _RTMSG.pack(*head, 0, _RT_SCOPE_NOWHERE, 0, 0) + key
     if route.gateway is None:
         return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_LINK, _RTN_UNICAST, 0) + key
@@ -200,7 +232,14 @@ def _encode_message(kind: int, flags: int, number: int, body: bytes) -> bytes:
 
 
 def _encode_attribute(kind: int, value: bytes) -> bytes:
-    return _RTATTR.pack(_RTATTR.size + len(value), kind) + value + bytes(-len(value) % 4)
+    length = _RTATTR.size + len(value)
+    attribute = _RTATTR.pack(length, kind) + value
+    return attribute.ljust(_aligned(length), b"\0")
+
+
+def _aligned(length: int) -> int:
+    """Round `length` up to a multiple of 4 bytes, to which netlink pads messages and attributes."""
+    return (length + 3) // 4 * 4
 
 
 def _parse_messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
@@ -209,7 +248,7 @@ def _parse_messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     while at < len(data):
         length, kind, _, number, _ = _NLMSGHDR.unpack_from(data, at)
         yield kind, number, data[at + _NLMSGHDR.size : at + length]
-        at += length + -length % 4
+        at += _aligned(length)
 
 
 def _parse_attributes(body: bytes, at: int) -> dict[int, bytes]:
@@ -217,5 +256,5 @@ def _parse_attributes(body: bytes, at: int) -> dict[int, bytes]:
     while at < len(body):
         length, kind = _RTATTR.unpack_from(body, at)
         found[kind] = body[at + _RTATTR.size : at + length]
-        at += length + -length % 4
+        at += _aligned(length)
     return found
