@@ -172,7 +172,12 @@ def allocate(
     return SubnetsExhausted(network.max_nodes)
 
 
-def new_lease_name(network: PodNetwork, choice: TakeSubnet, pod_cidrs: Sequence[IpNetwork]) -> str:
+def new_lease_name(
+    network: PodNetwork,
+    choice: TakeSubnet,
+    pod_cidrs: Sequence[IpNetwork],
+    leases: Iterable[SubnetLease],
+) -> str:
     """Return the name of the lease to create for `choice`, which has only the IPv4 subnet.
 
     With dual stack, this decides which IPv6 subnet is leased with it.
@@ -182,7 +187,11 @@ def new_lease_name(network: PodNetwork, choice: TakeSubnet, pod_cidrs: Sequence[
         # Another IPv6 subnet might be leased to another node.
         return choice.reclaim.metadata.name
     if network.fits(pod_cidrs) and choice.subnet == pod_cidrs[0]:
-        return lease_name(pod_cidrs)
+        # If another lease has the IPv6 subnet of the podCIDRs, `allocate` may still have chosen
+        # their IPv4 subnet. It has then found the pair of `dual_stack_subnets` free.
+        held = {subnet for lease in leases for subnet in parse_lease_name(lease.metadata.name)}
+        if not _is_taken(pod_cidrs, held):
+            return lease_name(pod_cidrs)
     return lease_name(network.dual_stack_subnets(choice.subnet))
 
 

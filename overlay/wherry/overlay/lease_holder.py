@@ -188,7 +188,7 @@ class LeaseHolder:
                 case TakeSubnet(subnet, reclaim):
                     if reclaim is not None:
                         await self._delete_lease(reclaim)
-                    name = new_lease_name(network, choice, pod_cidrs)
+                    name = new_lease_name(network, choice, pod_cidrs, leases)
                     if created := await self._create_lease(name, node, attributes):
                         return created
                     reserved.add(subnet)

@@ -171,6 +171,20 @@ def test_a_node_leases_its_pod_cidr(config: dict[str, Any], cidrs: list[str]) ->
     run(main())
 
 
+def test_pod_cidrs_whose_ipv6_subnet_is_leased_get_a_free_ipv6_subnet() -> None:
+    async def main() -> None:
+        api, clock = await configured(EnableIPv6=True, IPv6Network="fd00::/56")
+        other = {"metadata": {"name": "10.244.9.0-24&fd00:0:0:7::-64"}, "node": "other"}
+        await api.create(kinds.SUBNET_LEASE, json.dumps(other).encode())
+        await add_node_with_pod_cidrs(api, "node-1", "10.244.3.0/24", "fd00:0:0:7::/64")
+        host = Host(1)
+        async with running(host.overlay(api, clock)):
+            await eventually(host.files.cni.load)
+        assert lease_of(api, "node-1")["metadata"]["name"] == "10.244.3.0-24&fd00:0:0:3::-64"
+
+    run(main())
+
+
 def test_a_subnet_that_the_api_server_refuses_is_skipped() -> None:
     class Refusing(FlakyApi):
         async def create(self, kind: Any, body: bytes, *args: Any, **kwargs: Any) -> bytes:
