@@ -81,6 +81,8 @@ class _PeerCollector:
         self._segment = underlay.address.network
         self._backend = backend
         self._subnets = {own}
+        self._other_length_subnets: list[IpNetwork] = []
+        """Those of `_subnets` whose prefix length differs from ours. Usually there are none."""
         self._hosts: dict[str, IpAddress] = {}
 
     def add(self, lease: SubnetLease) -> str:
@@ -107,6 +109,8 @@ class _PeerCollector:
         if not why:
             self.peers.append(peer)
             self._subnets.add(subnet)
+            if subnet.prefixlen != self._own.prefixlen:
+                self._other_length_subnets.append(subnet)
             self._hosts[peer.identity] = public_ip
         return why
 
@@ -153,12 +157,20 @@ class _PeerCollector:
             return f"{subnet} is not a part of the pod network {self._cidr}"
         if subnet.num_addresses < 4:
             return f"{subnet} has no room for a gateway and a pod"
-        unusual = subnet.prefixlen != self._own.prefixlen
-        if subnet in self._subnets or (unusual and any(overlap(subnet, s) for s in self._subnets)):
+        if self._overlaps_accepted_subnet(subnet):
             return f"{subnet} overlaps the subnet of another node"
         if peer.identity and self._hosts.get(peer.identity, peer.public_ip) != peer.public_ip:
             return f"{peer.identity} belongs to the host {self._hosts[peer.identity]}"
         return ""
+
+    def _overlaps_accepted_subnet(self, subnet: IpNetwork) -> bool:
+        if subnet.prefixlen != self._own.prefixlen:
+            return any(overlap(subnet, other) for other in self._subnets)
+        # Subnets of one length overlap only if they are equal. A lookup finds that, so the usual
+        # lease is not compared with every other one.
+        if subnet in self._subnets:
+            return True
+        return any(overlap(subnet, other) for other in self._other_length_subnets)
 
 
 def _parse_public_ip(text: str, version: int) -> IpAddress:

@@ -167,6 +167,14 @@ def test_unreachable_peer_is_reported_and_does_not_affect_other_peers(
     assert why in sentence
 
 
+def test_a_lease_inside_an_older_and_larger_subnet_is_refused() -> None:
+    older = replace(lease(2), metadata=ObjectMeta(name="10.244.2.0-23"))
+    peers, refused = find_peers([older, lease(3), lease(4)], PODS, OWN, UNDERLAY, BackendConfig())
+    assert [peer.node for peer in peers] == ["node-2", "node-4"]
+    (message,) = refused
+    assert "10.244.3.0/24 overlaps" in message
+
+
 # --- properties -------------------------------------------------------------
 
 backends = st.sampled_from([BackendConfig(), BackendConfig(direct_routing=True)])
