@@ -7,6 +7,7 @@ one.
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 
@@ -84,6 +85,7 @@ class _PeerCollector:
         self._other_length_subnets: list[IpNetwork] = []
         """Those of `_subnets` whose prefix length differs from ours. Usually there are none."""
         self._hosts: dict[str, IpAddress] = {}
+        """The public address of the host that has each MAC address or key."""
 
     def add(self, lease: SubnetLease) -> str:
         """Add the lease's node to `peers`; return why the lease is refused, else ""."""
@@ -96,6 +98,7 @@ class _PeerCollector:
         if subnet == self._own:
             # Our own subnet gets no route, whichever node the lease names. A host whose Node was
             # deleted still runs pods in that subnet, even after another node has leased it.
+            self._record_own_identity(lease)
             return ""
         text, data = lease.for_ip_version(version)
         try:
@@ -113,6 +116,14 @@ class _PeerCollector:
                 self._other_length_subnets.append(subnet)
             self._hosts[peer.identity] = public_ip
         return why
+
+    def _record_own_identity(self, lease: SubnetLease) -> None:
+        """Record the MAC address or key of our lease, so that a newer copy of it is refused."""
+        version = self._own.version
+        text, data = lease.for_ip_version(version)
+        identity = data.public_key if self._backend.type == WIREGUARD else data.vtep_mac.lower()
+        with suppress(ValueError):  # the other nodes ignore a lease without a valid address, too
+            self._hosts.setdefault(identity, _parse_public_ip(text, version))
 
     def _tunnel_endpoint(self, public_ip: IpAddress, data: BackendData) -> tuple[str, int]:
         backend = self._backend

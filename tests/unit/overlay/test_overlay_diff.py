@@ -175,6 +175,16 @@ def test_a_lease_inside_an_older_and_larger_subnet_is_refused() -> None:
     assert "10.244.3.0/24 overlaps" in message
 
 
+@pytest.mark.parametrize("backend", ["vxlan", "wireguard"])
+def test_a_newer_lease_with_our_own_mac_or_key_is_refused(backend: str) -> None:
+    own = lease(0, backend=backend, ip="192.0.2.100")
+    clone = replace(lease(2, backend=backend), backend_data=own.backend_data)
+    peers, refused = find_peers([own, clone], PODS, OWN, UNDERLAY, BackendConfig(type=backend))
+    assert peers == []
+    (message,) = refused
+    assert "belongs to the host 192.0.2.100" in message
+
+
 # --- properties -------------------------------------------------------------
 
 backends = st.sampled_from([BackendConfig(), BackendConfig(direct_routing=True)])
