@@ -192,14 +192,14 @@ class Prober:
             await wait_for_event(self._wake, _RETRY_S if self._failing else _ROUTINE_S)
             await asyncio.sleep(_SETTLE_S)  # the peers program their side at the same time
             self._wake.clear()
-            before = self._failing
-            self._failing = {}
+            self._failing = {p: f for p, f in self._failing.items() if p in self._paths}
             self._reported = {p: f for p, f in self._reported.items() if p in self._paths}
             try:
                 for path in self._paths:
-                    self._report_fault_or_recovery(
-                        path, await probe(path, self._packets), before.get(path)
-                    )
+                    found = await probe(path, self._packets)
+                    # Only a new result replaces a failure, because an error may end the round.
+                    before = self._failing.pop(path, None)
+                    self._report_fault_or_recovery(path, found, before)
             except HostError as error:
                 log.warning("paths not probed: %s", error)
 

@@ -516,6 +516,31 @@ def test_persistent_path_fault_and_its_recovery_each_emit_one_event() -> None:
     run(main())
 
 
+def test_a_probe_round_that_cannot_send_does_not_forget_a_failing_path() -> None:
+    class InterruptedWire(Wire):
+        errors_left = 0
+
+        async def ping(self, address, size):
+            if self.errors_left:
+                self.errors_left -= 1
+                raise HostError("cannot open a socket")
+            return await super().ping(address, size)
+
+    async def main() -> None:
+        api, clock = await configured()
+        one = Host(1)
+        one.packets = InterruptedWire()
+        one.packets.mtu = 1400
+        async with running(one.overlay(api, clock), Host(2).overlay(api, clock)):
+            await eventually(lambda: bool(one.packets.pinged))
+            one.packets.errors_left = 1
+            await asyncio.sleep(100)  # two more rounds at the pace for a failing path
+            assert one.packets.errors_left == 0
+            assert events(api) == [("PodNetworkMTU", 1)]
+
+    run(main())
+
+
 def test_each_node_probes_four_others_and_is_probed_by_four() -> None:
     async def main() -> None:
         api, clock = await configured()
