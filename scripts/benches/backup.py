@@ -42,7 +42,7 @@ spec:
   restartPolicy: Never
   containers: [{name: a, image: busybox, command: ["true"], volumeMounts: [{name: a, mountPath: /a}]}]
   volumes: [{name: a, persistentVolumeClaim: {claimName: NAME}}]
-"""
+"""  # noqa: E501
 
 
 def directory_of(system: System, claim: str) -> Path:

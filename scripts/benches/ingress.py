@@ -1,7 +1,7 @@
 """The ingress controller with a real HAProxy of the default series, on loopback with a fake API.
 
-changes   An Ingress is changed under load. Each change is seen to be served before the next is made,
-          and the clients never retry.
+changes   An Ingress is changed under load. Each change is seen to be served before the next is
+          made, and the clients never retry.
 upload    curl uploads by HTTP/2 through a relay that delays, in turns with Traefik.
 routes    HAProxy's CPU time for a request to the first and the last of many hosts, in turns with a
           hand-written configuration that only looks the host up in a map.

@@ -32,7 +32,7 @@ spec:
   replicas: 0
   selector: {matchLabels: {app: NAME}}
   template: {metadata: {labels: {app: NAME}}, spec: {containers: [{name: app, image: nginx}]}}
-"""
+"""  # noqa: E501
 
 
 def manifest(namespace: str, count: int) -> str:

@@ -26,8 +26,8 @@ from wherry.testing.credentials import Pki
 _GATES = """
     ClusterTrustBundle ClusterTrustBundleProjection ContainerRestartRules DRAConsumableCapacity
     DRADeviceBindingConditions DRADeviceTaints DRAExtendedResource DRAPartitionableDevices
-    DeploymentReplicaSetTerminatingReplicas EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume
-    MaxUnavailableStatefulSet MutableCSINodeAllocatableCount PodCertificateRequest
+    DeploymentReplicaSetTerminatingReplicas EnvFiles HPAConfigurableTolerance HostnameOverride
+    ImageVolume MaxUnavailableStatefulSet MutableCSINodeAllocatableCount PodCertificateRequest
     MutatingAdmissionPolicy RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation
 """.split()  # noqa: SIM905
 """Features that Wherry has, and that are off by default in Kubernetes 1.34."""

@@ -68,9 +68,8 @@ class Known:
 def _regex(pattern: str) -> str:
     """Translate a pattern. Braces without a comma between them, as in JSON, are themselves."""
     choices: dict[str, str] = {}
-    while found := _CHOICE.search(
-        pattern
-    ):  # the innermost first; a character of private use stands for it
+    # The innermost first; a character of private use stands for it.
+    while found := _CHOICE.search(pattern):
         mark = chr(0xE000 + len(choices))
         choices[mark] = (
             "(?:" + "|".join(_plain(each, choices) for each in found[1].split(",")) + ")"

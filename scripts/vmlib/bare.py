@@ -55,7 +55,7 @@ apt-ftparchive packages . > Packages
 python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt
 python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt \\
   --constraint {WORK}/wheels/tested.txt
-"""
+"""  # noqa: E501
 _UNPACK_WHEEL: Final = f"""
 mkdir -p {HOME}
 cp {WORK}/wherry-*.whl {HOME}

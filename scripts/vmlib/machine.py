@@ -284,7 +284,7 @@ class Machine:
             printf '[global]\\nno-index = true\\n' > /etc/pip.conf   # none is within reach
             ip link set eth1 address {qemu.mac(self.guest)}
             ifup eth1
-            """,
+            """,  # noqa: E501
         )
 
     def copy_project(self, project: Path) -> None:

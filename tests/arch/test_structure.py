@@ -96,9 +96,8 @@ def test_no_asyncio_task_is_started_outside_a_task_group() -> None:
         for path, tree in trees_with("ensure_future|create_task|Task[(]").items()
         for function in bare_tasks(tree)
     )
-    assert found == Counter(
-        [*TASKS_WITHOUT_GROUP, "process._wait_for_exit"]
-    )  # and the child's probe
+    # And the child's probe.
+    assert found == Counter([*TASKS_WITHOUT_GROUP, "process._wait_for_exit"])
 
 
 def test_nothing_is_raised_in_except_star() -> None:

@@ -36,10 +36,11 @@ _MAX_SECRET_BYTES: Final = 8 << 20
 _NAMED: Final = 3
 _NOT_READ: Final = "type!=helm.sh/release.v1"
 _OWN_WORDS: Final = frozenset(
-    """address affects answer claim cluster code command config configmap container create default
-    delete deployment each error exist exit exits fails false from have helps host http https image ingress
-    kubectl listens logs memory name namespace node output path pods port probe program ready restart
-    secret server service since starts time true variable volume what wherry with""".split()  # noqa: SIM905
+    """address affects answer claim cluster code command config configmap container create
+    default delete deployment each error exist exit exits fails false from have helps host
+    http https image ingress kubectl listens logs memory name namespace node output path
+    pods port probe program ready restart secret server service since starts time true
+    variable volume what wherry with""".split()  # noqa: SIM905
 )
 """Words of `wherry why`'s own sentences. To hide one would garble them, and betray the value."""
 

@@ -131,9 +131,8 @@ async def _show_object_history(flags: HistoryCommandFlags, word: str, name: str)
         namespace = flags.namespace or config.namespace
         kind, _ = await find_recorded_kind(api, word, namespace)
         namespace = namespace if kind.namespaced else ""
-        await history.changes(
-            api, kind, name, namespace, limit=1
-        )  # the master catches up, or fails
+        # The master catches up, or fails.
+        await history.changes(api, kind, name, namespace, limit=1)
         span = await history.required_span(api)
         _print_history_limits(span, namespace)
         if not await _print_changes(_iter_changes(api, kind, name, namespace), span, flags):

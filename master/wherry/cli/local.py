@@ -91,9 +91,8 @@ def create(
     )
     kubeconfig_context.check_context(name)
     image, version = _choose_image(usable[0], image, base_image)
-    spec = replace(
-        spec, api_port=spec.api_port or containers.find_free_port()
-    )  # after a long build
+    # The port is chosen only now, because the image's build may have taken long.
+    spec = replace(spec, api_port=spec.api_port or containers.find_free_port())
     record = replace(record, spec=spec, image=image, version=version)
     for ending in (signal.SIGTERM, signal.SIGHUP):  # as Ctrl-C, which removes the half cluster
         if signal.getsignal(ending) is signal.SIG_DFL:

@@ -81,6 +81,5 @@ def _has_other_masters(data: Path, *, keep_member: bool) -> bool:
     cluster = read_masters(data)
     if keep_member or cluster.datastore:
         return len(cluster.masters) > 1
-    return asyncio.run(
-        leave_store_members(data, lambda _line: None, dry_run=True)
-    )  # a learner does not count
+    # A learner does not count.
+    return asyncio.run(leave_store_members(data, lambda _line: None, dry_run=True))

@@ -89,9 +89,8 @@ def command(process: ProcessOptions, flags: MachineSettings) -> None:
     process = replace(process, drain_s=STOP_ALL_S + 10)
     in_kubeconfig = _temporary_context(flags.kubeconfig_context, machine.directory)
     preload(machine)
-    spares = fork_spares(
-        len(plan_processes(machine))
-    )  # before the lock, whose file they must not hold
+    # Before the lock, whose file they must not hold.
+    spares = fork_spares(len(plan_processes(machine)))
     try:
         with lock_data_directory(machine.directory, "wherry up") as lock:
             main = partial(

@@ -87,9 +87,8 @@ class SharedInformers(InformerSet):
                 self._drop_kind(draining[0])
             informer = Informer(self._api, after, CustomObject, rng=self._rng)
             if before is not None:
-                informer.items = self._stop_informer(
-                    before
-                )  # its first list reports the differences
+                # Its first list reports the differences.
+                informer.items = self._stop_informer(before)
             informer.add_listener(self._notify_custom_listeners)
             self._informers[after] = informer
             self._custom[after] = self._start_informer(informer)

@@ -474,9 +474,8 @@ def _with_related_problems(answer: Answer, kind: Kind, whole: Json, reader: Cach
         for each in explain_missing_references(kind, whole, reader)
         if (each.about, each.reason) not in known
     ]
-    if any(
-        each.reason == "ErrImagePull" for each in walk_answers(answer)
-    ):  # a missing login matters
+    # A missing login matters.
+    if any(each.reason == "ErrImagePull" for each in walk_answers(answer)):
         lacking = [replace(a, state=BROKEN) if a.about.kind == SECRET else a for a in lacking]
     if answer.reason in _HALTED or (
         kind in webhooks.KINDS and webhooks.are_webhooks_optional(whole)

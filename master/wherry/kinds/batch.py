@@ -136,9 +136,8 @@ class JobStrategy(TemplatedStrategy):
         was = old.get("spec", {})
         is_ = new["spec"]
         wrong = _check_completions_update(is_, was) + _check_fields_unchanged(is_, was, "selector")
-        if not _check_generated_selector(
-            old["metadata"], was
-        ):  # an earlier release let `manualSelector` be turned off
+        # An earlier release let `manualSelector` be turned off.
+        if not _check_generated_selector(old["metadata"], was):
             wrong += _check_generated_selector(new["metadata"], is_)
         resting = was.get("suspend") and not old.get("status", {}).get("active")
         if not resting or _immutable_template_part(is_) != _immutable_template_part(was):

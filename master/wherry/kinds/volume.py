@@ -68,8 +68,8 @@ _RESIZE_STATES: Final = (
 )
 _SOURCES: Final = """
     hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi
-    cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO
-    local storageos csi
+    cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk
+    scaleIO local storageos csi
 """.split()  # noqa: SIM905
 """A PersistentVolume's sources in Kubernetes' order: if several are set, the first is validated."""
 _FINAL_LABELS: Final = {

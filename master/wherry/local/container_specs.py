@@ -59,7 +59,7 @@ listen api
   bind :6443
   option httpchk GET /readyz
   default-server check check-ssl verify none inter 2s downinter 500 rise 1 on-marked-down shutdown-sessions
-"""
+"""  # noqa: E501
 
 
 class PublishedPort(NamedTuple):

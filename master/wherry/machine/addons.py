@@ -73,7 +73,7 @@ kind: ClusterRoleBinding
 metadata: {name: "$user:events"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "$user:events"}
 subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "$user"}]
-"""
+"""  # noqa: E501
 
 
 def installed_addons() -> dict[str, Path]:

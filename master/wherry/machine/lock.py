@@ -76,9 +76,8 @@ class DataDirectoryLock:
         with suppress(OSError):
             if self._file is None:
                 self._file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o644)
-                fcntl.flock(
-                    self._file, fcntl.LOCK_EX
-                )  # waits only for a `current_holder` that looks
+                # Waits only for a `current_holder` that looks.
+                fcntl.flock(self._file, fcntl.LOCK_EX)
             if os.pread(self._file, len(data), 0) != data:
                 os.pwrite(self._file, data, 0)
                 os.ftruncate(self._file, len(data))

@@ -192,9 +192,8 @@ def _include_references(
     for document in _load_yaml_documents(file):
         for entry in _as_list(document.get("include")):
             keys = entry if isinstance(entry, dict) else {"path": entry}
-            if nested and keys.keys() - {
-                "path"
-            }:  # the parser would look for them in another folder
+            # The parser would look for them in another folder.
+            if nested and keys.keys() - {"path"}:
                 raise ConfigError(f"include: the included file {file} may give only a `path`")
             paths = [resolve_path("include", text) for text in _as_list(keys.get("path"))]
             for path in paths:

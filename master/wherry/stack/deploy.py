@@ -322,9 +322,8 @@ class Deployer:
             else []
         )
         if old and kind == kinds.JOB and not keeps_running_job(obj, old, pods):
-            await self._delete_and_wait(
-                [old], "deleted"
-            )  # it runs again, as with `docker compose up`
+            # It runs again, as with `docker compose up`.
+            await self._delete_and_wait([old], "deleted")
             old = None
         elif old and kind in WORKLOADS and not permanent_failure_reason(obj, old | {"status": {}}):
             # Its template stays. A new pod tries at once, and shows no failure of an earlier
@@ -445,9 +444,8 @@ class Deployer:
         if ROLLBACK in actual["metadata"].get("annotations", {}) and old:
             return await self._roll_back(actual)
         if found.rejected and not actual.get("status", {}).get("availableReplicas"):
-            await self._patch_deployment_spec(
-                actual, replicas=0
-            )  # or its ReplicaSet would make pods without end
+            # Or its ReplicaSet would make pods without end.
+            await self._patch_deployment_spec(actual, replicas=0)
             return "; it is scaled to 0"
         return ""
 

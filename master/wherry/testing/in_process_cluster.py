@@ -133,9 +133,8 @@ class Components:
         self.beside.start(self._server, spawn, self._loop, self._rng)
         while not await self.beside.is_ready():
             await self._advance_startup("the controllers or the nodes")
-        await self._loop.advance(
-            1.0
-        )  # for the controllers' first objects, which forks would repeat
+        # For the controllers' first objects, which forks would repeat.
+        await self._loop.advance(1.0)
 
     async def _advance_startup(self, awaited: str) -> None:
         if self._loop.ahead_s > START_S:

@@ -206,9 +206,8 @@ class Informer(Generic[T]):
             self._record_success()
             for event in batch:
                 self._apply_event(event)
-        if (
-            not seen_any
-        ):  # a server that ends every stream at once must not be asked in a tight loop
+        # A server that ends every stream at once must not be asked in a tight loop.
+        if not seen_any:
             await asyncio.sleep(self._backoff.next_s())
 
     def _record_success(self) -> None:

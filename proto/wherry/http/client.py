@@ -80,9 +80,8 @@ class ClientConnection:
         """Shake hands as a client, also inside another TLS connection. A failure aborts it."""
         transport = self.writer.transport
         try:
-            await (
-                self.writer.drain()
-            )  # so that `start_tls` does not wait, and read, after the check
+            # So that `start_tls` does not wait, and read, after the check.
+            await self.writer.drain()
             self.refuse_unread_bytes("tls: first record does not look like a TLS handshake")
             await self.writer.start_tls(
                 context, server_hostname=server_name, ssl_handshake_timeout=timeout_s

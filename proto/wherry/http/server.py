@@ -105,9 +105,8 @@ class HttpServer:
             try:
                 self.port = servers[0].sockets[0].getsockname()[1]
                 for address in self._floating:
-                    servers.append(
-                        await self._listen(address, floating=True)
-                    )  # each is closed if the next fails
+                    # Each is closed if the next fails.
+                    servers.append(await self._listen(address, floating=True))
                 self.listening.set()
                 await self._run_periodic_checks()
             finally:

@@ -167,9 +167,8 @@ class Place(ABC):
         self._create(_DEFINITIONS, f"{self.name}.{CUSTOM_GROUP}", spec=definition)
         for name, spec in olds.items():
             self._create(self._objects, name, **self._object(spec))
-            self._set(
-                f"{self._objects}/{name}", {"/metadata/managedFields": [{}]}
-            )  # faster updates
+            # Faster updates.
+            self._set(f"{self._objects}/{name}", {"/metadata/managedFields": [{}]})
 
     def _object(self, spec: Object) -> Object:
         return {"apiVersion": f"{CUSTOM_GROUP}/v1", "kind": f"For{self.name}", "spec": spec}

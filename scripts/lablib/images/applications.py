@@ -87,7 +87,7 @@ foreach (['HOST' => 'mysql', 'NAME' => 'wordpress', 'USER' => 'root', 'PASSWORD'
 define('WP_HTTP_BLOCK_EXTERNAL', true);  // the lab has no way out
 $table_prefix = getenv('WORDPRESS_TABLE_PREFIX') ?: 'wp_';
 require_once ABSPATH . 'wp-settings.php';
-"""
+"""  # noqa: E501
 _PHP_EXTENSIONS: Final = ("mysqlnd", "mysqli", "ctype", "iconv", "fileinfo", "tokenizer")
 _PATRONI_NEEDS: Final = (
     "dateutil",

@@ -62,7 +62,7 @@ def test_apply_conflicts_and_force(kubectl: Session) -> None:
         deployment.apps/web serverside-applied
         $ delete deployment web
         deployment.apps "web" deleted*
-        """,
+        """,  # noqa: E501
         FILES,
     )
 
@@ -97,7 +97,7 @@ def test_apply_error_names_the_unknown_field(kubectl: Session) -> None:
         """
         $ apply --server-side --validate=false -f -             # < misspelt, exit 1
         ! *failed to create typed patch object ({namespace}/web; apps/v1, Kind=Deployment): .spec.replica: field not declared in schema*
-        """,
+        """,  # noqa: E501
         FILES,
     )
 

@@ -158,7 +158,7 @@ def test_kubectl_creates_a_namespace_and_rejects_a_duplicate(kubectl: Session) -
         ! Error from server (NotFound): namespaces "{namespace}-more" not found
         $ delete namespace kube-system                  # exit 1
         ! Error from server (Forbidden): namespaces "kube-system" is forbidden: this namespace may not be deleted
-        """
+        """  # noqa: E501
     )
 
 

@@ -266,7 +266,7 @@ def test_misspelt_manifest_fails_client_or_server_validation(kubectl: Session) -
         ! The Pod "y" is invalid: spec.containers: Required value*
         $ create -f -                                   # < empty, exit 1, 1.27+
         ! The Pod "y" is invalid: spec.containers: Required value*
-        """,
+        """,  # noqa: E501
         {
             "misspelt": json.dumps(misspelt),
             "empty": json.dumps(

@@ -70,7 +70,7 @@ def test_invalid_manifests_get_upstream_error_messages(kubectl: Session) -> None
         ! The Pod "bad" is invalid: spec: Forbidden: pod updates may not change fields other than *
         $ delete pod bad --now
         pod "bad" deleted{from}
-        """,
+        """,  # noqa: E501
         FILES,
     )
 
@@ -87,7 +87,7 @@ def test_invalid_ingress_role_binding_and_quota_get_upstream_errors(kubectl: Ses
         ! The RoleBinding "b" is invalid: roleRef: Invalid value: {"apiGroup":"rbac.authorization.k8s.io","kind":"Role","name":"two"}: cannot change roleRef
         $ create quota q --hard=things=1                # exit 1
         ! error: failed to create quota: ResourceQuota "q" is invalid: [spec.hard[things]: Invalid value: "things": must be a standard resource type or fully qualified, spec.hard[things]: Invalid value: "things": must be a standard resource for quota]
-        """,
+        """,  # noqa: E501
         FILES,
     )
 
@@ -98,6 +98,6 @@ def test_invalid_cron_job_schedule_gets_upstream_error_message(kubectl: Session)
         """
         $ apply --validate=false -f -                   # < cron, exit 1
         ! The CronJob "often" is invalid: spec.schedule: Invalid value: "61 * * * *": end of range (61) above maximum (59): 61
-        """,
+        """,  # noqa: E501
         FILES,
     )

@@ -71,7 +71,7 @@ def test_kubectl_scale_set_edit_and_patch_change_a_deployment(kubectl: Session) 
         deployment.apps/web
         $ rollout status deployment/web --timeout=90s
         deployment "web" successfully rolled out
-        """,
+        """,  # noqa: E501
         FILES,
         strategic="""'{"spec":{"template":{"spec":{"containers":[{"name":"sidecar","image":"x"}]}}}}'""",
         merge="""'{"spec":{"template":{"spec":{"containers":[{"name":"c","image":"y"}]}}}}'""",
@@ -139,7 +139,7 @@ def test_kubectl_expose_creates_services_for_a_deployment(kubectl: Session) -> N
         $ delete service web web-node plain high headless away
         service "web" deleted*
         service "away" deleted*
-        """,
+        """,  # noqa: E501
         again="""'{"spec":{"clusterIP":"10.96.0.99","clusterIPs":["10.96.0.99"]}}'""",
     )
 
@@ -199,6 +199,6 @@ def test_kubectl_prints_errors_for_invalid_deployments(kubectl: Session) -> None
         deployment.apps/web created
         $ apply -f -                                    # < other selector, exit 1
         ! *field is immutable
-        """,
+        """,  # noqa: E501
         FILES,
     )

@@ -47,7 +47,7 @@ while True:
     except OSError as error:
         print(time.strftime("%X"), error, flush=True)
     time.sleep(0.3)
-"""
+"""  # noqa: E501
 """A pod that calls the Service `kubernetes`, and reads its files again every ten seconds."""
 SECRET = {
     "apiVersion": "v1",

@@ -85,7 +85,7 @@ apiVersion: a.test/v1
 kind: Widget
 metadata: {name: w}
 size: "{{ .Values.version }}"
-"""
+"""  # noqa: E501
 
 
 def test_deleted_namespace_returns_with_the_rows_of_its_last_backup(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ async def main():
             task.cancel()
 
 asyncio.run(main())
-"""
+"""  # noqa: E501
 
 
 def test_wherry_up_processes_do_not_import_disabled_add_ons(tmp_path):

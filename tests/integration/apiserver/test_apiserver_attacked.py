@@ -267,9 +267,8 @@ def test_many_idle_connections_block_no_client_and_leak_nothing(
         if request_first:
             assert 0.98 * room < opened <= room + 10
             assert grown_mb / opened < 80 / 1024
-            victim.log_has(
-                "connections are open, which is the limit: closed the"
-            )  # told once a second
+            # Told once a second.
+            victim.log_has("connections are open, which is the limit: closed the")
         assert victim.settled_descriptors(descriptors + 5) <= descriptors + 5
         # of 45 kB for each connection; what stays is scattered over pages that others use
         assert victim.settled_mb(memory_mb + 100) <= memory_mb + 100

@@ -135,9 +135,8 @@ def test_full_priority_level_gets_429_while_leases_and_health_are_served(
             asyncio.TaskGroup() as tasks,
         ):
             slow = [tasks.create_task(rest.get(f"{SPACES}/slow")) for _ in range(2)]
-            await eventually(
-                lambda: store.stalled == 2
-            )  # the seat of catch-all, and a borrowed one
+            # The seat of catch-all, and a borrowed one.
+            await eventually(lambda: store.stalled == 2)
             async with rest.get(SPACES) as refused:
                 assert (refused.status, refused.headers["Retry-After"]) == (429, "1")
             with pytest.raises(TooManyRequestsError):

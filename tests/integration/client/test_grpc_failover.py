@@ -162,7 +162,7 @@ async def main():
         print(server.port, flush=True)
 
 uvloop.run(main())
-"""
+"""  # noqa: E501
 
 
 @asynccontextmanager
@@ -296,9 +296,8 @@ def test_server_with_slow_handshakes_is_eventually_connected(pki: TestPki) -> No
                     while (data := await reader.read(65536)) and not writer.is_closing():
                         writer.write(data)
 
-            async with (
-                asyncio.TaskGroup() as relays
-            ):  # each closes its sockets before the loop ends
+            # Each closes its sockets before the loop ends.
+            async with asyncio.TaskGroup() as relays:
                 slow = await asyncio.start_server(
                     lambda *streams: relays.create_task(relay(*streams)), "127.0.0.1", 0
                 )

@@ -12,7 +12,7 @@ from wherry.kinds.schema.builders import integer_schema, kind_definitions
 
 WIDGET = Kind("wherry.io", "v1", "Widget", "widgets")
 ROWS = (Resource(WIDGET, schema=kind_definitions(WIDGET, "A widget.", {"size": integer_schema("In cm.")})),)
-"""
+"""  # noqa: E501
 USER = """
 import sys
 

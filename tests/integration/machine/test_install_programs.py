@@ -19,7 +19,7 @@ from wherry.machine.install.system_commands import run_uninterruptible
 signal.signal(signal.SIGINT, signal.default_int_handler)
 run_uninterruptible("sh", "-c", 'read line < "$0"; echo unpacking; touch "$0.done"', sys.argv[1], say=print)
 print("the next step")
-"""
+"""  # noqa: E501
 
 
 def test_ctrl_c_takes_effect_when_the_package_manager_has_ended(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from wherry.machine.up.preload import preload
 preload(MachineConfig(ClusterHost("a", "127.0.0.1"), pathlib.Path(), PORTS, frozenset(sys.argv[1:]), "cri"))
 assert len(list(pathlib.Path("/proc/self/task").iterdir())) == 1  # or there are no spares
 print(*sorted({"pyroute2", "wherry.kinds.catalogue"} & sys.modules.keys()))
-"""
+"""  # noqa: E501
 
 
 @pytest.mark.parametrize(

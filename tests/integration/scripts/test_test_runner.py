@@ -23,7 +23,7 @@ FILES = {
 testpaths = tests/unit tests/contract
 addopts = --import-mode=importlib -ra -p support.tiers -p no:wherry -p no:hypothesispytest -p no:schemathesis
 pythonpath = scripts tests
-markers =\n integration\n netns\n release\n""",
+markers =\n integration\n netns\n release\n""",  # noqa: E501
     "tests/default-run.txt": (
         "unit/\n!unit/dns/test_answer.py::test_dear\nnetns/proxy/test_hosts.py"
     ),

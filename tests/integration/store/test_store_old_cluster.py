@@ -80,9 +80,8 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
                 return asyncio.to_thread(old_masters.ask_old_masters, tmp_path, {}, [], force=force)
 
             monkeypatch.setattr(old_cluster, "probe_endpoints", earlier_answers)
-            monkeypatch.setattr(
-                old_cluster, "describe_running_quorum", lambda *_: ""
-            )  # as one of three
+            # As one of three.
+            monkeypatch.setattr(old_cluster, "describe_running_quorum", lambda *_: "")
             assert [each.retired for each in (await ask(force=False)).stores] == [{}]
             processes.kill("m1")
             monkeypatch.setattr(old_cluster, "PATIENCE_S", 0.1)

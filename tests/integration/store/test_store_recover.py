@@ -191,9 +191,8 @@ def test_cluster_is_recovered_from_one_members_disk() -> None:
             async with load.running():
                 await written(load, 1000)  # so that there are snapshots, and a log behind them
             survivor, *lost = processes.names
-            caught_up = processes.pinned(
-                survivor, timeout_s=60
-            )  # of what it lacks nobody could tell
+            # Of what it lacks nobody could tell.
+            caught_up = processes.pinned(survivor, timeout_s=60)
             assert (await keys(caught_up))[0] == load.acknowledged
             await caught_up.close()
             path = processes.directory / survivor

@@ -45,7 +45,6 @@ def test_readme_and_client_work_at_both_ends_of_the_declared_versions(resolution
     )
     run(python, "-c", IMPORT_ALL)
     run("scripts/first-cluster", python, PORT=str(first_port()))
-    run(
-        *install, "--upgrade-package=pytest", "pytest", "pytest-xdist", "hypothesis", "rich"
-    )  # for our conftest
+    # For our conftest.
+    run(*install, "--upgrade-package=pytest", "pytest", "pytest-xdist", "hypothesis", "rich")
     run(python, "-m", "pytest", "-q", *CLIENT_TESTS)

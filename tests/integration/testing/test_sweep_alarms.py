@@ -35,7 +35,7 @@ import os, re, ssl, urllib.request, pathlib
 def test_fetch(wherry_cluster):
     server = re.search(r"https://127[0-9.:]+", pathlib.Path(os.environ["KUBECONFIG"]).read_text())[0]
     urllib.request.urlopen(server + "/livez", context=ssl._create_unverified_context()).close()
-"""
+"""  # noqa: E501
 
 
 def swept(operator, monkeypatch, tmp_path, **options):

@@ -25,7 +25,7 @@ review = urllib.request.Request(url + "/apis/authentication.k8s.io/v1/selfsubjec
 tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile="{FILES}/ca.crt"))
 answer = json.load(urllib.request.build_opener(urllib.request.ProxyHandler({{}}), tls).open(review))
 print(answer["status"]["userInfo"]["username"], open("{FILES}/namespace").read())
-"""
+"""  # noqa: E501
 ENTER = """
 import ctypes, os, subprocess, sys
 from pathlib import Path
@@ -45,7 +45,7 @@ process.in_pod.write("token", "system", b"")
 process.start()
 os.waitpid(process.pid, 0)
 print(os.geteuid(), (work / "out").read_text(), sep="\\n", end="")
-"""
+"""  # noqa: E501
 
 
 def needs_user_namespaces():

@@ -58,7 +58,7 @@ func TestMany(t *testing.T) {
 		})
 	}
 }
-"""
+"""  # noqa: E501
 SWEPT = """
 package operator
 

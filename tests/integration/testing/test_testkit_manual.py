@@ -44,7 +44,7 @@ tls.load_cert_chain(*(flags["--webhook-cert-path"] + name for name in ("/tls.crt
 server = HTTPServer(("127.0.0.1", int(flags["--webhook-port"])), Handler)
 server.socket = tls.wrap_socket(server.socket, server_side=True)
 server.serve_forever()
-"""
+"""  # noqa: E501
 MOCK = """
 import http.server, threading
 
@@ -69,7 +69,7 @@ with pytest.raises(Exception, match="denied the request: ours"):
 said = subprocess.check_output("kubectl exec db-0 -- psql -c 'select 1'", shell=True)
 assert said == b"db-0 psql -c select 1\\n"
 assert "PROGRAM" in wherry_cluster.request("GET", "/api/v1/namespaces/default/pods/db-0:8008/proxy/note")
-""",
+""",  # noqa: E501
 }
 """What must hold after the block that has these words."""
 

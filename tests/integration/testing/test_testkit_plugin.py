@@ -23,7 +23,7 @@ import sys
 def test_unused():
     ours = {name for name in sys.modules if name.startswith("wherry.")}
     assert ours == {"wherry.testing" + part for part in ("", ".plugin", ".faults", ".faults.plugin")}
-"""
+"""  # noqa: E501
 FAILING = """
 import os
 
@@ -84,7 +84,7 @@ def test_alone(wherry_cluster, number):
     wherry_cluster.apply({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
     pods = wherry_cluster.wait("pods", "condition=Ready")
     assert [pod["metadata"]["name"] for pod in pods] == [name]
-"""
+"""  # noqa: E501
 
 
 def environment(tmp_path, **more):

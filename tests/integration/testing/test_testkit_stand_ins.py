@@ -150,7 +150,7 @@ with kr8s.objects.Pod.get("db").portforward(5432, local_port=int(sys.argv[1])) a
     with socket.create_connection(("127.0.0.1", port), 120) as sock:
         sock.sendall(b"kr8s")
         print(sock.recv(4))
-"""
+"""  # noqa: E501
 
 
 def test_the_python_clients_reach_stand_ins_over_websockets(db, echo):

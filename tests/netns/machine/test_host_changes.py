@@ -35,7 +35,7 @@ systemctl daemon-reload
 mkdir -p /etc/wherry/containerd.toml.d
 printf '%s\\n' '[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]' \\
   'SystemdCgroup = true' > /etc/wherry/containerd.toml.d/driver.toml
-"""
+"""  # noqa: E501
 
 
 def run_pod(master: System, name: str, script: str, **spec) -> None:

@@ -19,7 +19,7 @@ CURL = "curl --noproxy '*' -sS -m 20 -o /dev/null -w '%{http_code}\\n' -H 'Host:
 SLOW_START = """
 mkdir -p /etc/systemd/system/wherry-containerd.service.d
 printf '[Service]\\nExecStartPre=/bin/sleep 15\\n' > /etc/systemd/system/wherry-containerd.service.d/slow.conf
-"""
+"""  # noqa: E501
 
 
 @contextmanager

@@ -133,7 +133,7 @@ if os.environ["CNI_COMMAND"] == "ADD":
     if f"pod/{name}" not in pods or not os.environ["CNI_NETNS"].startswith("/var/run/netns/"):
         sys.exit(print(json.dumps({"code": 100, "msg": "unknown pod or namespace"})) or 1)
     print(json.dumps(config["prevResult"]))
-"""
+"""  # noqa: E501
 """A chained CNI plug-in that needs what Multus' daemon needs: a Pod, and the usual path."""
 
 

@@ -77,7 +77,7 @@ spec:
               | sqlite3 /data/notes
           volumeMounts: [{name: data, mountPath: /data}]
       volumes: [{name: data, persistentVolumeClaim: {claimName: notes}}]
-"""
+"""  # noqa: E501
 ASK = {
     "data-postgres-0": ("exec", "postgres-0", "-cwriter", "--", "psql", "-h127.0.0.1", "-qAtc"),
     "notes": ("exec", "deployment/notes", "--", "sqlite3", "-cmd", ".timeout 9000", "/data/notes"),

@@ -39,7 +39,7 @@ spec:
       volumes: [{name: notes, persistentVolumeClaim: {claimName: notes}}]
       containers:
       - {name: main, image: busybox, command: [sleep, 1d], volumeMounts: [{name: notes, mountPath: /notes}]}
-"""
+"""  # noqa: E501
 
 
 @pytest.fixture

@@ -74,7 +74,7 @@ subprocess.run(["kubectl", "--kubeconfig", admin, "create", "secret", "generic",
 for watch in watches:
     receive(watch, b'"news"')
 print(len(watches), "watches got the event")
-"""
+"""  # noqa: E501
 
 
 DATABASE = """
@@ -91,7 +91,7 @@ spec:
   containers:
     - {name: db, image: busybox, command: [sleep, "9999"], volumeMounts: [{name: db, mountPath: /db}]}
   volumes: [{name: db, persistentVolumeClaim: {claimName: db}}]
-"""
+"""  # noqa: E501
 
 
 def in_database(master: System, script: str) -> str:

@@ -90,10 +90,11 @@ async def set_up(w: World, outside: Place) -> None:
             await w.endpoints(f"s{n}", w.a, port=TARGET_PORTS[protocol], protocol=protocol)
     for net, node in product(UNDERLAY, "12"):
         await outside.sh("ip", "route", "add", f"{net}10{node}", "via", net + node)
+    # A packet to a port without a Service must not undo these routes.
     for family in (
         "ipv4",
         "ipv6",
-    ):  # a packet to a port without a Service must not undo these routes
+    ):
         await outside.sh(
             "sysctl", *(f"net.{family}.conf.{on}.accept_redirects=0" for on in ("all", "eth0"))
         )

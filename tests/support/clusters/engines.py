@@ -62,7 +62,7 @@ _PODMAN: Final = """\
 export CONTAINERS_CONF={folder}/containers.conf CONTAINERS_STORAGE_CONF={folder}/storage.conf
 [ "$1" != build ] || {{ shift; exec nsenter --net={outside} /usr/bin/podman build --network=host "$@"; }}
 exec /usr/bin/podman "$@"
-"""
+"""  # noqa: E501
 _DOCKER: Final = """\
 #!/bin/bash
 [ "$1" != build ] || set -- build --network=host "${{@:2}}"
@@ -76,7 +76,7 @@ _WRITABLE_SYS: Final = """\
 #!/bin/sh
 for each in /sys /sys/fs/cgroup /sys/fs/cgroup/*/; do mount -o remount,bind,rw "$each" 2> /dev/null; done
 exec catatonit -- entrypoint "$@"
-"""
+"""  # noqa: E501
 
 
 def base_archive() -> Path:

@@ -36,7 +36,7 @@ kind: PersistentVolumeClaim
 metadata: {name: "{{ . }}"}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, storageClassName: manual}
 {{- end }}
-"""
+"""  # noqa: E501
 WORKLOAD = """\
 apiVersion: apps/v1
 kind: {{ .Values.kind | default "Deployment" }}

@@ -44,7 +44,7 @@ metadata: {name: client}
 spec:
   nodeSelector: {kubernetes.io/hostname: CLIENT}
   containers: [{name: client, image: "busybox:1", command: [sleep, "1d"]}]
-"""
+"""  # noqa: E501
 WRITE: Final = (
     "kubectl",
     "exec",

@@ -48,7 +48,7 @@ mount --bind "$3" {mesh.IDENTITY_DIR}
 exec setpriv --reuid {mesh.SIDECAR_UID} --regid {mesh.SIDECAR_UID} --clear-groups --pdeathsig KILL \\
   /run/envoy -c {mesh.CONFIG_DIR}/{mesh.BOOTSTRAP_FILE} --concurrency 1 --disable-hot-restart \\
   --drain-time-s 1 --drain-strategy immediate --log-level warn
-"""
+"""  # noqa: E501
 """Runs in a mount namespace of its own."""
 
 

@@ -297,9 +297,8 @@ def main() -> int:
     parser.add_argument("--start", type=int, default=1, metavar="SEED", help="default: 1")
     parser.add_argument("--trace", action="store_true", help="print each fault")
     options = parser.parse_args()
-    if (
-        os.environ.get("PYTHONHASHSEED") != "0"
-    ):  # a seed takes the same steps only with equal hashes
+    # A seed takes the same steps only with equal hashes.
+    if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})  # noqa: S606
     faults: Counter[str] = Counter()
     writes = collected = seeds = 0

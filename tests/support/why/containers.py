@@ -44,7 +44,7 @@ asking = urllib.request.Request(url, headers={"Authorization": "Bearer " + open(
 try: urllib.request.urlopen(asking, context=ssl.create_default_context(cafile=home + "/ca.crt"))
 except urllib.error.HTTPError as error: sys.exit(error.read().decode())
 time.sleep(9999)
-"""
+"""  # noqa: E501
 
 
 def app(

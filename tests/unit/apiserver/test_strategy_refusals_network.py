@@ -110,9 +110,8 @@ SLICE = "discovery.k8s.io/v1/EndpointSlice"
         ),
         (
             "v1/Service",
-            spec(
-                type="LoadBalancer", ports=[{"port": 10250}]
-            ),  # until 1.33 this was an agent's alone
+            # Until 1.33 this was an agent's alone.
+            spec(type="LoadBalancer", ports=[{"port": 10250}]),
             [],
         ),
         (

@@ -83,9 +83,8 @@ def test_owner_counts_as_absent_only_if_the_server_knows_its_kind() -> None:
         assert await left(w, kinds.SECRET) == ["early"]
         await define(w)
         assert await left(w, kinds.SECRET) == []
-        w.registry.catalogue.remove(
-            w.registry.catalogue.resource_for(V1)
-        )  # as on a server that lags
+        # As on a server that lags.
+        w.registry.catalogue.remove(w.registry.catalogue.resource_for(V1))
         ghost["metadata"] = {"name": "y", "uid": "2"}
         await make(w, "late", kinds.SECRET, metadata=owned_by(ghost))
         assert await left(w, kinds.SECRET) == ["late"]

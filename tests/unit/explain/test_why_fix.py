@@ -68,9 +68,8 @@ def test_a_container_that_the_workload_lacks_gets_no_patch() -> None:
     reader = o.reader(pod, workload("db", kind="StatefulSet"))
     meta = reader.get_object(POD, Pod, "app", "shop").metadata
     assert ContainerManifest.from_pod(meta, "injected", reader).patch_fix({"stdin": True}) is None
-    assert (
-        ContainerManifest.from_pod(meta, "main", reader).patch_fix({"image": "db"}) is None
-    )  # it has that already
+    # It has that already.
+    assert ContainerManifest.from_pod(meta, "main", reader).patch_fix({"image": "db"}) is None
     assert (
         ContainerManifest.from_pod(meta, "main", reader)
         .patch_fix({"stdin": True})

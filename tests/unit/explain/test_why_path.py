@@ -336,7 +336,7 @@ def leave(connection, read):
 def arrive(connection, read):
     closed = {each["metadata"]["name"] for each in read(CONFIG_MAP, "shop")}
     return [Step("toll", "broken", "Closed", "closed")] * (connection.server["metadata"]["name"] in closed)
-"""
+"""  # noqa: E501
 
 
 def test_an_add_on_adds_steps_by_a_file_in_its_folder(

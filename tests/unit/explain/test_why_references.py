@@ -19,14 +19,14 @@ THERE = """
 - {apiVersion: v1, kind: Secret, metadata: {name: wildcard, namespace: b}}
 - {apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: a}, binaryData: {logo: ""}}
 - {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: old, namespace: a}, spec: {storageClassName: nfs}}
-"""
+"""  # noqa: E501
 KINDS = {kind.kind: kind for kind in kinds.KINDS} | {
     "Certificate": Kind("cert-manager.io", "v1", "Certificate", "certificates"),
     "HTTPRoute": Kind("gateway.networking.k8s.io", "v1", "HTTPRoute", "httproutes"),
 }
 POD = """{runtimeClassName: nvidia, containers: [{envFrom: [{secretRef: {name: x, optional: true}}],
   env: [{valueFrom: {secretKeyRef: {name: login, key: user}}}, {valueFrom: {secretKeyRef: {name: login, key: pass}}}]}],
-  volumes: [{configMap: {name: settings, items: [{key: logo}, {key: ini}]}}, {persistentVolumeClaim: {claimName: data}}]}"""
+  volumes: [{configMap: {name: settings, items: [{key: logo}, {key: ini}]}}, {persistentVolumeClaim: {claimName: data}}]}"""  # noqa: E501
 OF_POD = [
     "runtimeclass/nvidia does not exist",
     "secret/login has no key pass",
@@ -113,7 +113,7 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
     spec:
       tls: [{secretName: wildcard}]
       rules: [{http: {paths: [{backend: {service: {name: webb}}}, {backend: {service: {name: web, port: {name: https}}}}]}}]
-    """
+    """  # noqa: E501
     objects = [*yaml.safe_load(THERE), made(INGRESS, ingress)]
     text = format_text(
         explain_with_evidence(INGRESS, "x", "a", CachedReader(MemoryReader(objects)))

@@ -106,9 +106,8 @@ def test_clock_error_that_reissuing_cannot_fix_is_reported(
     tmp_path: Path, role: str, issues: bool, days: int, words: tuple[str, ...] | None
 ) -> None:
     initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1, M2)), now_s=NOW_S - 500 * DAY_S)
-    initialise_cluster(
-        ClusterInitOptions(tmp_path, (M1,), (M1,)), now_s=NOW_S
-    )  # that of m2 has expired, unused
+    # That of m2 has expired, unused.
+    initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1,)), now_s=NOW_S)
     (tmp_path / "pki/ca.crt").unlink()
     initialise_cluster(ClusterInitOptions(tmp_path, (M1,), (M1,)), now_s=NOW_S)
     machine = replace(master(tmp_path), roles=frozenset({role}), runtime="cri")

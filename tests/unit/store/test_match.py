@@ -94,9 +94,8 @@ def test_committed_entries_are_never_truncated_and_logs_converge(
     common = 0
     while common < min(len(mine), len(leaders)) and mine[common] == leaders[common]:
         common += 1
-    leaders = leaders[:common] + [
-        t + 100 for t in leaders[common:]
-    ]  # Raft: terms tell entries apart
+    # Raft: terms tell entries apart.
+    leaders = leaders[:common] + [t + 100 for t in leaders[common:]]
     commit = data.draw(st.integers(1, common))
     prev = data.draw(st.integers(1, len(leaders)))
     terms = leaders[prev : prev + data.draw(st.integers(0, 5))]

@@ -14,7 +14,7 @@ def test_docker_and_the_owners_containerd_are_left_alone(layout: Layout) -> None
         printf 'version = 2\\nroot = "/srv/containerd"\\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\\n' \\
             > /etc/containerd/config.toml
         echo "a key of the owner" > /etc/containerd/certs.d/registry.example/client.key
-    """
+    """  # noqa: E501
     machine = bare.start(layout, NODE, "bookworm", owner)
     run_and_print(
         machine, "docker", "run", "-d", "--name=own", "-p8080:80", f"{REGISTRY}/library/nginx"
@@ -31,7 +31,7 @@ def test_docker_and_the_owners_containerd_are_left_alone(layout: Layout) -> None
             dpkg --verify docker.io containerd runc
             iptables-save | grep -i docker | sed 's/ \\[.*//'
             for table in filter mangle security; do iptables -t $table -S | grep '^-P FORWARD'; done
-        """
+        """  # noqa: E501
         return machine.run("sh", "-ec", same)
 
     docker_before = docker()

@@ -273,9 +273,8 @@ class Controller:
         )
         if not self._report.rehearses:
             with contextlib.suppress(TaskError):  # `location_problem` tells
-                if (
-                    self._has_repository_changed()
-                ):  # they begin again, or they would count for the new location
+                # They begin again, or they would count for the new location.
+                if self._has_repository_changed():
                     saving = (uid for uid, t in unfinished.items() if t.spec.action == "Backup")
                     actions += map(Cancel, env.running & {job, *saving})
                 actions += self._nightly_actions(world, now, job_runs=bool(job))

@@ -96,9 +96,8 @@ def _step_after_failure(
         return ReleaseStep.GIVE_UP
     if status.retry_after and now < parse_time(status.retry_after):
         return ReleaseStep.BACK_OFF
-    return (
-        ReleaseStep.ROLLBACK if spent else None
-    )  # the last rollback has failed, or was interrupted
+    # The last rollback has failed, or was interrupted.
+    return ReleaseStep.ROLLBACK if spent else None
 
 
 def failure_policy_for(chosen: str, error: str, *, waits: bool, hooks_ran: bool) -> str:

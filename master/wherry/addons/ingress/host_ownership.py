@@ -133,9 +133,8 @@ def limit_password_hashing(objects: Sequence[TranslatedIngress | RouteState]) ->
 
     A namespace's oldest objects get its share. If all shares are too much, the largest goes.
     """
-    files: dict[str, dict[secret_parsing.Users, int]] = defaultdict(
-        dict
-    )  # their cost, by namespace
+    # Their cost, by namespace.
+    files: dict[str, dict[secret_parsing.Users, int]] = defaultdict(dict)
     for each in sorted(objects, key=lambda each: _age_key(_metadata(each))):
         own = files[_metadata(each).namespace]
         if (users := _basic_auth_users(each)) and users not in own:

@@ -169,7 +169,8 @@ class HistoryReader:
             TypeError,
             LookupError,
             AttributeError,
-        ):  # none, or written with etcdctl
+        ):
+            # There is no such definition, or it was written with etcdctl.
             return ()
 
     async def object_changes(

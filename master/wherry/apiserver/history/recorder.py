@@ -166,9 +166,8 @@ class _BatchBuilder:
             change = _DELETED if event.deleted else _ADDED if kv.version == 1 else _MODIFIED
             self.add(kv, change, time, author if kv.mod_revision == authored else b"")
             if change == _ADDED and kv.key.startswith(NAMESPACES.encode()):
-                author = with_server_as_author(
-                    author
-                )  # the rest of this revision is the namespace's content
+                # The rest of this revision is the namespace's content.
+                author = with_server_as_author(author)
 
     def take_batch(self) -> HistoryBatch:
         """Return the collected batch with all its blocks packed, and start an empty one."""

@@ -39,8 +39,8 @@ _ALARM: Final = (
     "room (free space, or delete objects, compact and defragment), then run 'etcdctl alarm disarm'"
 )
 _DISK_FAILURES: Final[Mapping[int | None, str]] = {
-    errno.EROFS: "the file system of this master's data directory is read-only, so its store cannot "
-    "run. Check the disk (dmesg) and mount it read-write; the store then starts again",
+    errno.EROFS: "the file system of this master's data directory is read-only, so its store "
+    "cannot run. Check the disk (dmesg) and mount it read-write; the store then starts again",
     errno.ENOSPC: "the disk of this master's data directory is full. Free space there; its store "
     "then starts again",
 }

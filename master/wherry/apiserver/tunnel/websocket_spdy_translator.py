@@ -67,9 +67,8 @@ class WebSocketSpdyTranslator:
         self._streams = {channel: 2 * n + 1 for n, channel in enumerate(channels)}  # odd ids
         self._socket = WebSocket(SERVER)
         self._codec = spdy.Codec()
-        self._accepted = (
-            asyncio.Event()
-        )  # the node drops data for a stream that it has not accepted
+        # The node drops data for a stream that it has not accepted.
+        self._accepted = asyncio.Event()
         self._pings = 0
 
     async def run(self, client: Tunnel, agent: ClientConnection) -> None:

@@ -140,9 +140,8 @@ async def _copy_with_pods_stopped(
     async def stop_pods_and_copy() -> T:
         await import_export.stop_pods(holds, timeout_s)
         result = await copy()
-        await import_export.retry_while_unavailable(
-            holds[0].renew
-        )  # the hold has lasted through the copy
+        # The hold has lasted through the copy.
+        await import_export.retry_while_unavailable(holds[0].renew)
         return result
 
     return await run_with_holds(holds, stop_pods_and_copy)

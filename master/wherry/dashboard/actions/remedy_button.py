@@ -104,9 +104,8 @@ def _with_preconditions(patch: Json | list[Json], seen: Json) -> Json | list[Jso
     meta = seen["metadata"]
     if isinstance(patch, dict):
         return patch | {"metadata": patch.get("metadata", {}) | {"uid": meta["uid"]}}
-    version = (
-        "generation" if "generation" in meta else "resourceVersion"
-    )  # its indices may have moved
+    # Its indices may have moved.
+    version = "generation" if "generation" in meta else "resourceVersion"
     return [
         *(
             {"op": "test", "path": f"/metadata/{key}", "value": meta[key]}

@@ -25,10 +25,11 @@ def _any_of(words: str) -> re.Pattern[str]:
 
 
 _FAILURE: Final = _any_of(
-    """fail fails failed failing failure* err error* invalid denied degraded unhealthy timed_out
-    timeout rejected refused forbidden unauthori* unreachable unable cannot can_t could_not
-    not_found no_such wrong exceed* insufficient not_enough crash* back_off backoff fatal faulted faulty
-    broken corrupt* stalled stuck exception conflict* inadmissible unschedulable misconfig* bad terminal$"""
+    """fail fails failed failing failure* err error* invalid denied degraded unhealthy
+    timed_out timeout rejected refused forbidden unauthori* unreachable unable cannot can_t
+    could_not not_found no_such wrong exceed* insufficient not_enough crash* back_off
+    backoff fatal faulted faulty broken corrupt* stalled stuck exception conflict*
+    inadmissible unschedulable misconfig* bad terminal$"""
 )
 _NO_FAILURE: Final = re.compile(
     r"\b(no|not|non|without|0) (\w+ )?(err|fail|degr|conflict|stall|warn|problem)\w*|"
@@ -54,9 +55,10 @@ _WORKING: Final = _any_of(
     shutting_down draining resync* modifying expanding configuring joining maintenance"""
 )
 _IDLE: Final = _any_of(
-    """no_traffic idle scaled_to_zero scaled_to_0 scaled_down hibernat* suspend* paused stopped halted disabled
-    cancel* skipped not_required not_needed not_configured not_enabled not_applicable not_requested
-    not_in_use unused superseded inactive standby sleeping powered_off shutdown archived"""
+    """no_traffic idle scaled_to_zero scaled_to_0 scaled_down hibernat* suspend* paused
+    stopped halted disabled cancel* skipped not_required not_needed not_configured
+    not_enabled not_applicable not_requested not_in_use unused superseded inactive standby
+    sleeping powered_off shutdown archived"""
 )
 _DONE: Final = _any_of("succeeded success* complete completed finished done")
 _WELL: Final = _any_of(

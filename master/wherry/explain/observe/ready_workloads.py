@@ -100,9 +100,8 @@ def check_ready_workload(kind: k.Kind, obj: Json, reader: CachedReader) -> Itera
         mistakes: list[Answer] = []
         with suppress(ForbiddenError):
             mistakes += policy_check.policy_hints_for_pod(pod, reader)
-        if not any(
-            is_crash_looping(each, reader.now) for each in statuses
-        ):  # else its own answer tells
+        # Else its own answer tells.
+        if not any(is_crash_looping(each, reader.now) for each in statuses):
             for each in list(_logged_error_hints(pod, reader)) or _suspicious_spec_hints(
                 pod, reader
             ):

@@ -332,8 +332,8 @@ class _RouteDiagnoser:
             return rewriting
         return Remedy(
             {
-                400: "if the program speaks TLS, the controller must use HTTPS. If not, it probably "
-                "refuses the host name or the proxy: check its allowed hosts and trusted "
+                400: "if the program speaks TLS, the controller must use HTTPS. If not, it "
+                "probably refuses the host name or the proxy: check its allowed hosts and trusted "
                 "proxies",
                 403: "check the program's allowed hosts, its access rules and its files",
                 404: (

@@ -80,8 +80,8 @@ _ROUTE_REMEDIES: Final = {
     "Closed": "correct or remove what the message names; until then the route answers 503",
     "InvalidBackendTLS": "correct that BackendTLSPolicy, or the object that it names",
     "NotAllowedByListeners": "allow this namespace in allowedRoutes of the Gateway's listener",
-    "NoMatchingListenerHostname": "set spec.hostnames to a name that a listener of the Gateway has, "
-    "or add a listener; *.DOMAIN does not match DOMAIN itself",
+    "NoMatchingListenerHostname": "set spec.hostnames to a name that a listener of the Gateway "
+    "has, or add a listener; *.DOMAIN does not match DOMAIN itself",
     "NoMatchingParent": "correct sectionName or port in parentRefs",
     "RefNotPermitted": "create a ReferenceGrant in the namespace of what it refers to",
 }

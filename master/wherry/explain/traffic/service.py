@@ -226,9 +226,8 @@ def _set_port_fix(
     service: Service, port: ServicePort, field: str, value: object, reader: CachedReader
 ) -> Fix | None:
     meta = service.metadata
-    whole = (
-        reader.get_object(SERVICE, Service, meta.name, meta.namespace) or service
-    )  # with all its ports
+    # With all its ports.
+    whole = reader.get_object(SERVICE, Service, meta.name, meta.namespace) or service
     at = f"spec.ports[{whole.spec.ports.index(port)}].{field}"
     return fix.set_fields_fix(Ref.of(SERVICE, service.metadata), {at: value}, reader)
 
@@ -313,9 +312,8 @@ def _explain_not_listening(
     Return None if all sampled pods listen, and `UnavailableEvidence` if their sockets cannot be
     read.
     """
-    if (
-        not reader.can_fetch_evidence or service.spec.cluster_ip == "None"
-    ):  # its ports are a formality
+    # Its ports are a formality.
+    if not reader.can_fetch_evidence or service.spec.cluster_ip == "None":
         return UnavailableEvidence()
     samples = _one_pod_per_controller(found)
     unknown = None

@@ -138,9 +138,8 @@ def _object_encoder(typ: CelType) -> Encoder:
                 for word in words:
                     out[word] = value
                 if name in times and getattr(value, "nanos", 0) % 1000:
-                    out[f"!nanos {name}"] = (
-                        value.nanos
-                    )  # `unordered_lists.py` gets only microseconds
+                    # `unordered_lists.py` gets only microseconds.
+                    out[f"!nanos {name}"] = value.nanos
             elif keeps_unknown:
                 # Equality compares them. The prefix keeps `a__dash__b` from passing for `a-b`.
                 out[f"?{_encode_map_key(name)}"] = encode(value)

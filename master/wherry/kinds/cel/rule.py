@@ -155,9 +155,8 @@ class RuleSet:
 
     def __init__(self, rules: list[ValidationRule]) -> None:
         self.rules = rules
-        plain = [
-            rule for rule in rules if not rule.optional
-        ]  # the others' oldSelf has another type
+        # The others' oldSelf has another type.
+        plain = [rule for rule in rules if not rule.optional]
         groups = (plain[at : at + _CONJOINED] for at in range(0, len(plain), _CONJOINED))
         self._conjunctions = [(_conjunction(group), group) for group in groups if len(group) > 1]
 

@@ -207,9 +207,8 @@ def check_embedded(prefix: str, value: dict[str, Any]) -> Iterator[Cause]:
             yield from check_kind(prefix + name, text)
         elif text.count("/") > 1:
             yield fields.invalid(prefix + name, text, f"unexpected GroupVersion string: {text}")
-    report = (
-        TypeCheckReport()
-    )  # defaults, or what an older schema let in, were not pruned as metadata
+    # Defaults, or what an older schema let in, were not pruned as metadata.
+    report = TypeCheckReport()
     meta = kubernetes_schema().check_for_definition(OBJECT_META)(
         value.get("metadata", {}), None, report
     )

@@ -97,10 +97,11 @@ def _range_0_255_test(detail: str) -> FieldTest:
     )
 
 
+# Partition 0 means the whole disk.
 _PARTITION: Row = (
     "partition",
     _range_0_255_test("must be between 1 and 255, inclusive"),
-)  # 0 is none
+)
 _LUN: Row = ("lun", _range_0_255_test("must be between 0 and 255, inclusive"))
 _SECRET_NAME: Row = ("secretRef", RuleTable(("name", REQUIRED)))
 

@@ -142,9 +142,8 @@ def prepare_restore(file: Path, directory: Path, request: RestoreRequest) -> Pre
     edits = revocations.revocations(store, base, keeps_keys=now.credentials == held)
     listed = {key: name for key, name in {**base.retired, **gone}.items() if key not in held}
     left, writes = store_state.edit_store(base, edits, listed, keys.encryption)
-    if (
-        request.datastore is not None and now.flags is not None
-    ):  # the owner's choice reverts nothing
+    # The owner's choice reverts nothing.
+    if request.datastore is not None and now.flags is not None:
         now = replace(now, flags={**_without_datastore(now.flags), **target.datastore.flags})
     result = ClusterState(
         store=left,

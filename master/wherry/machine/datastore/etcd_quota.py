@@ -75,9 +75,8 @@ async def compact_and_defragment(datastore: Datastore, etcd: Store) -> None:
         endpoints = EtcdEndpoints([address], tls_of(datastore))
         maintenance = rpc_pb2_grpc.MaintenanceStub(endpoints.current.channel)
         try:
-            with suppress(
-                grpc.aio.AioRpcError
-            ):  # a member is down; the writes tell if that matters
+            # A member is down; the writes tell if that matters.
+            with suppress(grpc.aio.AioRpcError):
                 raised = await maintenance.Alarm(rpc_pb2.AlarmRequest(), timeout=ANSWER_S)
                 await maintenance.Defragment(rpc_pb2.DefragmentRequest(), timeout=_DEFRAGMENT_S)
                 for each in raised.alarms:

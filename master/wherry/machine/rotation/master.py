@@ -141,9 +141,8 @@ class MasterRotation:
         state = found.state
         name = self._machine.host.name
         if not found.revision:
-            await (
-                self.retired.sync_and_compare()
-            )  # before the command ends, which waits for this file
+            # Before the command ends, which waits for this file.
+            await self.retired.sync_and_compare()
             self._file.unlink(missing_ok=True)
             self.problem = None
             return

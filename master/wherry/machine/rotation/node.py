@@ -118,9 +118,8 @@ class NodeRotation:
             refuse_external_credential_files(self._machine, state.credential)
             return
         if state.credential is RotatedCredential.CA:
-            if (
-                state.step is not RotationStep.TRUST
-            ):  # at `retire` too: a skipped node may lack them
+            # At `retire` too: a skipped node may lack them.
+            if state.step is not RotationStep.TRUST:
                 await self._renew_certificates(api, state.authority)
             update_ca_bundle(self._pairs, state)
         await self._restart("agent")

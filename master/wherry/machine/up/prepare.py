@@ -88,9 +88,8 @@ def _run_start_checks(machine: MachineConfig, name: str) -> MachineConfig:
     machine = _with_own_name(machine, name)
     if "master" in machine.roles and not machine.ephemeral:
         check_store(machine)
-    KeyPairFiles(machine.pki_directory).finish_replacement(
-        "ca"
-    )  # a crash in `wherry rotate ca` may have split the pair
+    # A crash in `wherry rotate ca` may have split the pair.
+    KeyPairFiles(machine.pki_directory).finish_replacement("ca")
     preflight.run_preflight(machine)
     check_api_address(machine)
     if "proxy" in machine.disabled:

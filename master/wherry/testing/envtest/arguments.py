@@ -18,10 +18,11 @@ _WITHOUT_MEANING: Final = (
     *("v", "vmodule", "logtostderr", "alsologtostderr", "profiling"),
 )
 _ALWAYS: Final = {
+    # Suites only want no error for a loopback address.
     "endpoint-reconciler-type": (
         "none",
         "lease",
-    ),  # suites only want no error for a loopback address
+    ),
     "allow-privileged": ("true", ""),
     "authorization-mode": ("RBAC", "Node,RBAC"),
 }

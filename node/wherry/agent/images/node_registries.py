@@ -116,9 +116,8 @@ class NodeRegistries:
             tasks.create_task(self._secrets.run())
             while True:
                 self._changed.clear()
-                with contextlib.suppress(
-                    UnavailableError, RuntimeRefusedError
-                ):  # containerd is down
+                # containerd is down.
+                with contextlib.suppress(UnavailableError, RuntimeRefusedError):
                     await self._refresh()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(POLL_S):

@@ -406,9 +406,8 @@ class Agent:
         self._pleg.record_baseline(runtime)
 
     def _stop_orphan_pod(self, ref: PodRef) -> None:
-        if (
-            self._pods.synced.is_set()
-        ):  # the pod is gone from the API, so no worker stops its sandbox
+        # The pod is gone from the API, so no worker stops its sandbox.
+        if self._pods.synced.is_set():
             log.info("orphan %s/%s", ref.namespace, ref.name)
             self._new_worker(ref).update(None)
 

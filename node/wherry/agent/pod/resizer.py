@@ -83,9 +83,8 @@ class Resizer:
         Such containers have neither finished nor crashed.
         """
         if self.granted is not None:
-            self._record_pod_level_resources(
-                runtime, self.granted.spec.resources
-            )  # new ones have these
+            # New ones have these.
+            self._record_pod_level_resources(runtime, self.granted.spec.resources)
         if not self._replaced:
             return runtime
         marked = (

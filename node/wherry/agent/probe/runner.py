@@ -84,9 +84,8 @@ class HollowProbeRunner:
             return ProbeResult(False, str(error))
         if probe is not container.readiness_probe:
             return ProbeResult(success=True)
-        ready = (
-            abs(self._clock.now() - record.started_at) >= after_s
-        )  # also if the clock was set back
+        # Also if the clock was set back.
+        ready = abs(self._clock.now() - record.started_at) >= after_s
         return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
     def with_effective_probes(self, pod: Pod) -> Pod:

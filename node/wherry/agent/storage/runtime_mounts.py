@@ -40,9 +40,8 @@ async def resolve_runtime_mounts(
                     f'volume "{asked.name}" is an image volume, but those are not supported by '
                     "the runtime: they need containerd 2.1"
                 )
-            if (
-                mount.image_sub_path and not features.image_sub_paths
-            ):  # the runtime would mount the whole image
+            # The runtime would mount the whole image.
+            if mount.image_sub_path and not features.image_sub_paths:
                 raise ContainerConfigError(
                     f'volume "{asked.name}" is an image volume with a subPath, which is not '
                     "supported by the runtime: it needs containerd 2.2"

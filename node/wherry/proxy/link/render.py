@@ -152,9 +152,8 @@ def _inbound_rules(
         yield f"tcp dport {EXCHANGE_PORT} accept"
     exported = [front for front in fronts if front.device == device]
     yield from _accept_rules("", [front for front in exported if fronts[front].backends])
-    yield from _accept_rules(
-        "ct status dnat ", exported
-    )  # pods that terminate finish their requests
+    # Pods that terminate finish their requests.
+    yield from _accept_rules("ct status dnat ", exported)
     yield "drop"
 
 

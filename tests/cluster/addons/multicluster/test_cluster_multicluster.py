@@ -76,7 +76,7 @@ for target in sys.argv[2:]:
         host, port = target.split(":")
         if s.connect_ex((host, int(port))) == 0:
             print(target)
-"""
+"""  # noqa: E501
 
 
 @dataclass(frozen=True)

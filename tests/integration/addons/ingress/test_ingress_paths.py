@@ -36,7 +36,7 @@ READ_AS_NODE = """
 const targets = JSON.parse(require("fs").readFileSync(0));
 const read = (target) => { try { return new URL(target, "http://h").pathname } catch { return "" } };
 console.log(JSON.stringify(targets.map(read)));
-"""
+"""  # noqa: E501
 
 
 def generated_targets(count):

@@ -146,9 +146,8 @@ def test_waiting_pod_picks_up_a_csi_driver_object_created_late(with_driver, faul
         faults.failing["ControllerPublishVolume"] = Code.UNIMPLEMENTED
         await start(m)
         await m.event("volume is not attached")
-        faults.failing["NodeStageVolume"] = (
-            Code.INTERNAL
-        )  # the example's driver needs an attachment
+        # The example's driver needs an attachment.
+        faults.failing["NodeStageVolume"] = Code.INTERNAL
         late = DRIVER | {"spec": DRIVER["spec"] | {"attachRequired": False}}
         await m.world.api.create(CSI_DRIVER, orjson.dumps(late))
         await eventually(lambda: "Stage" in faults.calls)

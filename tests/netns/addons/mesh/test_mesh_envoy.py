@@ -135,7 +135,7 @@ POLICIES = """
     to: [{operation: {methods: [GET], hosts: ["*"], notHosts: ["*.example"]}}]
   - from: [{source: {namespaces: [sh*], serviceAccounts: [web], notIpBlocks: [10.0.0.0/8]}}]
   - when: [{key: "request.headers[key]", values: [secret]}, {key: destination.ip, values: [192.168.0.0/16]}]
-"""
+"""  # noqa: E501
 
 
 def test_authorization_policies_allow_and_deny_requests(run):
@@ -170,9 +170,8 @@ def test_authorization_policies_allow_and_deny_requests(run):
         await eventually(tcp_is_closed, within_s=30)
         assert await s.bare.place.ask(s.v1.address, 3306) in ("", "ConnectionResetError")
         assert await s.v2.place.ask(s.v1.address, 3306) == "hello"
-        await s.v1.listen(
-            9000
-        )  # not declared, so callers send plain text, and the sidecar sees TCP
+        # Not declared, so callers send plain text, and the sidecar sees TCP.
+        await s.v1.listen(9000)
         by_address = f"rules: [{{from: [{{source: {{ipBlocks: [{s.v2.address}]}}}}]}}]"
         await s.rig.put(obj("AuthorizationPolicy", "allow", by_address))
         await s.until({"status": "200"}, by=s.v2, to=s.v1.address, port=9000)
@@ -218,7 +217,7 @@ rules:
   filters: [{type: RequestRedirect, requestRedirect: {hostname: else, statusCode: 301, path: {replaceFullPath: /z}}}]
 - matches: [{path: {type: Exact, value: /gone}}]
   backendRefs: [{name: gone, port: 80}]
-"""
+"""  # noqa: E501
 
 
 def test_http_routes_rewrite_and_redirect_requests(run):

@@ -35,9 +35,8 @@ def test_leftover_sidecars_and_policies_are_reported_until_removed(tmp_path):
         addons.write_manifests(tmp_path, [])
         async with running(watcher.run()):
             assert "sidecar (1, such as default/web)" in watcher.leftovers_message()
-            assert "status" not in await w.get(
-                KIND, "a", "default"
-            )  # another master has the add-on
+            # Another master has the add-on.
+            assert "status" not in await w.get(KIND, "a", "default")
             await w.api.delete(kinds.CLUSTER_ROLE_BINDING, "wherry:mesh")
             await w.api.delete(kinds.POD, "web", "default", grace_s=0)
             await asyncio.sleep(30)

@@ -21,7 +21,7 @@ http:
 - {match: [{uri: {prefix: /NEW}, ignoreUriCase: true}], route: [{destination: {host: web, subset: v3}}]}
 - match: [{uri: {regex: "/[a-z]*"}}]
   route: [{destination: {host: web, subset: v1}, weight: 90}, {destination: {host: web, subset: v2}, weight: 10}]
-"""
+"""  # noqa: E501
 SHOP = (
     *(WEB, V1, V2, endpoints(WEB, [V1, V2])),
     obj("DestinationRule", "web", {"host": "web", "subsets": SUBSETS}),

@@ -74,9 +74,8 @@ def translate_gateways(
         of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
         if of_class is None:
             if addresses.is_recorded(GATEWAY, gateway.metadata):
-                addresses.add(
-                    GATEWAY, gateway.metadata
-                )  # it keeps its address until the class returns
+                # It keeps its address until the class returns.
+                addresses.add(GATEWAY, gateway.metadata)
         elif of_class.spec.controller_name == CONTROLLER:
             found[gateway.metadata.key] = GatewayState(
                 gateway,

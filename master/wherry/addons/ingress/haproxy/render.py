@@ -97,7 +97,7 @@ backend not_found
   http-request return status 404 content-type text/plain string "404 page not found\\n"
 backend undecided
   http-request return status 400 content-type text/plain string "the path is too long for a regular expression of this host\\n"
-"""
+"""  # noqa: E501
 # Rules see a path as a backend may understand it, or /a/../admin, //admin and /%61dmin would get
 # past the rule that protects /admin.
 # The backend must not see another path than the rules did. The URL Standard reads /a/..\admin and

@@ -69,9 +69,8 @@ class BindingController:
         if await self._stands_back():
             actions = [delete(_BINDING, each.metadata) for each in found.values() if each]
         else:
-            actions = [
-                _apply_binding_action(name, policy.metadata) for name in found
-            ]  # also undoes edits
+            # Also undoes edits.
+            actions = [_apply_binding_action(name, policy.metadata) for name in found]
         return Result(actions, again_s=_LOOK_S)
 
 

@@ -302,9 +302,8 @@ async def _why_subnet_lease_denied(attempt: AdmissionAttempt, view: AdmissionVie
     holders = {lease.get("node", "") for lease in (attempt.object, old) if lease}
     if not node or holders == {node}:
         return ""
-    if (
-        attempt.operation is AdmissionOperation.DELETE
-    ):  # to take over the subnet of a node that is gone
+    # To take over the subnet of a node that is gone.
+    if attempt.operation is AdmissionOperation.DELETE:
         holder = old.get("node")
         if not holder or await view.find(BUILT_IN[kinds.NODE], "", holder, fresh=True) is None:
             return ""

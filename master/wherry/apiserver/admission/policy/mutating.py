@@ -150,9 +150,8 @@ def _check_patched_object(admission_request: Object, patched: Object, version: R
     except BadRequestError as error:
         raise _UndecodableError(error.message) from error
     if unknown:
-        stored = normalize(gvk, admission_request["object"])[
-            1
-        ]  # a later release may have written these
+        # A later release may have written these.
+        stored = normalize(gvk, admission_request["object"])[1]
         if added := [each for each in unknown if each not in stored]:
             raise _UndecodableError(f"strict decoding error: {', '.join(added)}")
 

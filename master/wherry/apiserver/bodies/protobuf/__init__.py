@@ -126,9 +126,8 @@ def _decode_envelope(data: bytes) -> dict[str, Any]:
             f'no kind "{kind}" is registered for version "{api_version}" in scheme "wherry"'
         )
     obj = head | tables.decode_message(name, raw)
-    if (
-        name.startswith(EXTENSIONS) and nesting_depth(obj) > MAX_DEPTH
-    ):  # only schemas contain themselves
+    # Only schemas contain themselves.
+    if name.startswith(EXTENSIONS) and nesting_depth(obj) > MAX_DEPTH:
         raise MalformedProtobufError(_TOO_DEEP)
     return obj
 

@@ -163,9 +163,8 @@ class ConvertingWriter(StoreWriter):
             if plan.value is None:
                 return plan
             value = await self._converter.to_storage_version(version, plan.value)
-            unchanged = json_equal(
-                decode(value), decode(current.value)
-            )  # a webhook may reorder fields
+            # A webhook may reorder fields.
+            unchanged = json_equal(decode(value), decode(current.value))
             return structs.replace(plan, value=current.value if unchanged else value)
 
         done = await super().update_or_delete(request, transform_with_conversion)

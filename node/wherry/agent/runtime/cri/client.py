@@ -379,9 +379,8 @@ class CriRuntime:
         """Return the resource usage of every running container."""
         request = pb.ListContainerStatsRequest()
         reply = await await_reply(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
-        return [
-            values.to_container_stats(s) for s in reply.stats if s.HasField("cpu")
-        ]  # the rest has ended
+        # The rest has ended.
+        return [values.to_container_stats(s) for s in reply.stats if s.HasField("cpu")]
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
         """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
