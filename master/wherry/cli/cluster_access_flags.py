@@ -9,7 +9,6 @@ from typing import Annotated, Any, TypeVar
 
 from wherry.client.kubeconfig import ClientConfig, Overrides, load, user_files
 from wherry.client.rest import RestApi
-from wherry.machine.default_directory import default_directory
 from wherry.process.flags import DIRECTORY, EXISTING_FILE, Flag
 
 T = TypeVar("T")
@@ -57,5 +56,8 @@ def _machine_kubeconfig() -> Path | None:
         return None
     if any(map(os.path.exists, user_files(os.environ, Path.home()))):
         return None
+    # Imported late: a user with a kubeconfig need not wait for the installer's modules.
+    from wherry.machine.default_directory import default_directory
+
     admin = default_directory() / "admin.kubeconfig"
     return admin if os.path.exists(admin) else None  # noqa: PTH110  # never raises

@@ -14,6 +14,7 @@ from wherry.api.kinds import Kind
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
+_BUILT_IN_KINDS: Final = frozenset(k.KINDS)
 _BUILT_IN_GROUPS: Final = {
     *(kind.group for kind in k.KINDS if not kind.group.endswith("wherry.io")),
     "events.k8s.io",  # the core group's Events once more
@@ -40,7 +41,7 @@ def _discovered_kinds(reader: CachedReader) -> list[Kind]:
 
 def _is_built_in(kind: Kind) -> bool:
     is_of_kubernetes = kind.group in _BUILT_IN_GROUPS or kind.group.endswith("apiserver.k8s.io")
-    return is_of_kubernetes or kind in k.KINDS
+    return is_of_kubernetes or kind in _BUILT_IN_KINDS
 
 
 def _crd_kinds(reader: CachedReader) -> Iterator[Kind]:

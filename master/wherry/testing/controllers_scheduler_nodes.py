@@ -27,8 +27,8 @@ from wherry.apiserver.verbs import User
 from wherry.client.api import Api
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.http import HttpServer
 from wherry.http.client import ClientConnection
+from wherry.http.server import HttpServer
 from wherry.pki.node_subjects import HOLLOW_NODES, NODES
 from wherry.pki.tls import client_context, server_context
 from wherry.scheduler.component import Scheduler, SchedulerConfig

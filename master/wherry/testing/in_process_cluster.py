@@ -26,7 +26,8 @@ from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.verbs import Verbs
-from wherry.http import HttpServer, Limits
+from wherry.http import Limits
+from wherry.http.server import HttpServer
 from wherry.store.memory import MemoryStore
 from wherry.testing.controllers_scheduler_nodes import InProcessComponents, Spawn
 from wherry.testing.credentials import LOOPBACK, Pki

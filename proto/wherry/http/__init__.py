@@ -14,6 +14,7 @@ opens one through a proxy. `websocket.py` and `spdy.py` are for connections afte
 Why not a framework: docs/adr/0020.
 """
 
+# Not the server: every client imports this package, and would pay for it at each start.
 from wherry.http.message import (
     Handler,
     Limits,
@@ -25,11 +26,9 @@ from wherry.http.message import (
     Tunnel,
     Upgrade,
 )
-from wherry.http.server import HttpServer
 
 __all__ = [
     "Handler",
-    "HttpServer",
     "Limits",
     "RemoteClient",
     "Reply",

@@ -22,8 +22,9 @@ from wherry.api.volumes.claim_hold import NEXT, Next, annotation_patch
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.interactive.volume_stream import UPGRADE, Batch, Channel, Done
-from wherry.http import HttpServer, Reply, Request, Tunnel, Upgrade
+from wherry.http import Reply, Request, Tunnel, Upgrade
 from wherry.http.client import ClientConnection, send_request
+from wherry.http.server import HttpServer
 from wherry.pki.tls import client_context, server_context
 from wherry.system.file_tree import TreeReader
 

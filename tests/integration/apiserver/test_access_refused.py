@@ -48,9 +48,9 @@ from wherry.apiserver.serving.access_flags import AccessFlags, build_access_gate
 from wherry.apiserver.verbs import User
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
-from wherry.http import HttpServer
 from wherry.http.client import ClientConnection, send_request
 from wherry.http.message import Request, Response
+from wherry.http.server import HttpServer
 from wherry.pki.certificates import create_key, create_signing_key
 from wherry.pki.node_subjects import API_CLIENT, SIGNER
 from wherry.pki.request import create_request

@@ -15,8 +15,8 @@ from wherry.api.errors import InternalError
 from wherry.api.kinds import NAMESPACE
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer
 from wherry.http.message import Request, Response
+from wherry.http.server import HttpServer
 from wherry.pki.tls import server_context
 
 SPLIT = "{type: object, properties: {host: {type: string}, port: {type: string}}}"

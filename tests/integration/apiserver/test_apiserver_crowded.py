@@ -9,10 +9,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse
+from wherry.http import Limits, Reply, Request, Response, StreamingResponse
 from wherry.http.connection import ServerConnection
 from wherry.http.message import RemoteClient
 from wherry.http.parser import RequestParser
+from wherry.http.server import HttpServer
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 WATCH = b"GET /watch HTTP/1.1\r\nHost: a\r\n\r\n"

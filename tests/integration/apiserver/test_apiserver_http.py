@@ -17,7 +17,8 @@ from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
+from wherry.http import Limits, Reply, Request, Response, StreamingResponse, Upgrade
+from wherry.http.server import HttpServer
 from wherry.pki.certificates import identity
 from wherry.pki.tls import client_context, server_context
 

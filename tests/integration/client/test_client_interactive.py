@@ -23,6 +23,7 @@ from wherry.client.interactive.pod_streams import LINE_BYTES, PROTOCOL, read_log
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.log_search import search
 from wherry.client.rest import RestApi
+from wherry.http.server import HttpServer
 from wherry.pki.certificates import Subject, create_ca, issue
 from wherry.pki.tls import TlsFiles, server_context
 
@@ -132,7 +133,7 @@ def master(tmp_path):
         files.key.write_bytes(pair.key)
         one = Master()
         tls = server_context(files, require_client=False)
-        server = http.HttpServer(one.handle, host="127.0.0.1", port=0, clock=SystemClock(), tls=tls)
+        server = HttpServer(one.handle, host="127.0.0.1", port=0, clock=SystemClock(), tls=tls)
         async with running(server):
             one.port = server.port
             yield one, ClientConfig(f"https://127.0.0.1:{server.port}", ca.certificate)
@@ -209,7 +210,7 @@ def test_a_search_of_logs_can_be_cancelled_while_lines_arrive(turns: int) -> Non
         return http.Response(200, lines if "node=" in request.target else b'{"nodes": ["n"]}')
 
     async def story() -> None:
-        server = http.HttpServer(handle, host="127.0.0.1", port=0, clock=SystemClock())
+        server = HttpServer(handle, host="127.0.0.1", port=0, clock=SystemClock())
         shown = asyncio.Event()
 
         async def show(_lines) -> None:

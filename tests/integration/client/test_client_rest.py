@@ -35,7 +35,8 @@ from wherry.client.credentials import ExecPlugin, StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import PAGE_SIZE, RestApi
 from wherry.client.rest_transport import NoAnswerError, UntrustedError
-from wherry.http import HttpServer, Request, Response
+from wherry.http import Request, Response
+from wherry.http.server import HttpServer
 from wherry.pki.certificates import identity
 from wherry.pki.tls import server_context
 

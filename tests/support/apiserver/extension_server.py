@@ -19,9 +19,10 @@ from wherry.apiserver.tunnel.agent_dialer import AgentAddress, TcpDialer
 from wherry.apiserver.tunnel.streams import relay_streams
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits
+from wherry.http import Limits
 from wherry.http.client import ClientConnection
 from wherry.http.message import Handler, QueryParameters, Reply, Request, Tunnel, Upgrade
+from wherry.http.server import HttpServer
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 

@@ -14,9 +14,10 @@ from wherry.agent.server.streaming import dial
 from wherry.api.errors import StatusError
 from wherry.apiserver.tunnel.agent_dialer import AgentAddress, TcpDialer
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Reply, Request, Response, Upgrade
+from wherry.http import Reply, Request, Response, Upgrade
 from wherry.http.client import ClientConnection
 from wherry.http.message import TEXT, status_response
+from wherry.http.server import HttpServer
 from wherry.pki.tls import server_context
 
 NAMESPACE = "/api/v1/namespaces/a"

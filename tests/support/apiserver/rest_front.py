@@ -23,7 +23,8 @@ from wherry.apiserver.rest.non_resource_handler import NonResourceHandler
 from wherry.apiserver.rest.request_info import is_long_running
 from wherry.apiserver.tunnel.agent_dialer import Dialer, TlsDialer
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer, Limits
+from wherry.http import Limits
+from wherry.http.server import HttpServer
 from wherry.pki.tls import client_context, server_context
 
 

@@ -9,9 +9,9 @@ import pytest
 
 from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
 from wherry.client.clock import SystemClock
-from wherry.http import HttpServer
 from wherry.http.connection import ServerConnection
 from wherry.http.message import Limits, Reply, Request, Response, StreamingResponse
+from wherry.http.server import HttpServer
 
 NAMED = b"%b %b HTTP/1.1\r\nHost: a\r\nAudit-ID: %b\r\n\r\n"
 AUDIT_ID = re.compile(rb"\r\nAudit-Id: ([^\r]+)\r\n")

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from wherry.http import HttpServer
 from wherry.http.connection import ServerConnection
+from wherry.http.server import HttpServer
 
 PROTOCOLS: Final = ("http/1.1", "h2")
 """For ALPN, in the server's order of preference."""

@@ -64,8 +64,9 @@ from wherry.api.errors import (
 from wherry.api.log_search import ALL_NAMESPACES
 from wherry.api.times import parse_time
 from wherry.client.api import Api
-from wherry.http import HttpServer, Limits, Reply, Request, Response, StreamingResponse, Upgrade
+from wherry.http import Limits, Reply, Request, Response, StreamingResponse, Upgrade
 from wherry.http.message import TEXT, QueryParameters, status_response
+from wherry.http.server import HttpServer
 from wherry.process.metrics_proxy import with_neighbour_metrics
 
 log = logging.getLogger(__name__)

@@ -22,7 +22,8 @@ from wherry.api.kinds import POD, SECRET
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
-from wherry.http import HttpServer, Request, Response
+from wherry.http import Request, Response
+from wherry.http.server import HttpServer
 from wherry.machine import image_upload
 from wherry.machine.image_archive_index import ArchivedImage, read_images
 from wherry.pki.tls import server_context

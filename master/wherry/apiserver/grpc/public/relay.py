@@ -8,7 +8,7 @@ from typing import Final
 
 from wherry.apiserver.grpc.public.plain_http2 import PlainHttp2Refusal
 from wherry.apiserver.grpc.server import MAX_MESSAGE_BYTES
-from wherry.http import HttpServer
+from wherry.http.server import HttpServer
 from wherry.pki.tls import peer_certificate_chain
 
 _CHUNK_BYTES: Final = 64 * 1024

@@ -16,7 +16,7 @@ from wherry.apiserver.grpc.call_handler import RequestLimits
 from wherry.apiserver.grpc.public.auth_interceptor import MAX_STREAMS, AuthInterceptor
 from wherry.apiserver.grpc.public.relay import ConnectionRelay
 from wherry.apiserver.grpc.server import DRAIN_S, OPTIONS, GrpcServer
-from wherry.http import HttpServer
+from wherry.http.server import HttpServer
 
 log = logging.getLogger(__name__)
 _SWEEP_S: Final = 1.0
