@@ -60,7 +60,7 @@ def build_crds() -> Iterator[Json]:
         first = ".status.conditions[0]"
         schema = {
             "type": "object",
-            "description": spec.__doc__,
+            "description": _description(spec),
             "required": ["spec"] if kind.group == NETWORKING else [],
             "properties": {"spec": _openapi_schema(inspect.type_info(spec)), "status": _KEEP},
         }
@@ -200,11 +200,16 @@ def _unwrap_type(of: inspect.Type) -> tuple[inspect.Type, str]:
     return of, ""
 
 
+def _description(view: type) -> str:
+    """Return the docstring of `view` as one line, because `kubectl explain` wraps it itself."""
+    return " ".join((view.__doc__ or "").split())
+
+
 def _openapi_schema(given: inspect.Type) -> Json:
     of, message = _unwrap_type(given)
     if isinstance(of, inspect.StructType):
         return _KEEP | {
-            "description": of.cls.__doc__,
+            "description": _description(of.cls),
             "properties": {each.encode_name: _openapi_schema(each.type) for each in of.fields},
             "required": [each.encode_name for each in of.fields if each.required],
             **({"minProperties": 1} if issubclass(of.cls, NonEmptyView) else {}),

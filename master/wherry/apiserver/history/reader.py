@@ -164,12 +164,7 @@ class HistoryReader:
         await self._wait_until_recorded(_NEVER)
         try:
             return served_resources(orjson.loads(await self.read_transaction(read_last_version)))
-        except (
-            ValueError,
-            TypeError,
-            LookupError,
-            AttributeError,
-        ):
+        except (ValueError, TypeError, LookupError, AttributeError):
             # There is no such definition, or it was written with etcdctl.
             return ()
 

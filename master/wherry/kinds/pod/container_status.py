@@ -123,7 +123,7 @@ def validate_extended_claim(path: str, status: Object, spec: Object) -> list[Cau
             wrong.append(fields.invalid(f"{at}.containerName", container, _NO_CONTAINER))
         elif resource not in asked[container].get("requests", {}):
             wrong.append(fields.invalid(f"{at}.resourceName", resource, _NO_REQUEST))
-        # Kubernetes reports this error under `path`, too.
+        # Kubernetes' path for this error lacks the index of the mapping, too.
         wrong += names.check(f"{path}.requestName", request, names.dns1123_label_errors)
         if key in seen:
             wrong += [fields.duplicate(f"{at}.{f}", mapping.get(f, "")) for f in _MAPPING]
