@@ -167,3 +167,8 @@ def test_a_file_that_a_working_daemon_misses_on_the_host_is_no_hint():
     )
     assert why(POD, pod, app=log).because == ()
     assert "lacks a needed file" in first_line(why(POD, o.stuck(pod, CRASHED), app=log))
+
+
+def test_a_failed_lookup_of_a_port_names_no_host():
+    log = 'error: dial tcp: lookup tcp/8080": unknown port'
+    assert "Service tcp" not in format_text(why(POD, o.stuck(app(), CRASHED), app=log))

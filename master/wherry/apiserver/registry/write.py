@@ -112,7 +112,7 @@ class StoreWriter:
                 raise
             if isinstance(outcome, WriteOutcome):
                 return outcome
-        raise InternalError(f"update of {name!r} failed after {_ATTEMPTS} conflicts")
+        raise InternalError(f"creation of {name!r} failed after {_ATTEMPTS} conflicts")
 
     async def update_or_delete(self, request: ApiRequest, transform: Transform) -> WriteOutcome:
         """Update or delete an object by the `WritePlan` from `transform`, retrying on conflicts.

@@ -55,8 +55,9 @@ _HOST_VARIABLE: Final = re.compile(r"(.+?)_?(?:HOST|HOSTNAME|ADDR|ADDRESS|SERVER
 _PORTS: Final = {"http": "80", "https": "443"}
 _OWN: Final = ("localhost", "127.0.0.1")
 _WORDS: Final = frozenset(
-    ("address", "error", "failed", "for", "host", "hostname", "name", "of", "the")
+    ("address", "error", "failed", "for", "host", "hostname", "name", "of", "tcp", "the", "udp")
 )
+"""Words that stand where an error message would name a host, as in Go's `lookup tcp/PORT`."""
 _MAX_FILE: Final = 20_000
 _MAX_TARGETS: Final = 6
 _LEAST_SURE: Final = ("NoAddress", "NoOverlay", "NoSubnetLease")
