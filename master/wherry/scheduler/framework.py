@@ -287,7 +287,7 @@ class DefaultPreemption(NamedTuple):
     absolute: int = 100
 
 
-PREEMPTION: Final = DefaultPreemption()
+DEFAULT_CANDIDATE_LIMITS: Final = DefaultPreemption()
 
 
 @dataclass(frozen=True)
@@ -308,7 +308,7 @@ class Profile:
     reserves: Sequence[ReservePlugin] = ()
     name: str = "default-scheduler"
     percentage: int = 0
-    preemption: DefaultPreemption | None = PREEMPTION
+    preemption: DefaultPreemption | None = DEFAULT_CANDIDATE_LIMITS
 
     @cached_property
     def node_local_profile(self) -> "Profile":

@@ -19,7 +19,7 @@ from typing import Final
 from wherry.scheduler.cache.cache import SchedulerCache
 from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.core import filter_for_preemption
-from wherry.scheduler.framework import PREEMPTION, NodeFilter, Profile, Rejection
+from wherry.scheduler.framework import DEFAULT_CANDIDATE_LIMITS, NodeFilter, Profile, Rejection
 from wherry.scheduler.views import PodDisruptionBudget
 
 _LOWEST_PRIORITY: Final = -(2**31)
@@ -68,18 +68,18 @@ def preempt(
         rejections: Why each node rejected the pod.
         budgets: PodDisruptionBudgets, which are respected where there is a choice.
     """
-    percentage, absolute = profile.preemption or PREEMPTION
+    percentage, absolute = profile.preemption or DEFAULT_CANDIDATE_LIMITS
     enough = max(absolute, len(rejections) * percentage // 100)
     found: list[Preemption] = []
     reasons: dict[str, Sequence[str]] = {}
-    known = tuple(budgets)
+    all_budgets = tuple(budgets)  # each node reads them again
     rejects = filter_for_preemption(pod, cache, profile)
     for name, rejection in rejections.items():
         info = cache.node(name)
         if info is None or not rejection.resolvable:
             reasons[name] = ("Preemption is not helpful for scheduling",)
             continue
-        candidate = _select_victims_on_node(pod, info, cache, rejects, known)
+        candidate = _select_victims_on_node(pod, info, cache, rejects, all_budgets)
         if isinstance(candidate, Preemption):
             found.append(candidate)
             if len(found) >= enough and any(not c.violations for c in found):
@@ -99,18 +99,25 @@ def are_victims_terminating(pod: PodInfo, info: NodeInfo | None, victims: Iterab
     Args:
         pod: The pod.
         info: The pod's nominated node.
-        victims: The uids of its victims, as far as this scheduler knows them; another one that
-            led before marked them with a condition.
+        victims: The uids of the victims that this scheduler chose for the pod. A scheduler that
+            was the leader before may have chosen others. Those are recognised by their condition
+            `DisruptionTarget`.
     """
-    there = info.pods if info is not None else {}
-    return any(uid in there for uid in victims) or any(
-        other.priority < pod.priority
-        and other.pod.metadata.deleting
-        and any(
-            condition.type == "DisruptionTarget" and condition.reason == "PreemptionByScheduler"
-            for condition in other.pod.status.conditions
-        )
-        for other in there.values()
+    pods_on_node = info.pods if info is not None else {}
+    if any(uid in pods_on_node for uid in victims):
+        return True
+    return any(
+        other.priority < pod.priority and _is_terminating_by_preemption(other)
+        for other in pods_on_node.values()
+    )
+
+
+def _is_terminating_by_preemption(info: PodInfo) -> bool:
+    if not info.pod.metadata.deleting:
+        return False
+    return any(
+        condition.type == "DisruptionTarget" and condition.reason == "PreemptionByScheduler"
+        for condition in info.pod.status.conditions
     )
 
 
@@ -144,8 +151,10 @@ def _select_victims_on_node(
         for other in lower:
             cache.set_pod(other, info.name)
     if not victims:
-        # The search counts the nominated pods as placed, and the node was rejected only without
-        # them, by a spread constraint for example. The pod fits as soon as they are bound.
+        # The pod fits here without any eviction, although the scheduler rejected this node. The
+        # scheduler requires a fit both with and without the nominated pods, and this search checks
+        # only with them. So a filter, such as a spread constraint, failed in the check without
+        # them. The pod will fit as soon as the nominated pods are bound.
         return _NO_VICTIMS
     broken = {p.uid for p in protected} & {v.uid for v in victims}
     return Preemption(info.name, tuple(sorted(victims, key=_importance_key)), len(broken))

@@ -6,6 +6,7 @@ is back.
 
 import asyncio
 import logging
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
@@ -141,7 +142,8 @@ class LeaseHolder:
             network, self._informers.leases.values(), self._config.node, pod_cidrs_of(node)
         )
         if own is None:
-            # A missing Node that existed before was deleted. Otherwise it has yet to register.
+            # The Node can be missing for two reasons. If the checkpoint has its uid, someone has
+            # deleted it. If not, it has yet to register, and the lease can be taken already.
             node_existed = self._checkpoint.data.node_uid != ""
             if node is None and node_existed:
                 log.warning(
@@ -172,8 +174,7 @@ class LeaseHolder:
                 leases,
                 node=self._config.node,
                 public_ip=attributes["PublicIP"],
-                # Pods of this node may still have addresses from the subnet of the checkpoint.
-                preferred=[*pod_cidrs[:1], *parse_lease_name(self._checkpoint.data.lease_name)[:1]],
+                preferred=self._preferred_subnets(pod_cidrs),
                 nodes=existing_nodes,
                 now=self._clock.now(),
                 pod_cidrs=pod_cidrs,
@@ -192,6 +193,16 @@ class LeaseHolder:
                     if created := await self._create_lease(name, node, attributes):
                         return created
                     reserved.add(subnet)
+
+    def _preferred_subnets(self, pod_cidrs: Sequence[IpNetwork]) -> list[IpNetwork]:
+        """Return the subnets from which this node's pods may still have addresses, best first."""
+        preferred = []
+        if pod_cidrs:
+            preferred.append(pod_cidrs[0])
+        checkpoint_subnets = parse_lease_name(self._checkpoint.data.lease_name)
+        if checkpoint_subnets:
+            preferred.append(checkpoint_subnets[0])
+        return preferred
 
     async def _delete_lease(self, lease: SubnetLease) -> None:
         """Delete another node's lease, unless it has changed since it was listed.

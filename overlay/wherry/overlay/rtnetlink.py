@@ -4,9 +4,11 @@ pyroute2 needs half a millisecond to encode or decode one message, and there are
 (ADR 98).
 
 Every route on the tunnel device counts as ours. The underlay also has routes of the administrator
-and of other programs. Ours carry `ROUTE_PROTOCOL`, and only those are read back from it, so a
-foreign route is never removed as stale. Only a foreign route to exactly a peer's subnet may be
-replaced or deleted.
+and of other programs. Ours carry `ROUTE_PROTOCOL`, and only those are read back from the underlay.
+The overlay therefore never takes a foreign route for a stale one of its own.
+
+The overlay touches a foreign route in one case: when its destination is exactly a peer's subnet.
+Adding our route to that subnet may then replace or delete the foreign one.
 """
 
 import errno
@@ -198,8 +200,10 @@ def _encode_route(route: SubnetRoute, device: int, *, put: bool) -> bytes:
     )
     if not put:
         # A deletion names no gateway, because the kernel would miss a route whose gateway has
-        # drifted. Its protocol is 0, which matches any: a stray route on the tunnel has another
-        # protocol than ours, and so may the direct route that is in the way of an IPv6 gateway.
+        # drifted. It names protocol 0, which matches any protocol, because two kinds of route must
+        # be deleted even if they lack `ROUTE_PROTOCOL`:
+        # * a stray route on the tunnel;
+        # * a direct route that is in the way of an IPv6 gateway (see `_encode_batch`).
         return _RTMSG.pack(*head, 0, _RT_SCOPE_NOWHERE, 0, 0) + key
     if route.gateway is None:
         return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_LINK, _RTN_UNICAST, 0) + key
@@ -216,8 +220,8 @@ def _dump(kind: int, request: bytes) -> Iterator[bytes]:
     with _connect() as link:
         link.send(_encode_message(kind, _NLM_F_DUMP, 0, request))
         while True:
-            for found, _, body in _parse_messages(link.recv(65536)):
-                if found not in (_NLMSG_DONE, _NLMSG_ERROR):
+            for message_type, _, body in _parse_messages(link.recv(65536)):
+                if message_type not in (_NLMSG_DONE, _NLMSG_ERROR):
                     yield body
                 elif code := -_INT.unpack_from(body)[0]:
                     raise OSError(code, os.strerror(code))

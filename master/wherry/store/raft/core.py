@@ -156,7 +156,7 @@ class FollowerTerm:
 def initial_membership(config: RaftConfig) -> bytes:
     """Return the encoded membership with which a member with an empty disk starts."""
     if config.joined is not None:
-        return config.joined.base
+        return config.joined.encoded_membership
     return encode(initial_configuration(config.cluster, config.members, config.peers))
 
 

@@ -2,9 +2,15 @@
 
     election timeout = 10 round trips + 5 fsyncs, each of the slowest voter
 
-It stays between the configured timeout and `MAX_ELECTION_S`. Ten round trips is etcd's advice, and
-an election has four fsyncs in a row: the candidate's vote, a voter's term and vote, the first
-entry.
+It stays between the configured timeout and `MAX_ELECTION_S`. Ten round trips is etcd's advice. Five
+fsyncs leave a margin of one, because an election waits for four in a row:
+
+    1. The candidate saves its vote for itself.
+    2. A voter saves the new term.
+    3. That voter saves its vote.
+    4. The new leader saves its first entry.
+
+Examples of the timeout:
 
     round trip   fsync     timeout
     0.3 ms       2 ms      0.5 s    the lower bound
@@ -12,9 +18,12 @@ entry.
     0.3 ms       300 ms    1.5 s
 
 One pause of a process or a disk must not make the next failover slow. So a round trip is the lowest
-of the last three, and an fsync time the median of the last nine. The timeout rises at once and
-falls slowly, so that no running election timer is much longer than the timeout that the others were
-told.
+of the last three, and an fsync time the median of the last nine.
+
+The timeout rises at once, but it falls slowly. Each member sends its current timeout to the others
+in its probes, and they conclude from it how long an election may take. But the member's running
+election timer was set from an earlier timeout. After a sudden fall, that timer would run much
+longer than the others expect.
 """
 
 import math
@@ -36,7 +45,8 @@ _SLOW_FSYNC_S: Final = 0.025
 _STALL_S: Final = 0.1
 _LONE_STALL_S: Final = 1.0  # a member without peers sends no heartbeats; only its clients wait
 _PEAK_HALF_LIFE_S: Final = 60.0
-"""After a stall of 3 s a disk counts as slow for five minutes, after one of 0.2 s for one."""
+"""The longest recent fsync time is halved once in this period. A stall of 3 s thus makes a disk
+count as slow for five minutes, and a stall of 0.2 s for one minute."""
 
 
 @dataclass(slots=True)
@@ -47,7 +57,8 @@ class _Peer:
     fsync_s: float = 0.0
     # Its round trips to the other members. None until it probes; releases before 0.5 never do.
     told_round_trips_s: Mapping[str, float] | None = None
-    trials_s: Mapping[str, float] = field(default_factory=dict)
+    # How long it needed to send a probe of `TRIAL_BYTES` to each other follower and get the reply.
+    large_probe_times_s: Mapping[str, float] = field(default_factory=dict)
 
 
 class Latencies:
@@ -81,7 +92,9 @@ class Latencies:
     def is_disk_slow(self) -> bool:
         """Whether an fsync in the event loop would be likely to delay a heartbeat.
 
-        A thread adds a third to the store's CPU time of a write, and fast disks pause briefly too.
+        On a slow disk, `WalSyncer` runs the fsyncs in a thread. That adds a third to the store's
+        CPU time of a write. The thresholds are therefore high enough that a fast disk does not
+        count as slow when it pauses briefly.
         """
         stall_s = _STALL_S if self._peers else _LONE_STALL_S
         return self.fsync_s > _SLOW_FSYNC_S or self._peak_fsync_s > stall_s
@@ -93,13 +106,13 @@ class Latencies:
         self._peers.pop(member, None)
 
     def record_probe(
-        self, member: str, fsync_s: float, election_s: float, reaches: Mapping[str, float]
+        self, member: str, fsync_s: float, election_s: float, round_trips_s: Mapping[str, float]
     ) -> None:
-        """Record what `member` says of itself."""
+        """Record the fsync time, election timeout and round trips that `member` reports."""
         self._peer_election_s[member] = election_s
         if member in self._peers:
             self._peers[member].fsync_s = fsync_s
-            self._peers[member].told_round_trips_s = reaches
+            self._peers[member].told_round_trips_s = round_trips_s
 
     def record_reply(self, member: str, sent_at: float, now: float) -> bool:
         """Record a probe's round trip; return False if it overlaps the last one, and is ignored.
@@ -145,11 +158,11 @@ class Latencies:
 
     def record_told_trials(self, member: str, trials_s: Mapping[str, float]) -> None:
         if member in self._peers:
-            self._peers[member].trials_s = trials_s
+            self._peers[member].large_probe_times_s = trials_s
 
     def trials_of(self, member: str) -> Mapping[str, float]:
         """Return how long `member` has lately needed to send `TRIAL_BYTES`, by receiving member."""
-        return self._peers[member].trials_s if member in self._peers else {}
+        return self._peers[member].large_probe_times_s if member in self._peers else {}
 
     def adapt(self, voters: Collection[str], now: float) -> None:
         """Compute `election_s` anew; `voters` are the other members that an election may need."""

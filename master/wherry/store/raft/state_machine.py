@@ -1,7 +1,8 @@
-"""The interface of the replicated state machine, and what else `RaftNode`'s caller needs.
+"""The types that a caller passes to `RaftNode`, and those that it gets back.
 
-That is the settings of a member (`RaftConfig`) and the answers `NoResult` and `JoinResult`. The
-store's own state machine is in `wherry.store.mvcc`.
+The caller passes the `StateMachine` that Raft replicates, and the member's settings (`RaftConfig`).
+`NoResult` says why a command or a read has no result. `JoinResult` is the answer to a member that
+joins. The store's own state machine is in `wherry.store.mvcc`.
 """
 
 from collections.abc import Iterator
@@ -62,10 +63,10 @@ class StateMachine(Protocol[R_co]):
 
 @dataclass(frozen=True, slots=True)
 class JoinResult:
-    """What a member learned on joining: its `id`, and the encoded membership at that time."""
+    """What a member learned on joining: its `id`, and the cluster's membership at that time."""
 
     id: int
-    base: bytes
+    encoded_membership: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +81,12 @@ class RaftConfig:
         election_min_s: Silence after which a member may campaign, at the earliest ...
         election_max_s: ... and at the latest; also how long a leader leads without a majority.
         adapts_election: Whether both grow on slow links and disks (`latency.py`).
-        tick_s: By how much a timeout may be late, and things due at once are put together.
+        tick_s: How late a timeout may fire. Timeouts that are due within this time share one tick.
         snapshot_count: Entries after which a snapshot is taken.
         segment_bytes: Size at which the log goes on in another file.
         snapshot_log_bytes: Size of the commands after which a snapshot is taken in any case.
-        peers: Where each of `members` listens, host:port; empty where the link needs none.
+        peers: Where each of `members` listens, as host:port. It is empty if the members reach each
+            other by name, as in the simulated network of the tests.
         joined: This member's id and the membership when it joined: from its disk if it has run
             before, or from the cluster's answer to its join. It overrides `members`, of which only
             the addresses are then used.

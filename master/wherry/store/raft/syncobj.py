@@ -1,9 +1,17 @@
 """The only module that imports pysyncobj: checks its version and overrides its unsafe methods.
 
-`SyncObjMember` is its `SyncObj` with our log below it, messages instead of sockets, the loop's
-time, and injected chance. It still replicates and elects as PySyncObj does; `core.py` replaces
-what is unsafe in that. Private names of PySyncObj (Python's name mangling calls them `_SyncObj__x`)
-stand here only, behind plain ones; the version and the presence of each are checked on import.
+`SyncObjMember` is a subclass of PySyncObj's `SyncObj`, with four differences:
+
+* It stores its entries in Wherry's write-ahead log.
+* It opens no sockets. Its owner sends and receives the messages.
+* It reads the time from the event loop.
+* It takes its random numbers from a `Random` that the caller passes in.
+
+It still replicates and elects as PySyncObj does. `core.py` replaces the unsafe parts of both.
+
+Only this module uses PySyncObj's private names, which Python mangles to `_SyncObj__x`. It wraps
+them in properties and methods with ordinary names. On import, it checks PySyncObj's version, and
+that each of these private names exists.
 """
 
 import _socket
@@ -89,7 +97,8 @@ class _ForbiddenRandom:
         raise AssertionError(f"pysyncobj uses random.{name}")
 
 
-_FOLLOWER: Final = 0  # its numbers for the roles
+# PySyncObj's numbers for the Raft roles.
+_FOLLOWER: Final = 0
 _LEADER: Final = 2
 
 
@@ -113,10 +122,11 @@ class Member(Node):  # type: ignore[misc]  # untyped library
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
+        # The hash is cached, because each log entry causes several lookups by member.
         self._hash = zlib.crc32(name.encode())
 
     def __hash__(self) -> int:
-        return self._hash  # asked for several times for each entry
+        return self._hash
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Member) and bool(self.id == other.id)
@@ -270,7 +280,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         # PySyncObj starts with an empty list of other members; the configuration fills it later.
         # `_peers` are all other members, and `_other_voters` those that count for a quorum.
         self._peers: dict[str, Member] = {}
-        self._voter = False  # whether this member is one
+        self._voter = False  # whether this member itself counts for a quorum
         super().__init__(Member(config.name), [], conf=conf, transportClass=_Transport)
 
     @property
@@ -327,7 +337,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         """Handle a message that PySyncObj wants to send."""
 
     def _deliver_to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
-        """Pass a message that the core has already checked on to PySyncObj."""
+        """Pass a message to PySyncObj. The core has already checked it."""
         self._SyncObj__onMessageReceived(node, message)
 
     def _send(self, node: Member, message: msg.Message) -> None:

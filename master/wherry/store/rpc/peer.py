@@ -367,7 +367,7 @@ class NetworkLink:
 
         def send_join_answer(got: JoinResult | str) -> None:
             if isinstance(got, JoinResult):
-                connection.send(_encode(Welcome(self._cluster, got.id, got.base)))
+                connection.send(_encode(Welcome(self._cluster, got.id, got.encoded_membership)))
             else:
                 connection.send(_encode(Refused(got)))
 

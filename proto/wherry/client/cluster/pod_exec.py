@@ -14,7 +14,8 @@ from wherry.client.interactive.pod_streams import parse_exit_status
 from wherry.client.rest import RestApi
 
 _STDIN, _STDOUT, _STDERR, _STATUS = range(4)
-_NOTE_BYTES: Final = 2000
+_STDERR_TAIL_BYTES: Final = 2000
+"""How much of the end of stderr a `CalledProcessError` shows in its traceback."""
 
 
 async def run_command(
@@ -30,8 +31,10 @@ async def run_command(
     if isinstance(command, str) or not command:
         raise ConfigError(f"cannot run {command!r}: expected a list, such as ['ls', '-l']")
     streams = ("stdin", "stdout", "stderr") if stdin else ("stdout", "stderr")
-    query = [("container", container), *(("command", word) for word in command)]
-    path = f"{pod.path('exec')}?{urlencode([*query, *((name, 'true') for name in streams)])}"
+    query = [("container", container)]
+    query += [("command", word) for word in command]
+    query += [(stream, "true") for stream in streams]
+    path = f"{pod.path('exec')}?{urlencode(query)}"
     received: defaultdict[int, bytearray] = defaultdict(bytearray)
     # Only version 5 of the protocol can close stdin. Older servers speak only version 4.
     async with open_websocket(api, path, V5 if stdin else V4) as connection:
@@ -49,6 +52,6 @@ async def run_command(
     stderr = bytes(received[_STDERR])
     if check and code:
         error = CalledProcessError(code, command, stdout, stderr)
-        error.add_note(stderr[-_NOTE_BYTES:].decode(errors="replace"))
+        error.add_note(stderr[-_STDERR_TAIL_BYTES:].decode(errors="replace"))
         raise error
     return CompletedProcess(command, code, stdout, stderr)

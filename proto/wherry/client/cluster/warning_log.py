@@ -12,7 +12,7 @@ from wherry.client.cluster.target import Target
 from wherry.client.rest_transport import Headers
 
 log = logging.getLogger(__name__)
-_REMEMBERED: Final = 1000
+_MAX_REMEMBERED_WARNINGS: Final = 1000
 _WARNING: Final = re.compile(r'(\d{3}) \S+ "((?:[^"\\]|\\.)*)"')
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
@@ -21,7 +21,7 @@ class WarningLog:
     """Logs a warning once for each object, because a controller repeats its writes."""
 
     def __init__(self) -> None:
-        self._log_once = functools.lru_cache(_REMEMBERED)(_log_warning)
+        self._log_once = functools.lru_cache(_MAX_REMEMBERED_WARNINGS)(_log_warning)
 
     @contextmanager
     def recording(self, target: Target) -> Iterator[None]:

@@ -3,8 +3,10 @@
     list --> watch from the last revision --ended, lost, or `RENEW_S` old--> watch again
       ^-------- that revision is compacted; the difference of the lists becomes events
 
-A master that has lost the store keeps its watches open and sends nothing. A list fails there, which
-moves the client on, so each watch is renewed regularly after a list of one object.
+A master that has lost its store may keep a watch open and send nothing. To the client, that looks
+like a cluster in which nothing changes. A list at that master fails, however, and the failure makes
+the client switch to another API server. The client therefore ends each watch after `RENEW_S`, lists
+one object to test the server, and then watches again.
 """
 
 import asyncio
@@ -97,8 +99,9 @@ class ResumingWatch:
             await asyncio.sleep(_PAUSE_S)
 
     async def _reconnect(self, patience_s: float) -> list[Event]:
-        """Wait until a server answers a list, since a watch without events cannot show that.
+        """Wait until a server answers a list.
 
+        A watch cannot serve as this test, because it may be silent on a healthy server too.
         Without a revision to resume from, return the changes that the whole list shows.
         """
         backoff = Backoff(None, first_s=_PAUSE_S, most_s=1.0)
@@ -183,5 +186,6 @@ async def _next_batch(batches: _Batches, deadline: float) -> Sequence[WatchEvent
 
 def _uid_and_revision(obj: Object) -> tuple[str, str]:
     meta = obj["metadata"]
-    uid = meta.get("uid") or f"{meta.get('namespace')}/{meta['name']}"  # of an aggregated API
+    # An object of an aggregated API may have no uid. Its namespace and name then identify it.
+    uid = meta.get("uid") or f"{meta.get('namespace')}/{meta['name']}"
     return uid, meta.get("resourceVersion", "")
