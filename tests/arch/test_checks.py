@@ -26,7 +26,7 @@ LOADED_BY = {
 """The only files of their languages, which have no linter here."""
 DATA_SUFFIXES = {".binpb", ".env", ".json", ".jsonc", ".lock", ".md", ".mod", ".png", ".svg"}
 DATA_SUFFIXES |= {".sum", ".toml", ".txt", ".typed", ".yaml", ".yml"}
-DATA_NAMES = {".gitattributes", ".gitignore", "image", "ports"}
+DATA_NAMES = {".gitattributes", ".git-blame-ignore-revs", ".gitignore", "image", "ports"}
 GENERATED = "proto/wherry/wire/"
 
 
