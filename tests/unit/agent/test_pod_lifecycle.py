@@ -129,6 +129,17 @@ def test_forced_deletion_runs_the_pre_stop_hook() -> None:
     play(scenario, runtime=Stubborn)
 
 
+def test_restart_all_containers_runs_no_pre_stop_hook() -> None:
+    async def scenario(bench: Bench) -> None:
+        apps = [one("a", lifecycle=PRE_STOP), one("b", **on_42("RestartAllContainers"))]
+        await bench.create("p", containers=apps)
+        await bench.until(ready)
+        await crash(bench, "b", 42)
+        assert bench.runtime.story() == [(0, "a", 2)]
+
+    play(scenario, runtime=Stubborn)
+
+
 def test_a_sidecars_readiness_counts_also_while_the_pod_terminates() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p", initContainers=[sidecar("s", readinessProbe=PROBE)])

@@ -194,7 +194,8 @@ class ContainerActions:
     async def kill(self, pod: Pod | None, action: KillContainer, pod_ip: str) -> None:
         """Run the preStop hook and stop the container, both within the grace period.
 
-        No hook is started if `pod` is None.
+        No hook is started if `pod` is None, or if there is no grace period. A pod that terminates
+        has started its hooks already.
 
         Raises:
             RuntimeRefusedError: the runtime refused.
@@ -204,7 +205,8 @@ class ContainerActions:
         began = self._node.clock.monotonic()
         if pod is not None and container is not None:
             self._events.record_container_event(pod, container, "Normal", "Killing", action.message)
-            self.begin_pre_stop(pod, container.name, action.id, pod_ip)
+            if action.grace_s > 0:
+                self.begin_pre_stop(pod, container.name, action.id, pod_ip)
         if hook := self._pre_stops.get(action.id):
             await asyncio.wait({hook}, timeout=max(action.grace_s, 1))
             if hook.cancel() and pod is not None and container is not None:
