@@ -154,8 +154,8 @@ def test_the_index_lists_every_decision_by_its_title():
         assert f"[{number}]({path.name}) {title}\n" in index
 
 
-def test_code_tour_files_exist_and_total_about_10000_lines():
+def test_code_tour_files_exist_and_total_under_10000_lines():
+    """Its files exist, and are fewer than 10,000 lines together."""
     files = set(re.findall(r"^\| \[`([^`]+)`\]", TOUR, re.MULTILINE))
     assert len(files) > 30
-    lines = sum(len((ROOT / name).read_text().splitlines()) for name in files)
-    assert round(lines, -3) == 10_000
+    assert sum(len((ROOT / name).read_text().splitlines()) for name in files) < 10_000
