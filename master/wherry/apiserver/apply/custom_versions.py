@@ -69,23 +69,27 @@ class CustomVersions:
         All fields of `last` are removed in its version. The rest is then converted to the version
         of each manager, whose fields are put back. What is still missing has been given up.
         """
-        first = self._version_of(last)
-        owned: dict[str, FieldSet] = {first: {}}
+        last_version = self._version_of(last)
+        owned: dict[str, FieldSet] = {last_version: {}}
         for each in managers:
             version = self._version_of(each)
             owned[version] = union(owned.get(version, {}), each.fields)
-        if not difference(last.fields, owned[first]):
+        if not difference(last.fields, owned[last_version]):
             return merged
         prunings = {
             version: Pruning(self.convert(merged, version), self.type_in(version))
             for version in owned
         }
-        rest = prunings[first].without(last.fields)
-        # A struct may be owned in one version and a field in it in another, in either order.
-        for version in [*owned] * min(len(owned), 2):
-            rest = prunings[version].put_back(self.convert(rest, version), owned[version])
-        pruned = prunings[first].without_missing(self.convert(rest, first), last.fields)
-        if pruned == self.convert(merged, first):
+        rest = prunings[last_version].without(last.fields)
+        # A struct may be owned in one version, and a field inside it in another. Either version
+        # may come first, so several versions need a second pass.
+        passes = 2 if len(owned) > 1 else 1
+        for _ in range(passes):
+            for version, fields in owned.items():
+                rest = prunings[version].put_back(self.convert(rest, version), fields)
+        rest = self.convert(rest, last_version)
+        pruned = prunings[last_version].without_missing(rest, last.fields)
+        if pruned == self.convert(merged, last_version):
             return merged
         return self.convert(pruned, self._requested.api_version)
 

@@ -157,7 +157,9 @@ def _choose(
     if len(fit) == 1:
         return fit[0]
     listing = f"'wherry volume list --kept -n {namespace}'"
-    if fit:  # the newest may be the empty one that git has made in between
+    if fit:
+        # The newest volume is not always the right one: a GitOps controller may have created the
+        # PVC again after its deletion, and that PVC's volume is empty.
         raise ConfigError(f"PVC {claim} has {len(fit)} kept volumes: give an --id from {listing}")
     found.require_complete()
     if RESTORED_FROM in annotations and not wanted:

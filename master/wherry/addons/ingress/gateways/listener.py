@@ -143,11 +143,15 @@ def _sni_names(
     Of several certificates, one that is only for `blog.home.test` must not stand for all of
     `*.home.test`: HAProxy prefers a wildcard's ECDSA key to an exact name's RSA key.
     """
-    whole = [(hostname, pem) for pem in pems]
+    by_hostname = [(hostname, pem) for pem in pems]
     if not hostname:
-        return whole
-    named = [(name, pem) for pem in pems for name in _names_within(hostname, pem, narrower)]
-    return list(dict.fromkeys(named if named and len(pems) > 1 else whole + named))
+        return by_hostname
+    by_own_names = [(name, pem) for pem in pems for name in _names_within(hostname, pem, narrower)]
+    if len(pems) > 1 and by_own_names:
+        pairs = by_own_names
+    else:
+        pairs = by_hostname + by_own_names
+    return list(dict.fromkeys(pairs))  # without duplicates
 
 
 def _names_within(hostname: str, pem: str, narrower: Sequence[str]) -> Iterator[str]:
