@@ -7,9 +7,7 @@ from lablib.chaos.rest import Connection
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 PODS = "/api/v1/namespaces/default/pods"
 ROUNDS = 3
-"""Whoever else uses the machine makes an operation dearer and never cheaper: the cheapest
-counts.
-"""
+"""Other load on the machine can only raise an operation's cost, so the lowest cost counts."""
 
 
 def config_map(number: int, stamp: float = 0.0) -> dict[str, Any]:
