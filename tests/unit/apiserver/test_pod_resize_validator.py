@@ -6,6 +6,8 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NODE, POD
+from wherry.apiserver.admission.config import AdmissionFlags
+from wherry.apiserver.registry.config import RegistryConfig
 
 
 def containers(cpu: str, memory: str):
@@ -34,6 +36,20 @@ def test_a_resize_may_ask_for_the_whole_node_and_no_more() -> None:
         assert refused.value.to_status()["details"]["causes"] == [{"reason": "NodeCapacity"}]
 
     in_world(story)
+
+
+def test_without_the_plugin_a_resize_may_be_larger_than_the_node() -> None:
+    async def story(w: World) -> None:
+        status = {"allocatable": {"cpu": "2", "memory": "1Ki"}}
+        await w.create(NODE, metadata={"name": "n1"}, status=status)
+        spec = {"nodeName": "n1", "containers": containers("1", "100")}
+        await w.create(POD, "default", metadata={"name": "p"}, spec=spec)
+        await resize(w, "3", "100")
+        pod = orjson.loads(await w.api.get(POD, "p", "default"))
+        assert pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] == "3"
+
+    flags = AdmissionFlags(disable_admission_plugins=("PodResizeValidator",))
+    in_world(story, config=RegistryConfig(admission=flags.load_config()))
 
 
 def test_a_pod_whose_node_is_gone_cannot_be_resized() -> None:
