@@ -97,6 +97,9 @@ def describe_other_copies(plan: UndoPlan) -> Iterator[str]:
 def describe_empty_plan(plan: UndoPlan) -> str:
     """Say why an undo has written nothing, and where else to look."""
     state = plan.situation
+    if state.cause and state.later_burst:
+        hint = deletion_burst_hint(state.target, state.later_burst)
+        return f"Nothing was changed. After {state.target} had come back, {hint}"
     if plan.other_copies:
         return "Nothing was changed. The data of deleted PVCs returns with the commands above."
     if state.cause is None or is_deletion(state.cause):

@@ -69,6 +69,7 @@ class UndoState:
         closed: The namespaces whose custom objects stay out, because they were deleted since.
         successor: The creation of another namespace in the place of the target's.
         burst: Deletions in the namespace that this undo does not cover.
+        later_burst: Deletions in the target, a namespace, after it has come back.
         secrets: Secrets with their values, by uid and resourceVersion.
         no_secrets: Why the values of other Secrets were not found, with the remedy.
         claims: What was found of each deleted claim's data.
@@ -106,6 +107,7 @@ class UndoState:
     closed: list[Ref] = field(default_factory=list)
     successor: Change | None = None
     burst: list[Change] = field(default_factory=list)
+    later_burst: list[Change] = field(default_factory=list)
     secrets: dict[tuple[str, str], SecretCopy] = field(default_factory=dict, repr=False)
     no_secrets: str = (
         "the history has none, and no master's files were read. Run 'wherry undo' as root on a "

@@ -419,7 +419,10 @@ class _UndoStateReader:
         if not creations:
             return
         by_object = defaultdict[Ref, list[Change]](list)
-        for change in await self._reader.timeline(namespace, creations[-1].time + 1e-6):
+        timeline = await self._reader.timeline(namespace, creations[-1].time + 1e-6)
+        if self._target.kind == k.NAMESPACE:
+            self._situation.later_burst = target_change.deletions_after_undo(timeline, namespace)
+        for change in timeline:
             if (ref := self._reader.changed_ref(change)) and ref != self._target:
                 by_object[ref].append(change)
         for ref, changes in by_object.items():

@@ -242,6 +242,13 @@ def last_deletion_burst(changes: Sequence[Change], namespace: str) -> list[Chang
     return burst
 
 
+def deletions_after_undo(changes: Sequence[Change], namespace: str) -> list[Change]:
+    """Return the last run of deletions in a namespace, unless an undo has written there since."""
+    burst = last_deletion_burst(changes, namespace)
+    undone_at = (each.time for each in changes if each.manager.startswith(MANAGER))
+    return burst if burst and burst[-1].time > max(undone_at, default=0.0) else []
+
+
 def _has_begun(change: Change, burst: Sequence[Change]) -> bool:
     """Tell whether the deletions of `burst` follow from an edit just before them.
 

@@ -150,6 +150,24 @@ def test_deleted_namespace_is_restored_with_its_user_created_objects(shop):
 
     shop.delete("rolebinding/alice")
     shop.patch("deploy/web", {"spec": {"replicas": 2}})
+    assert "Nothing was changed" in shop.undo()
+    assert (shop.get("rolebinding/alice"), shop.get("deploy/web")["spec"]["replicas"]) == (None, 2)
+
+
+def test_undo_offers_objects_deleted_after_their_namespace_came_back(shop):
+    shop.apply(config_map("a"), config_map("b"))
+    shop.delete()
+    shop.undo()
+    shop.apply(config_map("new"))
+    shop.delete("cm/a", "cm/new")
+
+    printed = shop.undo()
+
+    assert "deleted 2 object(s)" in printed
+    assert not shop.get("cm/a")
+    type_hint(shop, printed)
+    assert shop.get("cm/a")
+    assert shop.get("cm/new")
     assert "Nothing to do" in shop.undo()
 
 
