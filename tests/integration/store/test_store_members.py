@@ -158,6 +158,22 @@ def test_a_member_is_added_as_a_learner_promoted_and_another_lost_and_removed(
     asyncio.run(put(processes, 400, 10))
 
 
+def test_refusal_while_a_member_is_down_names_the_remedy(processes: Growing) -> None:
+    asyncio.run(put(processes, 0, 1))
+    victim = leader(processes, "m1")
+    gone = f"{processes.list()[victim]['ID']:x}"
+    survivor = next(name for name in processes.names if name != victim)
+    processes.kill(victim)
+    asyncio.run(put(processes, 1, 1))  # The new leader has never heard from the victim.
+    add = ("add", "m9", "--peer-addr", "127.0.0.1:1", "--learner")
+
+    refused = processes.member(*add, through=survivor)
+
+    assert refused.stderr.startswith("Error: etcdserver: unhealthy cluster\nAnother member is down")
+    processes.until_done("remove", gone, through=survivor)
+    processes.until_done(*add, through=survivor)
+
+
 def test_a_leader_that_is_removed_hands_over_first_and_stops(processes: Growing) -> None:
     asyncio.run(put(processes, 0, 10))
     old = leader(processes, "m1")

@@ -17,6 +17,7 @@ from wherry.api.errors import WherryError
 from wherry.process.flags import Argument, Flag, Group, Word
 from wherry.process.text_table import format_grid
 from wherry.store.members.membership import (
+    UNHEALTHY,
     AddMember,
     Change,
     MemberError,
@@ -151,6 +152,12 @@ def _send_change(socket: Path, change: Change) -> tuple[messages.Member, tuple[M
     status, got = _run_with_client(socket, request_change)
     if isinstance(got, MemberError):
         click.echo(f"Error: {got.message}", err=True)
+        if got == UNHEALTHY:
+            click.echo(
+                "Another member is down, and 'wherry status' names it. First start that member, "
+                "or remove it.",
+                err=True,
+            )
         sys.exit(1)
     return status, got
 
