@@ -183,9 +183,10 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     page.section = "Remove a master"
     page.type(m1, "kubectl drain", NAME="m3")
     page.block(m3, 1)
-    page.block(m1, 3, NAME="m3")
+    page.block(m1, 2, NAME="m3")
     has_voters(m1, "m1", "m2")
-    page.block(m1, 2, ID=members(m1)["m2"])
+    page.section = "Remove a dead master"
+    page.block(m1, ID=members(m1)["m2"])
     m2.destroy()
     note(m1, "last")
 

@@ -83,6 +83,12 @@ def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> N
     page.block(m1)
     assert notes(m1) == {"one"}
 
+    # A second restore is given up, while `store.old` is left from the first.
+    note(m1, "two")
+    for command in ("systemctl stop", "mv -T --backup", "mv -T /var", "systemctl start"):
+        page.type(m1, command)
+    assert notes(m1) == {"one", "two"}
+
     m2, m3 = (machines.join(m1, guest, "master", "node") for guest in (M2, M3))
     has_voters(m1, "m1", "m2", "m3")
     save_snapshot("three")
@@ -91,15 +97,15 @@ def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> N
     for master in (m1, m2, m3):
         page.type(master, "systemctl stop")
     for master in (m1, m2, m3):
-        master.run("sh", "-c", f"cp {SHARE}/now.snap /root; rm -rf /var/lib/wherry/store.old")
+        master.run("cp", f"{SHARE}/now.snap", "/root")
         page.block(master, **{"--name m1": f"--name {master.guest.name}"})
     for master in (m1, m2, m3):
         page.type(master, "systemctl start wherry")
-    assert notes(m3) == notes(m1) == {"one", "three"}
+    assert notes(m3) == notes(m1) == {"one", "two", "three"}
 
     page.section = "Back up a master"
     page.block(m1)
-    m2.run("sh", "-c", "systemctl stop wherry; rm -r /var/lib/wherry/store.old")
+    m2.run("systemctl", "stop", "wherry")
     m1.destroy()
     m3.destroy()
 
@@ -107,7 +113,7 @@ def test_commands_of_the_backup_page_work_as_documented(machines: Machines) -> N
     m1 = machines.site.boot(M1)
     m1.run("ln", "-s", str(SHARE / "nas"), "/mnt/nas")
     page.block(m1, pipx=pipx)
-    assert notes(m1) == {"one", "three"}
+    assert notes(m1) == {"one", "two", "three"}
     m1.kubectl("delete", "node", "m2", "m3")
     run_pod(m1, "through-the-mirror")
     assert "max_concurrent_downloads = 7" in m1.run("cat", "/etc/wherry/containerd.toml")

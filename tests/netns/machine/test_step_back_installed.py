@@ -188,7 +188,7 @@ def test_removing_a_master_keeps_its_volumes(machines: Machines):
 
     follow(section, m1, CLAIM="notes", NAMESPACE="default", OTHER="m1 --yes", NAME="m3")
     assert "default/notes" not in follow(section, m3, 1)
-    follow(section, m1, 3, NAME="m3")
+    follow(section, m1, 2, NAME="m3")
     assert in_pod(m1, "cat /notes/file") == "mine\n"
 
     last = m1.run("wherry", "uninstall", "--purge", "--dry-run")

@@ -118,9 +118,9 @@ def read_newest_store_copy(
 ) -> StoreState | None:
     """Read the newest copy of a store that is gone or damaged.
 
-    The owner moves it to `store.old`, or into that directory if it exists. An interrupted restore
-    has set it aside too. A scheduled snapshot knows at least a part. Only copies with the cluster
-    id of the last start count.
+    The owner moves it to `store.old`; a plain `mv` puts it into that directory if it exists. An
+    interrupted restore has set it aside too. A scheduled snapshot knows at least a part. Only
+    copies with the cluster id of the last start count.
     """
     directory = store.parent
     cluster = read_pin(pin_file(f"{store}.sock"))
