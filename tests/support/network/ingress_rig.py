@@ -154,6 +154,7 @@ class Rig:
         ports = (80, 443, 6443, 8080, 8443, 10254)
         self.ports = dict(zip(ports, ports if addresses else claim(6), strict=True))
         self._stack = stack
+        self._switches = 0
         self.directory = directory
         self.setup = HaproxySettings(
             default_pem=generate_default_certificate(CLOCK.now()),
@@ -278,12 +279,16 @@ class Rig:
     async def switch(self, backend: str, *, alone: bool = True) -> None:
         """Point the Ingress `switch` at a backend; wait until requests get there, and `alone`.
 
-        Its annotation changes too, so HAProxy is reloaded.
+        Its annotation changes too, so HAProxy is reloaded. The annotation is a new one each time,
+        because an old process that still accepts connections may have the same backend.
         """
-        await self.ingress("switch", backend, {"x-forwarded-prefix": f"/{backend}"})
+        self._switches += 1
+        prefix = f"/switch-{self._switches}"
+        await self.ingress("switch", backend, {"x-forwarded-prefix": prefix})
         async with asyncio.timeout(DEADLINE_S):
-            while (await self.ask("switch/")).get("to") != backend:
+            while (seen := await self.ask("switch/")).get(">x-forwarded-prefix") != prefix:
                 await asyncio.sleep(0.02)
+        assert seen["to"] == backend
         if alone:
             await self.handed_over()
 
