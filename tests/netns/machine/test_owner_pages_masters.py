@@ -130,6 +130,9 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     machines.install(m1)
     page.type(m1, "export KUBECONFIG")
 
+    # Without the site's registry a master keeps Debian's kubectl, about which its status warns.
+    page.words["--role node"] = f"--role node --registry-mirror {REGISTRY}"
+
     page.section = "From one master to three"
     page.words["TOKEN"] = page.block(m1, 0).strip()
     page.block(m2, 1, pipx=pipx)
@@ -160,7 +163,7 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     m1.run("wherry", "restore", "--force", "/root/m1.tar")
     m1.run("wherry", "install", timeout_s=900)
     wait(lambda: "runs another cluster: its cluster id" in status(m2), "the report")
-    assert m2.attempt("wherry", "status").returncode == 2
+    page.type(m2, "wherry status", code=2)
     note(m2, "kept")
     page.block(m1, 0, TOKEN=master_token(m2))
     wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
