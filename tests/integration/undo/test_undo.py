@@ -171,6 +171,19 @@ def test_undo_offers_objects_deleted_after_their_namespace_came_back(shop):
     assert "Nothing to do" in shop.undo()
 
 
+def test_object_deleted_after_it_had_come_back_returns_with_its_own_undo(shop):
+    shop.apply(config_map("a"), config_map("b"))
+    shop.delete()
+    shop.undo()
+    shop.delete("cm/a", "cm/b")
+    shop.undo("cm/a")
+
+    assert "configmap/b: it was deleted after it had come back" in shop.undo()
+    assert not shop.get("cm/b")
+    shop.undo("cm/b")
+    assert shop.get("cm/b")
+
+
 def test_undo_offers_objects_deleted_just_before_their_namespace(shop):
     shop.apply(config_map("a"), config_map("b"))
     shop.delete("cm/a")
