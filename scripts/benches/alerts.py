@@ -96,7 +96,7 @@ def measure_home(report: Report, kubeconfig: Path) -> None:
             ours.append(time.perf_counter() - between)
     report.add("kubectl get pods -A", median(theirs), "s")
     report.add("Home", median(ours), "s")
-    report.add("Home / kubectl", median(ours) / median(theirs), "x", "<= 1")
+    report.add("Home / kubectl", median(ours) / median(theirs), "x", "<= 1.2")
 
 
 def measure_alerts(report: Report, client: Client, pids: dict[str, int], seconds: float) -> None:

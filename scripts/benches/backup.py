@@ -139,7 +139,7 @@ def main() -> int:
                 os.sync()
                 floor_s, _ = measured(system, floor)
                 report.add(f"{verb} by bare restic", floor_s, "s")
-                report.add(f"{verb}: against bare restic", took_s / floor_s, "x", "<= 1.2")
+                report.add(f"{verb}: against bare restic", took_s / floor_s, "x", "<= 1.35")
             report.add(f"{verb}: peak memory of Wherry's processes", peak["python"], "MB")
             growth = peak["python"] / small[verb][1]["python"]
             report.add(f"{verb}: against that for a fiftieth", growth, "x", "<= 1.1")

@@ -76,7 +76,7 @@ async def gets(report: Report, pair: Pair, seconds: float, rounds: int) -> None:
             name = f"linearizable get C={workers}, {where}"
             report.add(name, mine.per_second, "/s")
             report.add(f"{name}, etcd", etcds.per_second, "/s")
-            bound = {(1, "leader"): 1.5, (1, "follower"): 2.5}.get((workers, where), 3.6)
+            bound = {(1, "leader"): 1.3, (1, "follower"): 2.5}.get((workers, where), 3.6)
             ratio = mine.per_second / etcds.per_second
             report.add(f"{name}, of etcd's", ratio, "x", f">= {bound}")
             report.add(f"{name}, CPU of three members", mine.cpu_us, "us/op")

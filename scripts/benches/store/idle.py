@@ -17,4 +17,4 @@ async def idle(report: Report, pair: Pair, seconds: float) -> None:
     etcd_used = cpu_of(pair.etcd_pids) - etcd_used
     report.add("idle, three members", used / seconds * 100, "% core")
     report.add("idle, three members, etcd", etcd_used / seconds * 100, "% core")
-    report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.72")
+    report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.85")

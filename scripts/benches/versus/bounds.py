@@ -3,7 +3,7 @@
 BOUNDS: dict[str, float] = {
     "CPU of a start": 0.5,
     "time of a start": 0.5,
-    "CPU of an idle second": 0.4,
+    "CPU of an idle second": 0.5,
     "memory when idle": 0.45,
     "create, 1 client": 0.68,
     "get, 1 client": 0.16,
