@@ -264,8 +264,10 @@ def test_cluster_recovers_from_the_last_surviving_etcd_member(tmp_path):
     master = Master(tmp_path / "m1")
     with etcd_of_page(tmp_path / "etcd", hosts) as etcd, master.up(*etcd.flags):
         assert master.kubectl("create", "configmap", "newest")
+        # etcd discards what its log does not mark as committed. The next write brings that mark.
+        assert master.kubectl("create", "configmap", "later")
         until(
-            lambda: "newest" in etcd.shell("etcdctl get --prefix --keys-only /registry/configmaps")
+            lambda: "later" in etcd.shell("etcdctl get --prefix --keys-only /registry/configmaps")
         )
         for name in hosts:
             etcd.kill(name)
