@@ -314,8 +314,8 @@ BROKEN = (
         "job-account",
         "job/task",
         "NotFound",
-        "serviceaccount/runer",
-        [made("ServiceAccount", "runner"), made("Job", "task", job(serviceAccountName="runer"))],
+        "serviceaccount/shiper",
+        [made("ServiceAccount", "shipper"), made("Job", "task", job(serviceAccountName="shiper"))],
     ),
     Situation(
         "job-scheduler",
