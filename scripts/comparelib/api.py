@@ -24,11 +24,12 @@ from comparelib.shrink import shrink
 from wherry.testing.credentials import Pki
 
 _GATES = """
-    ClusterTrustBundle ClusterTrustBundleProjection ContainerRestartRules DRAConsumableCapacity
-    DRADeviceBindingConditions DRADeviceTaints DRAExtendedResource DRAPartitionableDevices
-    DeploymentReplicaSetTerminatingReplicas EnvFiles HPAConfigurableTolerance HostnameOverride
-    ImageVolume MaxUnavailableStatefulSet MutableCSINodeAllocatableCount PodCertificateRequest
-    MutatingAdmissionPolicy RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation
+    ClearingNominatedNodeNameAfterBinding ClusterTrustBundle ClusterTrustBundleProjection
+    ContainerRestartRules DRAConsumableCapacity DRADeviceBindingConditions DRADeviceTaints
+    DRAExtendedResource DRAPartitionableDevices DeploymentReplicaSetTerminatingReplicas EnvFiles
+    HPAConfigurableTolerance HostnameOverride ImageVolume MaxUnavailableStatefulSet
+    MutableCSINodeAllocatableCount PodCertificateRequest MutatingAdmissionPolicy
+    RelaxedServiceNameValidation ResourceHealthStatus StrictIPCIDRValidation
 """.split()  # noqa: SIM905
 """Features that Wherry has, and that are off by default in Kubernetes 1.34."""
 

@@ -13,8 +13,11 @@ from comparelib import servers
 from support.ports import claim
 from wherry.testing.credentials import Pki, write_private
 
-_GATES = "--feature-gates=DeploymentReplicaSetTerminatingReplicas=true"
-"""On by default in 1.36."""
+_GATES = (
+    "--feature-gates=ClearingNominatedNodeNameAfterBinding=true,"
+    "DeploymentReplicaSetTerminatingReplicas=true"
+)
+"""On by default in 1.36, and always on in Wherry."""
 _SHARED_FLAGS = (
     "--node-monitor-grace-period=24h",  # nobody sends heartbeats
     "--node-eviction-rate=1000",  # this and the next: one story's nodes must not delay another's
