@@ -6,6 +6,8 @@ Pure.
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from wherry.api.kinds import CONTROLLER_REVISION, POD, Kind
 from wherry.api.objects import Pod
 from wherry.control.framework import (
@@ -13,6 +15,7 @@ from wherry.control.framework import (
     NOTHING,
     ORPHANS,
     Action,
+    Caches,
     Environment,
     Index,
     Result,
@@ -21,6 +24,7 @@ from wherry.control.framework import (
 )
 from wherry.controllers.views import ControllerRevision, DaemonSet, StatefulSet
 from wherry.controllers.workload.ownership import adopt_and_release, owner_still_exists
+from wherry.controllers.workload.revision_history import revision_name, split_revisions
 
 INDICES: Final = tuple(
     Index(kind, name, keys_of)
@@ -38,6 +42,8 @@ async def dependents_of(
     adoptable: Callable[[Pod], bool] = lambda _pod: True,
 ) -> Dependents | Result:
     """Return the owner's pods and revisions, or a result that first adopts or releases some.
+
+    The revisions may include one that `_borrow_revision` has taken from a predecessor.
 
     Args:
         kind: Kind of the owner.
@@ -59,7 +65,36 @@ async def dependents_of(
         claims += actions
     if not claims:
         pods, revisions = found
+        if borrowed := _borrow_revision(kind, owner, revisions, env.caches):
+            revisions.append(borrowed)
         return pods, revisions
     if env.current and await owner_still_exists(kind, owner.metadata, env):
         return Result(claims)  # count again when the cache shows them
     return NOTHING
+
+
+def _borrow_revision(
+    kind: Kind, owner: DaemonSet | StatefulSet, own: list[ControllerRevision], caches: Caches
+) -> ControllerRevision | None:
+    """Return a predecessor's revision that has the name and the template of the owner's next one.
+
+    A set that is deleted and created again may find that revision before the garbage collector has
+    orphaned or removed it. As in Kubernetes, this is no hash collision: with another hash, the
+    controller would restart all the pods that it adopts.
+    """
+    meta = owner.metadata
+    template = owner.spec.template
+    name = revision_name(meta, template, owner.status.collision_count or 0)
+    revision: ControllerRevision | None = caches[CONTROLLER_REVISION].get(
+        f"{meta.namespace}/{name}"
+    )
+    if revision is None or (ref := revision.metadata.controller) is None:
+        return None
+    is_predecessors = ref.kind == kind.kind and ref.name == meta.name and ref.uid != meta.uid
+    if not is_predecessors or split_revisions(template, [revision]).current is None:
+        return None
+    history = split_revisions(template, own)
+    if history.current is not None:
+        return None
+    # With the highest number already, the revision needs no write from a set that does not own it.
+    return replace(revision, revision=history.next_revision_number)
