@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from support import ROOT, forks
@@ -20,8 +22,11 @@ from support.store.real.etcd_of_page import Etcd, block, etcd_of_page
 from support.store.real.process import Host
 from support.waiting import until
 from wherry.client.clock import SystemClock
+from wherry.machine.data_directory import MOVE
 from wherry.machine.datastore.flags import ENDPOINT, FILES, Datastore
 from wherry.machine.datastore.health import probe_etcd
+from wherry.machine.datastore.startup_store_check import MoveOrder, cluster_id
+from wherry.machine.masters.address_files import read_masters
 from wherry.machine.recovery.master_archive_hook import send_master_archive
 from wherry.pki.certificates import create_ca
 from wherry.pki.tls import TlsFiles
@@ -174,6 +179,30 @@ def test_cluster_migrates_to_etcd_and_survives_an_etcd_restore(etcd, tmp_path):
         etcd.start("e1")
         master.says("etcd is empty")
         assert etcd.shell("etcdctl get --prefix --keys-only /registry") == ""
+
+
+@pytest.mark.release
+def test_repeated_move_knows_that_it_is_done_while_the_master_starts_again(etcd, tmp_path):
+    master = Master(tmp_path / "m1")
+    cluster_yaml = master.directory / "cluster.yaml"
+    with master.up():
+        before_move = cluster_yaml.read_bytes()
+        master.done("datastore", "move", *etcd.flags)
+
+    # Go back to the moment when the move is done, and the master is about to start on etcd.
+    moved = read_masters(master.directory)
+    order = MoveOrder(cluster_id(master.directory), moved.datastore.flags, stop=True, done=True)
+    (master.directory / MOVE).write_bytes(msgspec.json.encode(order))
+    (master.directory / "store.before-move-1").rename(master.directory / "store")
+    cluster_yaml.write_bytes(before_move)
+
+    # A port in use ends that start just after it has set the old store aside.
+    with socket.create_server(("", moved.ports["secure"])):
+        assert str(moved.ports["secure"]) in master.refused("up", *etcd.flags)
+    assert not (master.directory / "store").exists()
+
+    said = master.refused("datastore", "move", *etcd.flags, "--timeout=1")
+    assert "the cluster has moved, but m1 is not ready yet" in said
 
 
 @pytest.mark.release

@@ -2,6 +2,7 @@
 
 import hashlib
 import itertools
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -9,7 +10,7 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.machine.data_directory import MOVE
 from wherry.machine.default_directory import service_of
-from wherry.machine.masters.address_files import read_masters, read_or_empty
+from wherry.machine.masters.address_files import read_masters, read_or_empty, write_masters
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.remedy_messages import SetFlags
 from wherry.process.files import sync_directory
@@ -45,7 +46,8 @@ def check_store(machine: MachineConfig) -> None:
         ConfigError: the objects are in etcd and the flags name none, or the other way round.
     """
     directory = machine.directory
-    was = read_masters(machine.directory).datastore
+    cluster = read_masters(directory)
+    was = cluster.datastore
     store = directory / "store"
     order = read_move_order(directory)
     if was and not machine.datastore:
@@ -59,6 +61,9 @@ def check_store(machine: MachineConfig) -> None:
         if store.exists():
             names = (directory / f"store.before-move-{number}" for number in itertools.count(1))
             store.rename(next(name for name in names if not name.exists()))
+        # At every moment, either the order or `cluster.yaml` must say that the cluster has moved.
+        flags = {**cluster.flags, **machine.datastore.flags}
+        write_masters(directory, replace(cluster, flags=flags))
         (directory / MOVE).unlink()
         sync_directory(directory)
     if machine.datastore and any(store.glob("*.wal")):
