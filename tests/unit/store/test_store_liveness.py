@@ -125,6 +125,26 @@ def test_nothing_stalls_with_three_members(seed):
     assert min(in_time["write"], in_time["read"], in_time["event"]) > 5
 
 
+@pytest.mark.parametrize(
+    ("seed", "faults"),
+    [
+        pytest.param(
+            405,
+            "2.269 rate leader * 2028.04,990.643,483.902,236.373 3 for 27.502",
+            id="the successor still lacks entries when the time is up",
+        ),
+        pytest.param(
+            365,
+            "2.357 rate leader * 1255.5,430.097,147.339 3 for 23.161",
+            id="the leader steps down while its entries are under way",
+        ),
+    ],
+)
+def test_leadership_transfer_finishes_although_the_link_gets_narrower(seed, faults):
+    schedule = tuple(parse(faults, slow_faults.KINDS))
+    assert fuzz(Plan(seed, members=5, faults=schedule, liveness=True)).in_time["write"] > 5
+
+
 def test_the_same_seed_is_the_same_run():
     plan = Plan(7, members=1, liveness=True)
     assert fuzz(plan) == fuzz(plan)

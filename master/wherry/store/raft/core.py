@@ -303,20 +303,44 @@ class RaftCore(SyncObjMember, Generic[R]):
         """Start a leadership transfer to the voter `to`, or to the most up-to-date voter.
 
         Return False if this member does not lead or no voter qualifies. Nothing is appended during
-        the transfer, so that the successor has the whole log when it campaigns.
+        the transfer, so that the successor has the whole log when it campaigns. A leader with a
+        slow link allows `extra_s` more for that.
         """
-        match_index = self._match_index
+        successor = self._choose_successor(to)
+        if not self.is_leader or successor is None:
+            return False
+        ends_at = loop_time() + self._election_min_s + extra_s
+        self._leader_transfer = LeadershipTransfer(successor.id, ends_at, is_link_slow=extra_s > 0)
+        self._drive_leader_transfer()
+        return True
+
+    def _choose_successor(self, name: str | None = None) -> Member | None:
+        """Return the voter `name`, or else the most up-to-date voter; None if it cannot lead."""
         ready = [
             node
             for node in self._connected_members & self._other_voters
-            if to in (None, node.id) and node not in self._fresh_peers
+            if name in (None, node.id) and node not in self._fresh_peers
         ]
-        if not self.is_leader or not ready:
+        return min(ready, key=lambda n: (-self._match_index.get(n, 0), str(n.id)), default=None)
+
+    def _force_leader_transfer(self) -> bool:
+        """End a slow leader's transfer by an election, although entries are still under way.
+
+        The link may have become narrower since the transfer began. A leader that went on would
+        queue even more entries, and while those trickle in, no follower campaigns by itself.
+        The entries that the successor lacks are not committed, so their clients send them again.
+
+        Return False if no such transfer is under way, or no voter has all committed entries.
+        """
+        transfer = self._leader_transfer
+        if transfer is None or not transfer.is_link_slow:
             return False
-        successor = min(ready, key=lambda n: (-match_index.get(n, 0), str(n.id)))
-        ends_at = loop_time() + self._election_min_s + extra_s
-        self._leader_transfer = LeadershipTransfer(successor.id, ends_at)
-        self._drive_leader_transfer()
+        successor = self._choose_successor()
+        if successor is None or self._match_index.get(successor, 0) < self.commit_index:
+            return False
+        self._send(successor, msg.TimeoutNow(self.term))
+        # Still append nothing, until the election has had its time.
+        self._leader_transfer = LeadershipTransfer(successor.id, loop_time() + self._election_min_s)
         return True
 
     def _drive_leader_transfer(self) -> None:
@@ -326,7 +350,8 @@ class RaftCore(SyncObjMember, Generic[R]):
         now = loop_time()
         node = Member(transfer.successor)
         if now > transfer.ends_at or node not in self._other_voters:
-            self._leader_transfer = None
+            if not self._force_leader_transfer():
+                self._leader_transfer = None
             self._owner.schedule_tick()
         elif self._match_index.get(node, 0) == self.last_index and transfer.take_timeout_now_turn(
             self._config.heartbeat_s, now
@@ -548,10 +573,12 @@ class RaftCore(SyncObjMember, Generic[R]):
         standing = (self.is_leader, self.term)
         if standing == self._standing:
             return
-        led = self._standing[0]
+        led, earlier_term = self._standing
         self._standing = standing
         self._votes = set()
         self._counted = set()
+        if led and self.term == earlier_term:  # it has stepped down, and nobody has campaigned
+            self._force_leader_transfer()
         if led:
             self._on_leadership_lost()
         if standing[0]:

@@ -40,10 +40,15 @@ class LeadershipTransfer:
     """A transfer under way.
 
     The leader appends nothing until `successor` leads, or until `ends_at`.
+
+    Attributes:
+        is_link_slow: The leader hands over because its link or CPU is slow. Such a transfer is not
+            given up if the successor lacks entries at the end: another voter campaigns anyway.
     """
 
     successor: str
     ends_at: float
+    is_link_slow: bool = False
     timeout_now_sent_at: float = -math.inf
 
     def take_timeout_now_turn(self, heartbeat_s: float, now: float) -> bool:
