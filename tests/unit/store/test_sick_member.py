@@ -167,6 +167,67 @@ def test_follower_that_is_far_behind_is_not_ready_and_its_watchers_move(size):
     run(main())
 
 
+@contextlib.asynccontextmanager
+async def watching_elsewhere(world, host):
+    """Kill a host's store, and yield the revisions that a watch on that host then gets."""
+    revisions = []
+    start = world.replicas[host].state.revision
+
+    async def watch():
+        async for batch in world.client(host).watch(b"/big", revision=start):
+            revisions.extend(event.kv.mod_revision for event in batch.events)
+
+    async with asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(watch())
+        await world.kill(host, power=False)
+        await asyncio.sleep(5)
+        yield revisions
+        watching.cancel()
+
+
+async def write_values(client, count, size):
+    """Return the revisions of `count` writes."""
+    return [(await client.txn([], [Put(b"/big", bytes(size))])).revision for _ in range(count)]
+
+
+@pytest.mark.parametrize("size", [1_000_000, 20_000], ids=["large events", "small events"])
+def test_watch_returns_from_a_slow_store_to_its_own_when_that_is_ready(size):
+    async def main():
+        world, *_ = await started()
+        async with watching_elsewhere(world, "c") as seen:
+            world.streams.uplinks["a"] = SlowTowards("c", 300e3)
+            if world.leader() == "a":
+                await world.replicas["a"].transfer_leadership()
+            written = await write_values(world.client("b"), 2_000_000 // size, size)
+            assert len(seen) < len(written)
+            replica = world.start("c")
+            await eventually(lambda: replica.ready and replica.state.revision >= written[-1])
+            await eventually(lambda: seen == written, within_s=2)
+        await world.stop()
+
+    run(main())
+
+
+def test_watch_does_not_return_to_its_own_store_while_that_is_behind():
+    async def main():
+        world, *_ = await started()
+        async with watching_elsewhere(world, "c") as seen:
+            if world.leader() == "a":
+                await world.replicas["a"].transfer_leadership()
+            world.streams.uplinks["b"] = SlowTowards("c", 300e3)
+            writer = world.client("b")
+            written = await write_values(writer, 100, 20_000)
+            replica = world.start("c")
+            for _ in range(20):
+                await asyncio.sleep(0.5)
+                written.extend(await write_values(writer, 1, 10))
+                await eventually(lambda: seen == written, within_s=0.5)
+            assert replica.state.revision < written[-1]
+        await world.stop()
+
+    run(main())
+
+
 def test_follower_whose_requests_do_not_reach_the_leader_is_not_ready():
     async def main():
         world, leader, follower, _ = await started()

@@ -284,6 +284,11 @@ class WatchStream:
         if self._connection is not None:
             self._connection.close()
 
+    def abort(self) -> None:
+        """End the connection at once, without waiting for what is under way on a slow link."""
+        if self._connection is not None:
+            self._connection.abort()
+
 
 class StoreEndpoints:
     """A client's store endpoints in order of preference, with their connections.
@@ -305,6 +310,11 @@ class StoreEndpoints:
         self._channels: dict[str, Channel] = {}
         self._dialling: dict[str, asyncio.Lock] = {}
         self._dial_timeouts = 0  # in a row
+
+    @property
+    def own_store(self) -> str | None:
+        """The endpoint of this machine's own store; None if the client has none."""
+        return self._given[0] if unix_path(self._given[0]) is not None else None
 
     def pick(self, now: float) -> str:
         """Return the first endpoint that is not being skipped, or the one that is usable soonest.
@@ -356,7 +366,7 @@ class StoreEndpoints:
         return None if self._pin is None else partial(self._why_refused, self._pin, endpoint)
 
     def _why_refused(self, pin: ClusterPin, endpoint: str, status: messages.Answer) -> str:
-        own = endpoint == self._given[0] and unix_path(endpoint) is not None
+        own = endpoint == self.own_store
         cluster = _cluster_id_from_status(status)
         if not pin.admits(endpoint, cluster, self._endpoints, own=own):
             return pin.mismatch_message(cluster)

@@ -8,7 +8,8 @@ still counts (`attempts.py`). A large command is not sent again while its store 
 leader: on a slow link, the copy would only queue behind it.
 
 Each watch has a connection of its own, so that a slow consumer delays no other client. When its
-store fails, the watch continues at another endpoint, after the last revision that it saw.
+store fails, the watch continues at another endpoint, after the last revision that it saw. It
+returns when the local store is ready again (`watch_failback.py`).
 
 Only stores of one cluster are used (`cluster_pin.py`).
 """
@@ -63,6 +64,7 @@ from wherry.store.rpc.channel import Channel, OverdueError, StoreEndpoints, Watc
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
+from wherry.store.rpc.watch_failback import failing_back
 
 _LONGEST_PAUSE_S: Final = 0.2
 _LARGE_BYTES: Final = 32 << 10
@@ -285,6 +287,10 @@ class StoreClient:
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
         position = revision
+
+        def get_position() -> int:
+            return position
+
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:
             if self._closed:
@@ -295,20 +301,21 @@ class StoreClient:
                 stream = await self._endpoints.open_stream(
                     endpoint, messages.Watch(1, key, end, position, progress_s)
                 )
-                while True:
-                    answer = await stream.next(2 * progress_s + 2.0)
-                    if self._endpoints.is_pinned_elsewhere(stream.cluster):
-                        break
-                    if isinstance(answer, messages.Batch):
-                        backoff.reset()
-                        if answer.revision >= position:
-                            position = answer.revision
-                            yield WatchBatch(answer.revision, answer.events)
-                    elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
-                        self._endpoints.mark_failed(endpoint)
-                        break
-                    else:
-                        raise _error_from_answer(answer)
+                with failing_back(self._endpoints, endpoint, stream, get_position):
+                    while True:
+                        answer = await stream.next(2 * progress_s + 2.0)
+                        if self._endpoints.is_pinned_elsewhere(stream.cluster):
+                            break
+                        if isinstance(answer, messages.Batch):
+                            backoff.reset()
+                            if answer.revision >= position:
+                                position = answer.revision
+                                yield WatchBatch(answer.revision, answer.events)
+                        elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
+                            self._endpoints.mark_failed(endpoint)
+                            break
+                        else:
+                            raise _error_from_answer(answer)
             except (OSError, TimeoutError, UnavailableError):
                 self._endpoints.mark_failed(endpoint)
             finally:
