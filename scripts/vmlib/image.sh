@@ -154,7 +154,7 @@ make_disk() {
   mount --bind "$root/opt" /opt
   WHERRY_PYTHON=/usr/bin/python3 /opt/wherry/scripts/env runtime
   /usr/bin/python3 -m compileall -q /opt/wherry/.venv
-  umount /opt
+  umount --lazy /opt   # the progress loop of scripts/env may run there for another second
   # The project itself comes with every `up`, so a change of it needs no new disk.
   find "$root/opt/wherry" -mindepth 1 -maxdepth 1 ! -name .venv -exec rm -r {} +
   pack "$work"
