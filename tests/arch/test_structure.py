@@ -28,7 +28,6 @@ TASKS_WITHOUT_GROUP = {
     "store.next_response": (
         "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it"
     ),
-    "store.failing_back": "a group cannot span the yields of a watch; cancelled in `finally`",
     "agent.around_sandbox_creation": (
         "a group would wrap the errors of the caller's block; awaited in `finally`"
     ),

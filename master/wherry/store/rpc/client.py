@@ -64,7 +64,7 @@ from wherry.store.rpc.channel import Channel, OverdueError, StoreEndpoints, Watc
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
-from wherry.store.rpc.watch_failback import failing_back
+from wherry.store.rpc.watch_failback import WatchFailback
 
 _LONGEST_PAUSE_S: Final = 0.2
 _LARGE_BYTES: Final = 32 << 10
@@ -287,10 +287,6 @@ class StoreClient:
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
         position = revision
-
-        def get_position() -> int:
-            return position
-
         backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
         while True:
             if self._closed:
@@ -301,21 +297,21 @@ class StoreClient:
                 stream = await self._endpoints.open_stream(
                     endpoint, messages.Watch(1, key, end, position, progress_s)
                 )
-                with failing_back(self._endpoints, endpoint, stream, get_position):
-                    while True:
-                        answer = await stream.next(2 * progress_s + 2.0)
-                        if self._endpoints.is_pinned_elsewhere(stream.cluster):
-                            break
-                        if isinstance(answer, messages.Batch):
-                            backoff.reset()
-                            if answer.revision >= position:
-                                position = answer.revision
-                                yield WatchBatch(answer.revision, answer.events)
-                        elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
-                            self._endpoints.mark_failed(endpoint)
-                            break
-                        else:
-                            raise _error_from_answer(answer)
+                failback = WatchFailback(self._endpoints, endpoint, stream)
+                while True:
+                    answer = await failback.next_answer(position, 2 * progress_s + 2.0)
+                    if self._endpoints.is_pinned_elsewhere(stream.cluster):
+                        break
+                    if isinstance(answer, messages.Batch):
+                        backoff.reset()
+                        if answer.revision >= position:
+                            position = answer.revision
+                            yield WatchBatch(answer.revision, answer.events)
+                    elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
+                        self._endpoints.mark_failed(endpoint)
+                        break
+                    else:
+                        raise _error_from_answer(answer)
             except (OSError, TimeoutError, UnavailableError):
                 self._endpoints.mark_failed(endpoint)
             finally:
