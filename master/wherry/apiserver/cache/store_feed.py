@@ -187,7 +187,7 @@ class StoreFeed:
             async with asyncio.timeout(timeout_s):
                 await moved
         except TimeoutError:
-            return False
+            return self.has_reached(revision)  # the events may have come with the timeout
         finally:
             self._waiting.discard(waiter)
         return True
