@@ -1,4 +1,4 @@
-"""Whole stores of which one has a slow disk or link, in virtual time."""
+"""Whole stores of which one is frozen, or has a slow disk or link, in virtual time."""
 
 import asyncio
 import contextlib
@@ -14,6 +14,7 @@ from wherry.store.kv import Put, Range
 from wherry.store.raft import message as msg
 from wherry.store.raft.state_machine import NoResult
 from wherry.store.rpc import messages
+from wherry.store.rpc.channel import WatchStream
 
 NAMES = ("a", "b", "c")
 
@@ -223,6 +224,65 @@ def test_watch_does_not_return_to_its_own_store_while_that_is_behind():
                 written.extend(await write_values(writer, 1, 10))
                 await eventually(lambda: seen == written, within_s=0.5)
             assert replica.state.revision < written[-1]
+        await world.stop()
+
+    run(main())
+
+
+def freeze_for_its_clients(world, host, seconds):
+    """Let a store keep the connections of its own host open, but answer them `seconds` late."""
+    world.streams.lag_s[host, host] = seconds
+
+
+def test_only_the_first_request_waits_for_a_frozen_store_and_requests_return_to_it():
+    async def main():
+        world, _, follower, _ = await started()
+        client = world.client(follower)
+        await write_times_s(client, 1)
+        freeze_for_its_clients(world, follower, 30)
+        first_s, *later_s = await write_times_s(client, 20)
+        assert first_s > 3
+        assert max(later_s) < 0.1
+        assert (await client.status()).name != follower
+        world.streams.lag_s.clear()
+        await asyncio.sleep(20)
+        assert (await client.status()).name == follower
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("fault", ["frozen store", "slow disks"])
+def test_watch_leaves_its_own_store_after_an_overdue_request_only_if_that_is_frozen(fault):
+    async def main():
+        world, _, follower, _ = await started()
+        client = world.client(follower)
+        [start] = await write_values(client, 1, 10)
+        seen = []
+
+        async def watch():
+            async for batch in client.watch(b"/big", revision=start):
+                seen.extend(event.kv.mod_revision for event in batch.events)
+
+        def open_watches():
+            ends = world.streams.connections
+            return {end for end in ends if isinstance(end.handler, WatchStream)}
+
+        async with asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(watch())
+            await eventually(open_watches)
+            before = open_watches()
+            if fault == "frozen store":
+                freeze_for_its_clients(world, follower, 30)
+            else:
+                for fsync_s in (0.06, 3.8):
+                    for disk in world.disks.values():
+                        disk.slow_s = fsync_s
+                    await write_times_s(client, 3)
+            written = await write_values(client, 1, 10)
+            await eventually(lambda: seen == written, within_s=1.5)
+            assert (open_watches() != before) == (fault == "frozen store")
+            watching.cancel()
         await world.stop()
 
     run(main())

@@ -1,7 +1,9 @@
 """The client's connections to stores: chooses one, and matches answers to requests.
 
 The endpoints are in order of preference. The client avoids an endpoint that failed for a second, so
-that it returns to the local store soon after that is back.
+that it returns to the local store soon after that is back. A frozen store keeps its connections
+open, and every new attempt would wait for it again. So a store that leaves a request unanswered
+gets a ping, and comes last until it answers that.
 
 With a `ClusterPin`, each connection begins with `Status`. No request is sent, and no event is
 delivered, before the answer has shown the id of the client's cluster.
@@ -30,6 +32,7 @@ _DIAL_S: Final = 2.0  # twice as long after each round in which no endpoint was 
 _TRANSFER_PAUSE_S: Final = 2.0  # a large frame that has not moved for so long has stalled
 _MAX_TRANSFER_S: Final = 60.0  # by so much large frames can put off a request's deadline
 _PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
+_FROZEN_S: Final = 1.0  # the local store loses its watches if it ignores a ping for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
 _NOBODY: Final = (None, 0.0, 0.0)  # who asked has given up
@@ -194,6 +197,7 @@ class WatchStream:
 
     Attributes:
         cluster: The store's cluster id, once `check` has accepted it.
+        has_ended: Whether the connection has ended.
     """
 
     def __init__(self, check: Check | None = None) -> None:
@@ -205,7 +209,7 @@ class WatchStream:
         self._due = 0.0  # when it has waited for too long
         self._timer: asyncio.TimerHandle | None = None
         self._paused = False
-        self._ended = False
+        self.has_ended = False
 
     def begin(self, connection: Connection, request: messages.Watch | messages.SnapshotGet) -> None:
         """Send the watch or snapshot `request` on `connection`, after any cluster id query."""
@@ -222,7 +226,7 @@ class WatchStream:
             self._connection.pause()
 
     def on_closed(self) -> None:
-        self._ended = True
+        self.has_ended = True
         self._wake()
         if self._timer is not None:
             self._timer.cancel()
@@ -243,7 +247,7 @@ class WatchStream:
 
     async def _next(self, timeout_s: float) -> messages.Answer:
         while not self._answers:
-            if self._ended:
+            if self.has_ended:
                 raise ConnectionLostError(_ENDED)
             await self._wait(timeout_s)
         answer = self._answers.popleft()
@@ -310,6 +314,8 @@ class StoreEndpoints:
         self._channels: dict[str, Channel] = {}
         self._dialling: dict[str, asyncio.Lock] = {}
         self._dial_timeouts = 0  # in a row
+        self._silent: set[str] = set()  # the endpoints that have not answered their ping yet
+        self._own_store_watches: list[WatchStream] = []
 
     @property
     def own_store(self) -> str | None:
@@ -321,21 +327,44 @@ class StoreEndpoints:
 
         `now` is the event loop's time.
         """
-        for endpoint in self._endpoints:
+        for endpoint in self._by_preference():
             if self._barred.get(endpoint, 0.0) <= now:
                 return endpoint
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
     def pick_other(self, now: float, besides: Collection[str]) -> str | None:
         """Return the first endpoint that is neither being skipped nor in `besides`, or None."""
-        others = (endpoint for endpoint in self._endpoints if endpoint not in besides)
+        others = (endpoint for endpoint in self._by_preference() if endpoint not in besides)
         return next((one for one in others if self._barred.get(one, 0.0) <= now), None)
+
+    def _by_preference(self) -> Sequence[str]:
+        if not self._silent:
+            return self._endpoints
+        return sorted(self._endpoints, key=lambda endpoint: endpoint in self._silent)
 
     def mark_failed(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
         """Avoid a failed `endpoint` for `seconds`, and re-read the files that list endpoints."""
         if self._given != self._endpoints:
             self._endpoints = tuple(expand(self._given)) or self._endpoints
         self._barred[endpoint] = asyncio.get_running_loop().time() + seconds
+
+    def mark_silent(self, endpoint: str) -> None:
+        """Ping `endpoint`, and prefer all others until it answers or its connection ends."""
+        channel = self.ready_channel(endpoint)
+        if channel is None or endpoint in self._silent:
+            return
+        self._silent.add(endpoint)
+        ping = channel.send_request(messages.Status, deadline=math.inf)
+        ping.add_done_callback(lambda _: self._silent.discard(endpoint))
+        # Another master's store keeps its watches: the ping may merely wait on a slow link.
+        if endpoint == self.own_store:
+            asyncio.get_running_loop().call_later(_FROZEN_S, self._move_watches_if_frozen, ping)
+
+    def _move_watches_if_frozen(self, ping: asyncio.Future[messages.Answer]) -> None:
+        """Abort the watches at the own store if it ignores `ping`; they continue elsewhere."""
+        if not ping.done() and len(self._endpoints) > 1:
+            for stream in self._own_store_watches:
+                stream.abort()
 
     async def channel(self, endpoint: str) -> Channel:
         """Return the request connection to `endpoint`, dialling it if there is none.
@@ -390,6 +419,9 @@ class StoreEndpoints:
         """
         stream = WatchStream(self._cluster_check_for(endpoint))
         stream.begin(await self._dial(endpoint, stream), request)
+        if endpoint == self.own_store and isinstance(request, messages.Watch):
+            still_open = [watch for watch in self._own_store_watches if not watch.has_ended]
+            self._own_store_watches = [*still_open, stream]
         return stream
 
     async def _dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:

@@ -188,6 +188,7 @@ class StoreClient:
         except (OSError, TimeoutError, UnavailableError) as error:
             if isinstance(error, OverdueError):
                 overdue.add(endpoint, error.answer)
+                self._endpoints.mark_silent(endpoint)
             self._endpoints.mark_failed(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
         if refusal := retry_reason(answer):
