@@ -71,6 +71,7 @@ def up(
     options: NodeOptions | None = None,
     cidrs: ClusterRanges = DEFAULT_RANGES,
     kubelets: tuple[str, ...] = (),
+    masters_run_pods: bool = False,
 ) -> Layout:
     """Build the lab, start everything, wait until every node is Ready.
 
@@ -85,7 +86,19 @@ def up(
         _clear(lab, steps)
         with steps.step("kernel: namespaces, veth, bridge, vxlan, overlayfs, iptables"):
             kernel.check()
-        layout = _hosts(lab, masters, nodes, runtime, cidrs, kubelets, steps)
+        with steps.step(f"hosts: {masters} masters, {nodes} nodes"), state.exclusive("ranges"):
+            layout = Layout(
+                lab,
+                ranges.choose(lab, network.routed_networks()),
+                masters,
+                nodes,
+                runtime,
+                cidrs,
+                kubelets=kubelets,
+                masters_run_pods=masters_run_pods,
+            )
+            _create_hosts(layout)
+        steps.note(f"  underlay {layout.network}, this machine is {layout.root_address} there")
         try:
             _prepare_nodes(layout, options or NodeOptions())
             _start(layout, steps)
@@ -121,26 +134,13 @@ def _is_whole(record: state.Record) -> bool:
     )
 
 
-def _hosts(
-    lab: str,
-    masters: int,
-    nodes: int,
-    runtime: Runtime,
-    cidrs: ClusterRanges,
-    kubelets: tuple[str, ...],
-    steps: Steps,
-) -> Layout:
-    with steps.step(f"hosts: {masters} masters, {nodes} nodes"), state.exclusive("ranges"):
-        chosen = ranges.choose(lab, network.routed_networks())
-        layout = Layout(lab, chosen, masters, nodes, runtime, cidrs, kubelets=kubelets)
-        state.write(layout, state.Phase.STARTING)
-        try:
-            network.create(layout)
-        except BaseException:
-            teardown.destroy(lab)
-            raise
-    steps.note(f"  underlay {layout.network}, this machine is {layout.root_address} there")
-    return layout
+def _create_hosts(layout: Layout) -> None:
+    state.write(layout, state.Phase.STARTING)
+    try:
+        network.create(layout)
+    except BaseException:
+        teardown.destroy(layout.lab)
+        raise
 
 
 def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
@@ -178,7 +178,7 @@ def _start(layout: Layout, steps: Steps) -> None:
         if at:
             with steps.step(f"{process} on {_names(at)}"):
                 launch(layout, processes, at, process)
-    if layout.nodes:
+    if layout.of(Role.NODE):
         with steps.step("every node is Ready"):
             wait_for_nodes(layout, processes)
 

@@ -72,6 +72,7 @@ cli.add_command(ingress_image)
 @_name
 @click.option("--masters", type=int, default=3, show_default=True, help="1, 3 or 5.")
 @click.option("--nodes", type=int, default=2, show_default=True)
+@click.option("--masters-run-pods", is_flag=True, help="Make each master a node too.")
 @click.option(
     "--runtime",
     type=click.Choice([str(r) for r in Runtime]),
@@ -120,6 +121,7 @@ def up(
     nodes: int,
     runtime: str,
     *,
+    masters_run_pods: bool,
     demo: bool,
     enable: tuple[str, ...],
     ingress: bool,
@@ -146,13 +148,22 @@ def up(
         cidrs = ClusterRanges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:
         raise LabError(str(error)) from error
-    names = addons.choose([*enable, "ingress" if ingress else ""], nodes, Runtime(runtime))
+    all_nodes = nodes + masters if masters_run_pods else nodes
+    names = addons.choose([*enable, "ingress" if ingress else ""], all_nodes, Runtime(runtime))
     layout = bringup.up(
-        lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs, kubelets=kubelet
+        lab,
+        masters,
+        nodes,
+        Runtime(runtime),
+        steps,
+        options=options,
+        cidrs=cidrs,
+        kubelets=kubelet,
+        masters_run_pods=masters_run_pods,
     )
     layout = addons.enable(layout, names, steps)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
-    if demo and nodes and layout.runtime is Runtime.CRI:
+    if demo and all_nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)
     with steps.step("kubectl of Debian 13, and kubectl why"):
         tools = user_tools.provide(layout, steps.note)
@@ -218,7 +229,7 @@ def exec_(layout: Layout, host: str, command: tuple[str, ...]) -> None:
     """Run a command on a host: scripts/lab exec node-1 -- ip route."""
     at = layout.host(host)
     environment = _user_environment(layout)
-    if at.role is Role.NODE:
+    if Role.NODE in at.roles:
         environment["CONTAINERD_ADDRESS"] = str(layout.containerd_socket(at))
     _become(in_netns(layout.netns(at), mounts.inside(layout, at, command)), environment)
 

@@ -44,7 +44,7 @@ def machine(layout: Layout, host: Host) -> MachineConfig:
         host=cluster_host(layout, host),
         directory=layout.data_of(host),
         ports=dict(PORTS),
-        roles=frozenset({str(host.role)}),
+        roles=frozenset(map(str, host.roles)),
         runtime=str(layout.runtime),
         masters=tuple(cluster_host(layout, master) for master in layout.of(Role.MASTER)),
         runtime_endpoint=f"unix://{layout.containerd_socket(host)}",

@@ -15,6 +15,7 @@ from typing import Any, Final
 from lablib.errors import LabError
 from lablib.kubectl import Kubectl, has_condition
 from lablib.layout import Layout
+from lablib.names import Role
 from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.machine.ranges import CLUSTER_CIDR
@@ -67,7 +68,7 @@ def run(layout: Layout, steps: Steps) -> None:
     Raises:
         LabError: something does not hold.
     """
-    show(Kubectl.of(layout), layout.nodes, steps)
+    show(Kubectl.of(layout), len(layout.of(Role.NODE)), steps)
 
 
 def show(kubectl: Kubectl, nodes: int, steps: Steps, *, patience: int = 1) -> None:
@@ -102,7 +103,7 @@ def check(layout: Layout) -> list[str]:
     Raises:
         LabError: something does not hold.
     """
-    return proof(Kubectl.of(layout), layout.nodes)
+    return proof(Kubectl.of(layout), len(layout.of(Role.NODE)))
 
 
 def proof(kubectl: Kubectl, nodes: int) -> list[str]:

@@ -35,21 +35,29 @@ class Layout:
     network: IPv4Network
     masters: int
     nodes: int
+    """The hosts named node-N; `of(Role.NODE)` has every host that runs pods."""
     runtime: Runtime
     cidrs: ClusterRanges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
     """The enabled add-ons that have a process on the masters."""
     kubelets: tuple[str, ...] = ()
     """The nodes that run Kubernetes' kubelet and kube-proxy."""
+    masters_run_pods: bool = False
 
     @property
     def hosts(self) -> tuple[Host, ...]:
         """Every host, in the order in which they start."""
-        return hosts(self.masters, self.nodes, self.runtime, self.kubelets)
+        return hosts(
+            self.masters,
+            self.nodes,
+            self.runtime,
+            self.kubelets,
+            masters_run_pods=self.masters_run_pods,
+        )
 
     def of(self, role: Role) -> tuple[Host, ...]:
-        """The hosts of one role."""
-        return tuple(host for host in self.hosts if host.role is role)
+        """The hosts of one role. A master that runs pods is among the nodes too."""
+        return tuple(host for host in self.hosts if role in host.roles)
 
     def host(self, name: str) -> Host:
         """The host of that name.

@@ -57,7 +57,7 @@ def _share(source: Sequence[str], directory: Path) -> None:
 
 
 def has_own(layout: Layout, host: Host) -> bool:
-    """Whether the host has these directories; masters and nodes of an older lab have none."""
+    """Whether the host has these directories; only a host that runs containers has them."""
     return os.access(layout.data_of(host) / OWN[0], os.F_OK)
 
 

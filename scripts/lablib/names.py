@@ -43,6 +43,13 @@ class Host:
     index: int
     kubelet: bool = False
     """The node runs Kubernetes' kubelet and kube-proxy in place of agent and proxy."""
+    also_node: bool = False
+    """The master runs pods too, as the Vagrantfile's does."""
+
+    @property
+    def roles(self) -> frozenset[Role]:
+        """All that it is for; `role` alone decides its name and address."""
+        return frozenset({self.role, Role.NODE} if self.also_node else {self.role})
 
     @property
     def name(self) -> str:
@@ -51,10 +58,13 @@ class Host:
 
     def processes(self, runtime: Runtime) -> tuple[str, ...]:
         """The processes that belong on it, in the order in which they start."""
-        if self.role is Role.MASTER:
-            return MASTER_PROCESSES
         if self.role is Role.REGISTRY:
             return REGISTRY_PROCESSES
+        master = MASTER_PROCESSES if Role.MASTER in self.roles else ()
+        node = self._node_processes(runtime) if Role.NODE in self.roles else ()
+        return (*master, *node)
+
+    def _node_processes(self, runtime: Runtime) -> tuple[str, ...]:
         if self.kubelet:
             return KUBELET_PROCESSES
         return NODE_PROCESSES if runtime is Runtime.CRI else HOLLOW_PROCESSES
@@ -77,7 +87,12 @@ def validate_lab(name: str) -> str:
 
 
 def hosts(
-    masters: int, nodes: int, runtime: Runtime, kubelets: Collection[str] = ()
+    masters: int,
+    nodes: int,
+    runtime: Runtime,
+    kubelets: Collection[str] = (),
+    *,
+    masters_run_pods: bool = False,
 ) -> tuple[Host, ...]:
     """All hosts of a lab of this size; `kubelets` names the nodes that run the kubelet.
 
@@ -97,6 +112,6 @@ def hosts(
     registry = (Host(Role.REGISTRY, 1),) if runtime is Runtime.CRI else ()
     return (
         *registry,
-        *(Host(Role.MASTER, i) for i in range(1, masters + 1)),
+        *(Host(Role.MASTER, i, also_node=masters_run_pods) for i in range(1, masters + 1)),
         *(Host(Role.NODE, i, name in kubelets) for i, name in enumerate(names, 1)),
     )

@@ -45,6 +45,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     cidrs: ClusterRanges = DEFAULT_RANGES
     addons: tuple[str, ...] = ()
     kubelets: tuple[str, ...] = ()
+    masters_run_pods: bool = False
 
     @property
     def layout(self) -> Layout:
@@ -59,6 +60,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
             self.cidrs,
             self.addons,
             self.kubelets,
+            self.masters_run_pods,
         )
 
 
@@ -85,6 +87,7 @@ def write(layout: Layout, phase: Phase) -> None:
         cidrs=layout.cidrs,
         addons=layout.addons,
         kubelets=layout.kubelets,
+        masters_run_pods=layout.masters_run_pods,
     )
     file = path(layout.lab)
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -9,6 +9,7 @@ from lablib.images import ingress as image
 from lablib.images import on_demand
 from lablib.kubectl import Kubectl, has_condition
 from lablib.layout import Layout
+from lablib.names import Role
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
@@ -28,7 +29,7 @@ def wait(layout: Layout, steps: Steps) -> None:
     """Wait until the controller serves on every node."""
     with steps.step("ingress controller on every node"):
         addresses = until(
-            lambda: _addresses(Kubectl.of(layout), layout.nodes),
+            lambda: _addresses(Kubectl.of(layout), len(layout.of(Role.NODE))),
             "the start of the ingress controller",
             timeout_s=READY_S,
             interval_s=1,

@@ -108,3 +108,14 @@ def test_a_kubelet_takes_the_place_of_agent_and_proxy() -> None:
 def test_a_kubelet_needs_a_node_with_containers(runtime: Runtime, name: str, words: str) -> None:
     with pytest.raises(LabError, match=words):
         hosts(1, 2, runtime, [name])
+
+
+@pytest.mark.parametrize("runtime", Runtime)
+def test_a_master_that_runs_pods_has_the_processes_of_both_roles(runtime: Runtime) -> None:
+    layout = replace(LAYOUT, masters=1, nodes=1, runtime=runtime, masters_run_pods=True)
+    master, node = layout.of(Role.NODE)
+    assert layout.of(Role.MASTER) == (master,)
+    assert layout.address(master) == LAYOUT.address(LAYOUT.host("master-1"))
+    only_master = LAYOUT.processes(LAYOUT.host("master-1"))
+    assert layout.processes(master) == (*only_master, *layout.processes(node))
+    assert set(components.planned(layout, master)) == set(layout.processes(master)) - {"containerd"}
