@@ -167,8 +167,9 @@ class SocketListener:
             return
         error = ""
         try:
-            saved = await self._iptables.save(["filter"])
-            for text in diff(input_rules(self._clusters), saved, owned=OWNED_CHAINS):
+            rules = input_rules(self._clusters)
+            saved = await self._iptables.save(["filter"], prefixes=OWNED_CHAINS, jumps=rules.jumps)
+            for text in diff(rules, saved, owned=OWNED_CHAINS):
                 await self._iptables.restore(text)
         except HostError as refused:
             error = str(refused)

@@ -2,7 +2,8 @@
 
 A rule is the text after `-A CHAIN `, in exactly the form in which `iptables-save` prints it
 (1.8, legacy and nft agree), so that desired and actual compare as text. A version that
-prints otherwise costs a needless rewrite at each resync and nothing else.
+prints otherwise costs a needless rewrite at each resync and nothing else. A rule that iptables
+cannot print is named by its nftables handle, as in `[handle 7] -j KUBE-SERVICES`.
 
 The difference is a list of `iptables-restore --noflush` inputs:
 
@@ -17,6 +18,7 @@ on the new rules. Inputs are small because iptables-nft needs time that grows wi
 their size (5,000 services: a minute in one input, seconds in inputs of 100).
 """
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
@@ -24,6 +26,8 @@ from typing import NamedTuple
 
 Rule = str
 CHAINS_PER_INPUT = 500
+_HANDLE = re.compile(r"^\[handle \d+\] ")
+_DELETION_BY_HANDLE = re.compile(r"-D (\S+) \[handle (\d+)\] .*")
 
 
 class Chain(NamedTuple):
@@ -70,6 +74,26 @@ def parse_save(text: str) -> dict[Chain, list[Rule]]:
             _, name, *rest = line.rstrip().split(" ", 2)
             saved.setdefault(Chain(table, name), []).append(rest[0] if rest else "")
     return saved
+
+
+def rule_by_handle(handle: int, text: Rule) -> Rule:
+    """Return the rule that has this nftables handle; `text` is what is known of it."""
+    return f"[handle {handle}] {text}"
+
+
+def split_deletions_by_handle(text: str) -> tuple[list[tuple[Chain, int]], str]:
+    """Split a restore input into the rules that it deletes by handle, and the remaining input."""
+    table = ""
+    deletions = []
+    rest = []
+    for line in text.splitlines():
+        if line.startswith("*"):
+            table = line[1:]
+        if found := _DELETION_BY_HANDLE.fullmatch(line):
+            deletions.append((Chain(table, found[1]), int(found[2])))
+        else:
+            rest.append(f"{line}\n")
+    return deletions, "".join(rest)
 
 
 def jump_target(rule: Rule) -> str:
@@ -131,12 +155,18 @@ def _jump_lines(jumps: Iterable[Jump], actual: Saved) -> Iterator[tuple[str, str
 def _stale_jumps(
     desired: RuleSet, actual: Saved, owned: tuple[str, ...]
 ) -> Iterator[tuple[Chain, Rule]]:
-    """Yield the rules in foreign chains that jump to `owned` chains and are not `desired`."""
+    """Yield the rules in foreign chains that jump to `owned` chains and are not `desired`.
+
+    Further copies of a desired jump are among them if they are named by their handles.
+    """
     wanted = {(jump.chain, jump.rule) for jump in desired.jumps}
     for chain, rules in actual.items():
         if not chain.name.startswith(owned) and chain not in desired.chains:
             for rule in rules:
-                if jump_target(rule).startswith(owned) and (chain, rule) not in wanted:
+                if (chain, rule) in wanted:
+                    continue
+                is_copy = (chain, _HANDLE.sub("", rule)) in wanted
+                if is_copy or jump_target(rule).startswith(owned):
                     yield chain, rule
 
 

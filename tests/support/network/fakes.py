@@ -8,7 +8,7 @@ from wherry.api.families import IPV4, family_of
 from wherry.dns.address import Server
 from wherry.host.iptables import BUILTIN, TABLES
 from wherry.host.netns_thread import HostError
-from wherry.host.ruleset import Chain, Rule, jump_target
+from wherry.host.ruleset import Chain, Jump, Rule, jump_target
 from wherry.proxy.stale_conntrack import Flow
 
 
@@ -88,14 +88,24 @@ class FakeIptables:
         self.inputs: list[str] = []
         self.broken = False
 
-    async def save(self, tables: Sequence[str] = TABLES) -> dict[Chain, list[Rule]]:
+    async def save(
+        self,
+        tables: Sequence[str] = TABLES,
+        *,
+        prefixes: tuple[str, ...] = (),
+        jumps: Collection[Jump] = (),
+    ) -> dict[Chain, list[Rule]]:
         """Return a copy of the chains."""
+        del prefixes, jumps
         if self.broken:
             raise HostError("iptables-save: broken")
         return {c: list(rules) for c, rules in self.chains.items() if c.table in tables}
 
-    async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
+    async def read(
+        self, chains: Collection[Chain], *, jumps: Collection[Jump] = ()
+    ) -> dict[Chain, list[Rule]]:
         """Return a copy of these chains."""
+        del jumps
         if self.broken or any(chain not in self.chains for chain in chains):
             raise HostError("iptables-restore: cannot list the chains")
         return {chain: list(self.chains[chain]) for chain in chains}

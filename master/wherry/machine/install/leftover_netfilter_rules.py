@@ -6,6 +6,8 @@ from typing import Final
 
 from wherry.host.ruleset import Chain, RuleSet, Saved, diff
 
+CHAIN_PREFIXES: Final = ("FLANNEL-", "WHERRY-", "CNI-HOSTPORT-", "CNI-DN-")
+"""The chains whose rules `iptables_removal_input` needs as text."""
 _OF_IPTABLES: Final = re.compile(
     r"table ip6? (filter|nat|mangle|raw)"
     r"|chain ip6? (filter|nat|mangle|raw) (INPUT|OUTPUT|FORWARD|PREROUTING|POSTROUTING)"

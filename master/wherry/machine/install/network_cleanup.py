@@ -1,8 +1,10 @@
 """Removes what overlay, proxy, dns and the CNI plug-ins have put into the kernel."""
 
+import asyncio
 import re
 import socket
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_network
 from pathlib import Path
@@ -10,9 +12,12 @@ from typing import Final
 
 from pyroute2 import IPRoute, NetlinkError
 
+from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_ENDPOINT
-from wherry.host.ruleset import parse_save
+from wherry.host.iptables import BUILTIN, Iptables, IptablesCommand
+from wherry.host.netns_thread import HostError
 from wherry.machine.install.leftover_netfilter_rules import (
+    CHAIN_PREFIXES,
     iptables_removal_input,
     leftover_nft_objects,
 )
@@ -34,10 +39,11 @@ def remove_network(record: Record, node: InstalledNode) -> None:
     """
     if find_program("iptables"):
         run(sys.executable, "-m", "wherry.cli", "proxy", "--cleanup")
-    for program in _iptables_in_use():
-        saved = parse_save(output_or_none(f"{program}-save") or "")
-        for text in iptables_removal_input(saved):
-            run(f"{program}-restore", "--noflush", "-w", "10", stdin=text)
+    try:
+        for iptables, tables in _iptables_in_use():
+            asyncio.run(remove_chains(iptables, tables))
+    except HostError as error:
+        raise ConfigError(f"cannot remove Wherry's iptables rules: {error}") from error
     for name in leftover_nft_objects(
         output_or_none("nft", "list", "ruleset") or "", record.nftables
     ):
@@ -50,18 +56,39 @@ def remove_network(record: Record, node: InstalledNode) -> None:
         Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
 
 
-def _iptables_in_use() -> list[str]:
-    """Return the iptables and ip6tables variants that may hold rules on this machine.
+async def remove_chains(iptables: Iptables, tables: Sequence[str]) -> None:
+    """Remove the chains of overlay, dns and the CNI plug-ins from `tables`, and their jumps."""
+    for text in iptables_removal_input(await iptables.save(tables, prefixes=CHAIN_PREFIXES)):
+        await iptables.restore(text)
 
-    A legacy variant is included only if it has tables, because running it loads kernel modules.
+
+class _SystemPrograms:
+    """Runs programs from the PATH of systemd units, where the components found them."""
+
+    async def run(self, command: Sequence[str], *, stdin: str = "", timeout_s: float = 60) -> str:
+        del timeout_s
+        try:
+            return run(*command, stdin=stdin)
+        except ConfigError as error:
+            raise HostError(str(error)) from error
+
+
+def _iptables_in_use() -> list[tuple[Iptables, list[str]]]:
+    """Return the iptables and ip6tables variants that may hold rules, each with its tables.
+
+    A legacy variant gets only the tables that it has, because asking for another creates it.
     """
-    found = []
-    for family in ("ip", "ip6"):
-        found.append(
-            f"{family}tables-nft" if find_program(f"{family}tables-nft") else f"{family}tables"
-        )
-        if read_text_or_empty(f"/proc/net/{family}_tables_names"):
-            found.append(f"{family}tables-legacy")
+    found: list[tuple[Iptables, list[str]]] = []
+    for family, ipv6 in (("ip", False), ("ip6", True)):
+        if ipv6 and not Path("/proc/sys/net/ipv6").exists():
+            continue
+        legacy = read_text_or_empty(f"/proc/net/{family}_tables_names").split()
+        tables = {"nft": list(BUILTIN), "legacy": [name for name in BUILTIN if name in legacy]}
+        for variant, names in tables.items():
+            if find_program(f"{family}tables-{variant}"):
+                found.append((IptablesCommand(_SystemPrograms(), variant, ipv6=ipv6), names))
+        if not find_program(f"{family}tables-nft") and find_program(f"{family}tables"):
+            found.append((IptablesCommand(_SystemPrograms(), ipv6=ipv6), list(BUILTIN)))
     return found
 
 

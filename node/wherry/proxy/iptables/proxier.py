@@ -22,6 +22,7 @@ log = logging.getLogger(__name__)
 MANY_PORTS: Final = 500
 """With more Service ports than this, rules are compact, and a resync reads only a sample."""
 SAMPLED_PORTS: Final = 100
+_CHAIN_PREFIXES: Final = ("KUBE-",)
 _SCTP_PROBE: Final = (
     "*nat\n:KUBE-SEP-PROBE - [0:0]\n-A KUBE-SEP-PROBE -p sctp -m sctp --dport 1 -j RETURN\nCOMMIT\n"
     "*nat\n:KUBE-SEP-PROBE - [0:0]\n-X KUBE-SEP-PROBE\nCOMMIT\n"
@@ -61,7 +62,8 @@ class IptablesProxier:
         self._port_rules.clear()  # `_render` counts them to choose compact rules
         self._port_rules = await self._render(portals, settings)
         desired = combine(self._sorted_port_rules(), settings)
-        await self._restore(_repair_inputs(desired, await self._iptables.save(), settings))
+        actual = await self._iptables.save(prefixes=_CHAIN_PREFIXES, jumps=desired.jumps)
+        await self._restore(_repair_inputs(desired, actual, settings))
         self._synced_settings = settings
 
     async def update(
@@ -95,7 +97,7 @@ class IptablesProxier:
     async def cleanup(self) -> bool:
         """Remove the proxy's iptables chains and their jumps; return whether there were any."""
         ours = (*OWNED_CHAINS, *(chain.name for chain in render((), RuleSettings()).chains))
-        inputs = diff(RuleSet({}), await self._iptables.save(), owned=ours)
+        inputs = diff(RuleSet({}), await self._iptables.save(prefixes=ours), owned=ours)
         await self._restore(inputs)
         return bool(inputs)
 
@@ -110,7 +112,9 @@ class IptablesProxier:
         }
         desired = RuleSet({**sample.chains, **shared}, sample.jumps)
         try:
-            actual = await self._iptables.read([*BUILTIN_CHAINS, *desired.chains])
+            actual = await self._iptables.read(
+                [*BUILTIN_CHAINS, *desired.chains], jumps=desired.jumps
+            )
         except HostError:
             return False
         return not _repair_inputs(desired, actual, settings)
