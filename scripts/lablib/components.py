@@ -18,6 +18,7 @@ from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.process_plan import PORTS, MachineConfig, PlannedProcess, plan_processes
 
 PYTHON: Final = sys.executable
+_LOCK_FLAG: Final = "--leader-elect-lock-dir"
 
 
 def command(layout: Layout, host: Host, process: str) -> list[str]:
@@ -29,7 +30,14 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
     if process in kubelet.PORTS:
         return kubelet.command(layout, host, process)
     wanted = planned(layout, host)[process]
-    return [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
+    line = [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
+    if layout.masters == 1 and _LOCK_FLAG in line:
+        # No `wherry up` hands its lock on. With one of its own, the process need not wait for the
+        # Lease of its dead predecessor. Among several masters, another one is meant to take over.
+        lock = layout.run_of(host) / f"{process}.lock"
+        lock.mkdir(parents=True, exist_ok=True)
+        return ["flock", "--no-fork", str(lock), *line, _LOCK_FLAG, str(lock)]
+    return line
 
 
 def planned(layout: Layout, host: Host) -> dict[str, PlannedProcess]:

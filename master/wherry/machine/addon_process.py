@@ -40,6 +40,12 @@ class AddonProcessFlags:
     master_name: Annotated[str, "The name of this master."] = ""
     data_dir: Annotated[Path, DIRECTORY, "Its data directory."] = Path()
     masters: Annotated[Path | None, FILE, "The names of all masters, for the election."] = None
+    leader_elect_lock_dir: Annotated[
+        Path | None, DIRECTORY, "The directory whose lock it inherits, for the election."
+    ] = None
+    leader_elect_store_address: Annotated[
+        str, "This machine's address, if it runs a store, for the election."
+    ] = ""
     secure_port: Annotated[int, "The REST port of its API server."] = PORTS["secure"]
 
     def rest_config(self) -> ClientConfig:
@@ -101,7 +107,11 @@ def command(process: ProcessOptions, flags: AddonProcessFlags) -> None:
             name=name,
             identity=default_identity(),
             masters=flags.masters,
-            lock_id=inherited_lock_id(flags.data_dir),
+            lock_id=inherited_lock_id(
+                flags.leader_elect_lock_dir,
+                masters=flags.masters,
+                store_address=flags.leader_elect_store_address,
+            ),
         )
         try:
             if hasattr(addon, "serve"):

@@ -323,10 +323,7 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
     token_key = last_argument_value(
         machine.extra_flags_for("apiserver"), "service-account-signing-key-file"
     ) or str(machine.pki_directory / "sa.key")
-    election = (
-        *("--leader-elect-masters", machine.masters_file),
-        *("--leader-elect-lock-dir", machine.directory),
-    )
+    election = ("--leader-elect-masters", machine.masters_file, *_election_lock_flags(machine))
     return [
         _plan_process(
             machine,
@@ -356,6 +353,14 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
     ]
 
 
+def _election_lock_flags(machine: MachineConfig) -> list[str | Path]:
+    """Return the flags by which a candidate recognises the Lease of its dead predecessor."""
+    flags: list[str | Path] = ["--leader-elect-lock-dir", machine.directory]
+    if machine.has_store:
+        flags += ["--leader-elect-store-address", machine.host.address]
+    return flags
+
+
 def _plan_addons(machine: MachineConfig) -> Iterator[PlannedProcess]:
     first = _ADDON_HEALTH if machine.ports == PORTS else max(machine.ports.values()) + 1
     for port, addon in enumerate((each for each in machine.addons if each.has_process), first):
@@ -364,6 +369,7 @@ def _plan_addons(machine: MachineConfig) -> Iterator[PlannedProcess]:
             *("--name", addon.name, "--bind-address", machine.host.address),
             *("--master-name", machine.host.name, "--data-dir", machine.directory),
             *("--secure-port", machine.ports["secure"], "--masters", machine.masters_file),
+            *_election_lock_flags(machine),
             *("--tls-cert-file", machine.pki_directory / "apiserver.crt"),
             *("--tls-private-key-file", machine.pki_directory / "apiserver.key"),
             *(*_client_flags(machine, name), "--health-port", port),

@@ -88,6 +88,14 @@ def may_acquire_lease(seen: Observed, identity: str, *, now_s: float, lock_id: s
     return now_s - seen.since_s > float(spec.lease_duration_seconds or 0)
 
 
+def is_only_master(masters: Path | None) -> bool:
+    """Tell whether the file with the names of all masters has just one."""
+    try:
+        return masters is not None and len(masters.read_bytes().split()) == 1
+    except OSError:
+        return False
+
+
 class LeaderElector:
     """Competes for the Lease `namespace/name` and runs a coroutine while holding the Lease.
 
@@ -253,17 +261,11 @@ class LeaderElector:
     async def _write(self, seen: Observed) -> None:
         """Write this candidate into the Lease, unless its resourceVersion has changed."""
         new = orjson.loads(seen.raw)
-        rest_s = REST_S if self._is_only_master() else 0.0
+        rest_s = REST_S if is_only_master(self._masters) else 0.0
         new["spec"] = self._lease_spec(seen.lease, rest_s)
         new["metadata"] = self._with_annotations(new["metadata"])
         self._observe(await self._api.update(LEASE, self._name, orjson.dumps(new), self._namespace))
         self._rest_s = rest_s
-
-    def _is_only_master(self) -> bool:
-        try:
-            return self._masters is not None and len(self._masters.read_bytes().split()) == 1
-        except OSError:
-            return False
 
     def _with_annotations(self, meta: dict[str, Any]) -> dict[str, Any]:
         """Return the Lease's metadata `meta` with this elector's annotations; "" removes one."""

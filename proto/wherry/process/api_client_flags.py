@@ -98,6 +98,12 @@ class ElectionFlags:
         "holder had the same lock, it is dead, and this process takes over at once.",
         Flag("--leader-elect-lock-dir"),
     ] = None
+    store_address: Annotated[
+        str,
+        "This machine's address, if it runs a store. On the only master, the lock then also "
+        "proves that the holder from before a power cut is dead.",
+        Flag("--leader-elect-store-address"),
+    ] = ""
 
     def __post_init__(self) -> None:
         if not self.retry_s < self.renew_s < self.lease_s:
@@ -109,7 +115,11 @@ class ElectionFlags:
     def as_config_fields(self) -> dict[str, Any]:
         """Return these flags as fields of the scheduler's or the controller manager's config."""
         fields = asdict(self)
-        fields["lock_id"] = inherited_lock_id(fields.pop("locked_directory"))
+        fields["lock_id"] = inherited_lock_id(
+            fields.pop("locked_directory"),
+            masters=self.masters,
+            store_address=fields.pop("store_address"),
+        )
         return fields
 
 
