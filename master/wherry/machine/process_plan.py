@@ -472,6 +472,7 @@ def _plan_node_processes(machine: MachineConfig) -> list[PlannedProcess]:
                 *("--cluster-cidr", machine.cluster_cidr),
                 *("--service-cidr", machine.service_cidr),
                 *("--state-dir", directory / "proxy"),
+                *("--overlay-state-dir", directory / "overlay"),
                 *(f"--cluster-dns={address}" for address in answered_here),
                 *(() if enforces else ("--no-network-policy",)),
                 *_client_flags(machine, "proxy"),
@@ -482,6 +483,7 @@ def _plan_node_processes(machine: MachineConfig) -> list[PlannedProcess]:
             "dns",
             [
                 *("--state-dir", directory / "dns"),
+                *("--overlay-state-dir", directory / "overlay"),
                 *(f"--listen={address}" for address in dns),
                 *_client_flags(machine, "dns"),
                 *domain,

@@ -12,6 +12,9 @@
 
 While there is no ServiceImport, `clusterset.local` is forwarded like any foreign name.
 
+The name of a headless Service and its SRV names lack the endpoints at silent peers, unless the
+answer would be empty, or the Service has `publishNotReadyAddresses`. A pod's own name stays.
+
 IPv6 addresses have AAAA records, labels such as `fd00--3`, and PTR records in `ip6.arpa`.
 
 A name that exists without the wanted type is answered with nothing (NODATA), which is not
@@ -21,6 +24,7 @@ the SOA, whose last number says how long the "no" may be remembered.
 Names are tuples of lower-case labels, most specific first, without the root.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -32,6 +36,7 @@ import msgspec
 from wherry.api.families import IpAddress
 from wherry.dns.address import parse_dashed_label, parse_reverse_name
 from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
+from wherry.host.left_out import NO_PEERS, LeftOutRanges
 
 Name = tuple[str, ...]
 SPEC_VERSION = "1.1.0"
@@ -133,7 +138,9 @@ def split_labels(text: str) -> Name:
     return tuple(label.lower() for label in text.rstrip(".").split(".") if label)
 
 
-def answer(name: Name, wanted: int, zone: Zone, domain: ClusterDomain) -> DnsAnswer | None:
+def answer(
+    name: Name, wanted: int, zone: Zone, domain: ClusterDomain, left_out: LeftOutRanges = NO_PEERS
+) -> DnsAnswer | None:
     """Answer a question from the zone.
 
     Args:
@@ -141,13 +148,15 @@ def answer(name: Name, wanted: int, zone: Zone, domain: ClusterDomain) -> DnsAns
         wanted: The type's number.
         zone: All Services.
         domain: The zone's fixed facts.
+        left_out: The addresses of silent peers.
 
     Returns:
         None for a name outside the zone, which an upstream server has to answer.
     """
     if name[-len(domain.name) :] == domain.name:
         relative = name[: len(name) - len(domain.name)]
-        return _answer_of_type(wanted, _lookup(relative, wanted, zone, domain), zone, domain)
+        records = _lookup(relative, wanted, zone, domain, left_out)
+        return _answer_of_type(wanted, records, zone, domain)
     if zone.clusterset and name[-2:] == CLUSTERSET:
         return answer(name, wanted, zone.clusterset, replace(domain, name=CLUSTERSET))
     if (address := parse_reverse_name(name)) and (
@@ -203,7 +212,7 @@ def _srv_target_addresses(
 
 
 def _lookup(
-    name: Name, wanted: int, zone: Zone, domain: ClusterDomain
+    name: Name, wanted: int, zone: Zone, domain: ClusterDomain, left_out: LeftOutRanges
 ) -> list[ResourceRecord] | None:
     """Return the records of a name relative to the zone; None where there is no such name.
 
@@ -229,8 +238,27 @@ def _lookup(
         case (namespace, "svc") if zone.has_namespace(namespace):
             found = []
         case (*rest, service, namespace, "svc") if record := zone.get(namespace, service):
+            is_pods_name = len(rest) == 1
+            if left_out and record.headless and not (is_pods_name or record.publishes_not_ready):
+                record = _without_left_out(record, left_out)
             found = _service_records(tuple(rest), full, wanted, record, domain)
     return found
+
+
+def _without_left_out(service: ServiceRecord, left_out: LeftOutRanges) -> ServiceRecord:
+    """Drop the endpoints at silent peers, except the last ones of an IP family or of a port."""
+    groups = defaultdict[tuple[bool, str | None], list[EndpointRecord]](list)
+    for endpoint in service.endpoints:
+        is_ipv6 = ":" in endpoint.address
+        for port_name in (None, *(port.name for port in endpoint.ports)):
+            groups[is_ipv6, port_name].append(endpoint)
+    kept = {
+        endpoint
+        for group in groups.values()
+        for endpoint in left_out.reachable_or_all(group, lambda each: each.address)
+    }
+    endpoints = tuple(each for each in service.endpoints if each in kept)
+    return msgspec.structs.replace(service, endpoints=endpoints)
 
 
 def _address_record(name: Name, address: IpAddress, domain: ClusterDomain) -> ResourceRecord:

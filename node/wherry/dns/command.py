@@ -1,5 +1,6 @@
 """`wherry dns`: creates the component with its sockets and upstream servers from flags."""
 
+import asyncio
 import logging
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +16,7 @@ from wherry.dns.listener import SocketListener, with_service_endpoint
 from wherry.dns.upstream import SocketUpstream, UpstreamServers
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
+from wherry.host.left_out_socket import OVERLAY_STATE_DIR, follow_left_out
 from wherry.host.netns_thread import HostThread
 from wherry.host.nft import NftCommand
 from wherry.host.resolv_conf import ResolvConf
@@ -63,6 +65,9 @@ class DnsFlags:
     state_dir: Annotated[
         Path, DIRECTORY, "Keeps the records for a start without an API server."
     ] = Path("/var/lib/wherry/dns")
+    overlay_state_dir: Annotated[
+        Path, DIRECTORY, "The overlay's --state-dir, in which it tells which peers are silent."
+    ] = OVERLAY_STATE_DIR
 
 
 @process_command("dns", health_port=10258)
@@ -103,7 +108,10 @@ def command(process: ProcessOptions, flags: DnsFlags) -> None:
         report_sync(runtime.health, dns.is_synced)
         runtime.health.add_check("listening", lambda: None if listener.serving else "not yet")
         try:
-            await dns.run()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(dns.run(), name="dns")
+                peers = follow_left_out(flags.overlay_state_dir, dns.resolver.leave_out)
+                tasks.create_task(peers, name="left-out")
         finally:
             host.close()
             await api.close()

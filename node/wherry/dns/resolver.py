@@ -25,6 +25,7 @@ from wherry.dns.reply_cache import PreparedReplies
 from wherry.dns.settings import DnsSettings, QueryRoute
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import Key, ServiceRecord, Zone
+from wherry.host.left_out import NO_PEERS, LeftOutRanges
 
 log = logging.getLogger(__name__)
 _CHAIN: Final = 8
@@ -55,6 +56,7 @@ class Resolver:
         self._udp_replies = PreparedReplies(domain.name)
         self._tcp_replies = PreparedReplies(domain.name)
         self._zone = Zone()
+        self._left_out = NO_PEERS
         self.loaded = False
 
     def load(self, records: Iterable[ServiceRecord]) -> None:
@@ -80,6 +82,12 @@ class Resolver:
     def configure(self, settings: DnsSettings) -> None:
         """Apply new settings from the ConfigMaps kube-dns and coredns-custom."""
         self._settings = settings
+        self._udp_replies.clear()
+        self._tcp_replies.clear()
+
+    def leave_out(self, ranges: LeftOutRanges) -> None:
+        """Leave the endpoints in `ranges` out of the answers for headless Services."""
+        self._left_out = ranges
         self._udp_replies.clear()
         self._tcp_replies.clear()
 
@@ -130,7 +138,7 @@ class Resolver:
         return DnsAnswer(Rcode.SERVFAIL) if found is None and route.servers is None else found
 
     def _answer_from_zone(self, name: Name, wanted: int) -> DnsAnswer | None:
-        found = answer(name, wanted, self._zone, self._domain)
+        found = answer(name, wanted, self._zone, self._domain, self._left_out)
         if found is None:
             return None
         if not self.loaded:

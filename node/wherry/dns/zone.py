@@ -38,6 +38,7 @@ class ServiceRecord(msgspec.Struct, frozen=True):
     """A Service's data for DNS; cluster IPs and `external_name` are "" if it has none.
 
     `imported` is its name in `clusterset.local`, if it serves a ServiceImport.
+    `publishes_not_ready` is its `publishNotReadyAddresses`.
     """
 
     namespace: str
@@ -48,6 +49,7 @@ class ServiceRecord(msgspec.Struct, frozen=True):
     endpoints: tuple[EndpointRecord, ...] = ()
     cluster_ipv6: str = ""
     imported: str = ""
+    publishes_not_ready: bool = False
 
     @property
     def cluster_ips(self) -> list[str]:
@@ -79,6 +81,7 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
         imported = ""
     return ServiceRecord(
         imported=imported,
+        publishes_not_ready=spec.publish_not_ready_addresses,
         namespace=meta.namespace,
         name=meta.name,
         cluster_ip=next((each for each in addresses if ":" not in each), ""),

@@ -11,5 +11,8 @@ and files use that thread.
     resolv_conf        finds the host's real name servers
     file               replaces small files atomically
     subprocess_runner  runs other programs
+    left_out           the addresses of silent peers, which Services avoid
+    left_out_socket    carries them from the overlay to the proxy, DNS and the ingress
+    unix_listener      opens a Unix socket for the node's other processes
     policy_request     the message by which the agent asks the proxy to enforce NetworkPolicies
 """

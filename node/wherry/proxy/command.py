@@ -14,6 +14,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_ENDPOINT, family_of, parse_ranges
 from wherry.client.grpc_channel import NODE_PING_S
 from wherry.host.file import DiskFile
+from wherry.host.left_out_socket import OVERLAY_STATE_DIR, follow_left_out
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.netns_thread import HostError, HostThread
 from wherry.host.nft import NftCommand, delete_table_script
@@ -117,6 +118,9 @@ class ProxyFlags:
     state_dir: Annotated[Path, DIRECTORY, "For checkpoints, and the agent's socket."] = Path(
         "/var/lib/wherry/proxy"
     )
+    overlay_state_dir: Annotated[
+        Path, DIRECTORY, "The overlay's --state-dir, in which it tells which peers are silent."
+    ] = OVERLAY_STATE_DIR
     resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
     rehearsal: Annotated[
         bool, "Announce no load balancer's address, and link no other cluster."
@@ -164,6 +168,8 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(proxy.run(), name="proxy")
+                peers = follow_left_out(flags.overlay_state_dir, proxy.leave_out)
+                tasks.create_task(peers, name="left-out")
                 if process.health_port == _HEALTH_PORT:
                     tasks.create_task(_serve_status(runtime.health), name="status")
                 if flags.network_policy:

@@ -5,13 +5,14 @@ from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 from itertools import chain
 
+from wherry.host.left_out import NO_PEERS, LeftOutRanges
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.conflicts import without_conflicts
 from wherry.proxy.conntrack import PROTOCOLS, Conntrack
 from wherry.proxy.host_network import NodeHost
 from wherry.proxy.lost_master_connections import SERVICE, LostMasterDisconnector
 from wherry.proxy.proxier import Proxier
-from wherry.proxy.service_port import ServicePortal
+from wherry.proxy.service_port import ServicePortal, without_left_out
 from wherry.proxy.stale_conntrack import stale_flows
 
 log = logging.getLogger(__name__)
@@ -46,8 +47,11 @@ class FamilyRules:
         settings: RuleSettings,
         *,
         resync: bool = False,
+        left_out: LeftOutRanges = NO_PEERS,
     ) -> None:
         """Update the rules for the `changed` Services; a deleted Service has no ports.
+
+        All Services avoid the endpoints that are `left_out`.
 
         Raises:
             HostError: the next call reads the rules back, and applies these changes too.
@@ -58,6 +62,8 @@ class FamilyRules:
             else:
                 self._by_service.pop(service, None)
         portals = without_conflicts(list(chain.from_iterable(self._by_service.values())))
+        if left_out:
+            portals = [without_left_out(portal, left_out) for portal in portals]
         desired = set(portals)
         old = sorted(self._applied - desired, key=lambda portal: portal.key)
         new = sorted(desired - self._applied, key=lambda portal: portal.key)

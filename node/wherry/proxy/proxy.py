@@ -9,6 +9,7 @@ passes a second.
 
 Until all informers have listed, the rules come from the checkpoint; without one, those in the
 kernel stay. The checkpoint is written before the rules, so a restart never goes back to older ones.
+It has all endpoints: those at peers that the overlay finds silent are left out only of the rules.
 """
 
 import asyncio
@@ -29,6 +30,7 @@ from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
 from wherry.host.file import AtomicFile
+from wherry.host.left_out import NO_PEERS, LeftOutRanges
 from wherry.host.netlink import HostEvents
 from wherry.host.netns_thread import HostError
 from wherry.proxy.address import parse_addresses
@@ -106,8 +108,11 @@ class Proxy:
         self._ranges: list[str] = []
         self._zone = ""
         self._node_addresses: list[str] = []
+        self._left_out = NO_PEERS
+        self._has_listed = False
         self._dirty: set[str] = set()
         self._wake = asyncio.Event()
+        self._listed_or_left_out = asyncio.Event()  # wakes a proxy that serves from its checkpoint
         self._checks: dict[str, HealthCheck] = {}
         self._health = HealthServers(self._healthy, clock)
         self._error = "rules not synced yet"
@@ -116,6 +121,12 @@ class Proxy:
     def not_ready_reason(self) -> str | None:
         """Return why the rules may be out of date, None when they are not."""
         return self._error or None
+
+    def leave_out(self, ranges: LeftOutRanges) -> None:
+        """Send new connections past the endpoints in `ranges`, and end the UDP flows to them."""
+        self._left_out = ranges
+        self._listed_or_left_out.set()
+        self._wake.set()
 
     def _healthy(self) -> bool:
         """Tell whether the rules are recent; one failed pass must not fail every health check."""
@@ -146,6 +157,7 @@ class Proxy:
             tasks.create_task(self._watch_all_nodes(), name="proxy-all-nodes")
             tasks.create_task(self._watch_host(), name="proxy-host")
             tasks.create_task(self._health.run(), name="proxy-health")
+            tasks.create_task(self._announce_listing(), name="proxy-listing")
             tasks.create_task(self._sync_loop(), name="proxy-sync")
             for rules in self._families:
                 tasks.create_task(rules.lost_masters.run(), name="proxy-lost-masters")
@@ -192,13 +204,19 @@ class Proxy:
                 log.warning("host not prepared: %s", error)
             await asyncio.sleep(self._config.settle_s)
 
+    async def _announce_listing(self) -> None:
+        for informer in (self.services, self.slices, self.nodes):
+            await informer.synced.wait()
+        self._has_listed = True
+        self._listed_or_left_out.set()
+
     async def _wait_for_informers(self, timeout_s: float) -> bool:
+        """Tell whether the informers have listed; also returns when other peers are left out."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                for informer in (self.services, self.slices, self.nodes):
-                    await informer.synced.wait()
-                return True
-        return False
+                await self._listed_or_left_out.wait()
+        self._listed_or_left_out.clear()
+        return self._has_listed
 
     async def _serve_from_checkpoint(self) -> None:
         """Keep the last known rules until the informers have listed."""
@@ -322,7 +340,8 @@ class Proxy:
         for rules in self._families:
             settings = self._config.rule_settings(rules.family, node_addresses, self._ranges)
             try:
-                await rules.apply(changes.get(rules.family, {}), settings, resync=resync)
+                changed = changes.get(rules.family, {})
+                await rules.apply(changed, settings, resync=resync, left_out=self._left_out)
                 if resync:
                     await self._host.prepare(*settings.service_cidrs)
                     await self._host.tune_sysctls(localnet=settings.localnet)

@@ -24,6 +24,7 @@ import msgspec
 from wherry.api.families import IPV4
 from wherry.api.objects import Endpoint, EndpointHints, EndpointSlice, Service, ServicePort
 from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.host.left_out import LeftOutRanges
 from wherry.proxy.address import parse_address, parse_addresses, parse_source_ranges
 
 PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
@@ -191,6 +192,23 @@ def build_service_ports(
         if portal.protocol in PROTOCOL_NUMBERS:
             found.append(portal)
     return found
+
+
+def without_left_out(portal: ServicePortal, left_out: LeftOutRanges) -> ServicePortal:
+    """Return the portal without its endpoints at silent peers, unless it has no others.
+
+    If topology hints have left only such endpoints, the far ones take their place. The endpoints
+    of the policy Local are on this node, so they never change.
+    """
+    near, far, draining = (
+        tuple(backend for backend in backends if backend.address not in left_out)
+        for backends in (portal.cluster, portal.far, portal.draining)
+    )
+    if not near and not far:
+        return portal
+    return msgspec.structs.replace(
+        portal, cluster=near or far, far=far if near else (), draining=draining
+    )
 
 
 def health_port(service: Service) -> int:

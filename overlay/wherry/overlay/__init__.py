@@ -32,12 +32,20 @@ Then each pass turns all leases into a plan, and applies what the host lacks:
 
 After a pass, the node reports on its network:
 
-    node_condition.py   computes the patch that clears the Node's condition NetworkUnavailable
+    node_condition.py   computes the patch of the conditions NetworkUnavailable and PeersUnreachable
     probe.py            tests whether packets reach some of the peers, and diagnoses faults
     probe_sockets.py    sends those packets
+
+All the time, the node finds out which peers are dead, so that its Services can leave them out:
+
+    watched_peers.py    chooses the peers, and names the addresses that belong to each
+    liveness.py         decides from the pings whether a peer is left out
+    peer_monitor.py     runs that for all peers, and remembers the result
+    echo_socket.py      sends and receives the pings
 
 The underlay is the hosts' own network, which carries the overlay's packets. A VTEP is a host's end
 of a VXLAN tunnel. The FDB (forwarding database) maps the MAC address of a VTEP to its host.
 
-The user's view is in docs/overlay.md. The reasons for the design are in ADR 50, 71, 98, 99 and 202.
+The user's view is in docs/overlay.md. The reasons for the design are in ADR 50, 71, 98, 99, 202
+and 209.
 """

@@ -1,8 +1,11 @@
 """`wherry overlay`: creates the component from flags."""
 
+import asyncio
+import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Annotated
@@ -14,14 +17,18 @@ from wherry.api.families import IpAddress
 from wherry.client.grpc_channel import RARE_PING_S
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
+from wherry.host.left_out_socket import OVERLAY_STATE_DIR, LeftOutPublisher
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.netns_thread import HostThread
+from wherry.overlay.echo_socket import open_echo_socket
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.network import BACKENDS
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS, HostOptions
+from wherry.overlay.peer_monitor import LeftOutPeers, PeerMonitor
+from wherry.overlay.plan import BRIDGE, CNI_FILE, CNI_PLUGINS, HostOptions
 from wherry.overlay.probe_sockets import SocketPacketSender
+from wherry.overlay.watched_peers import peers_to_watch
 from wherry.process.api_client_flags import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag
@@ -65,9 +72,10 @@ class OverlayFlags:
         click.Choice(BACKENDS),
         "Override the network configuration's backend; must be the same on all nodes.",
     ] = None
-    state_dir: Annotated[Path, DIRECTORY, "Where the overlay keeps its state."] = Path(
-        "/var/lib/wherry/overlay"
-    )
+    state_dir: Annotated[Path, DIRECTORY, "Where the overlay keeps its state."] = OVERLAY_STATE_DIR
+    peers_dir: Annotated[
+        Path, DIRECTORY, "Where it tells the ingress' pods which peers are silent, if that exists."
+    ] = Path("/var/lib/kubelet/wherry-peers")
     cni_conf_dir: Annotated[Path, DIRECTORY, "Where it writes the CNI configuration."] = Path(
         "/etc/cni/net.d"
     )
@@ -118,9 +126,27 @@ def command(process: ProcessOptions, flags: OverlayFlags) -> None:
             runtime.clock,
             runtime.rng,
         )
+        publisher = LeftOutPublisher(flags.state_dir, flags.peers_dir, runtime.clock)
+
+        def report(left_out: LeftOutPeers) -> None:
+            publisher.publish(left_out.cidrs)
+            overlay.report_left_out(left_out.names)
+
+        open_link = partial(open_echo_socket, host, runtime.clock)
+        known_peers = DiskFile(flags.state_dir / "peers.json")
+        monitor = PeerMonitor(open_link, known_peers, report, runtime.clock)
+        # Without the bridge, no pod of this node has a network: the machine has booted.
+        monitor.is_booting = all(name != BRIDGE for _, name in socket.if_nameindex())
+        overlay.add_plan_listener(lambda plan: monitor.watch(peers_to_watch(plan)))
         runtime.health.add_check("subnet", overlay.not_ready_reason)
+        runtime.health.add_problem("peers", monitor.problem)
         try:
-            await overlay.run()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(monitor.run(), name="peers")
+                tasks.create_task(publisher.run(), name="left-out")
+                tasks.create_task(overlay.run(), name="overlay")
+                await overlay.wait_for_master()
+                monitor.is_booting = False
         finally:
             events.close()
             await kernel.close()

@@ -55,7 +55,7 @@ from wherry.overlay.lease_cache import (
 )
 from wherry.overlay.lease_holder import LeaseHolder
 from wherry.overlay.network import WIREGUARD
-from wherry.overlay.node_condition import network_available_patch
+from wherry.overlay.node_condition import conditions_patch
 from wherry.overlay.plan import (
     CNI_FILE,
     OWNED_CHAINS,
@@ -146,6 +146,8 @@ class Overlay:
         self._last_refusals: set[str] = set()
         self._last_cni_file = CNI_FILE
         self._last_other_pod_cidr = ""
+        self._left_out: tuple[str, ...] | None = None
+        self._plan_listeners: list[Callable[[HostNetworkPlan], None]] = []
         self._recorder = EventRecorder(api, clock, "overlay", config.node, rng=rng)
         self._prober = Prober(packets, self._report_event)
         self._program_wake = asyncio.Event()
@@ -166,6 +168,19 @@ class Overlay:
             return None
         return self._last_error or self._holder.problem or "no subnet lease applied yet"
 
+    def add_plan_listener(self, listener: Callable[[HostNetworkPlan], None]) -> None:
+        """Call `listener` after each pass that has set up the host."""
+        self._plan_listeners.append(listener)
+
+    async def wait_for_master(self) -> None:
+        """Wait until an API server has answered for the first time."""
+        await self._informers.wait_synced()
+
+    def report_left_out(self, peers: tuple[str, ...]) -> None:
+        """Name the silent `peers` in the Node's condition PeersUnreachable."""
+        self._left_out = peers
+        self._condition_wake.set()
+
     async def run(self) -> None:
         """Hold the lease and keep the host programmed, until cancelled."""
         self._checkpoint.load()
@@ -183,13 +198,15 @@ class Overlay:
         self._program_wake.set()
 
     async def _condition_loop(self) -> None:
-        """Set the Node's NetworkUnavailable to False after each pass that has set up the host."""
-        failures = FailureLogger(log, "the condition NetworkUnavailable is written again")
+        """Write the Node's conditions after each pass, and when other peers are left out."""
+        failures = FailureLogger(log, "the Node's conditions are written again")
         while True:
             await self._condition_wake.wait()
             self._condition_wake.clear()
             node = self._informers.nodes.get(self._config.node)
-            if node is None or not (patch := network_available_patch(node, self._clock.now())):
+            if node is None:
+                continue
+            if not (patch := conditions_patch(node, self._left_out, self._clock.now())):
                 continue
             body = msgspec.json.encode(patch)
             try:
@@ -198,7 +215,7 @@ class Overlay:
             except (ConflictError, NotFoundError):
                 continue  # the change of the Node causes another pass
             except (StatusError, UnavailableError) as error:
-                failures.record_failure(f"condition NetworkUnavailable not written: {error}")
+                failures.record_failure(f"the Node's conditions are not written: {error}")
 
     # -- the host ----------------------------------------------------------------
 
@@ -268,6 +285,8 @@ class Overlay:
         self._ready = True
         self._condition_wake.set()
         self._prober.update_paths(wanted)
+        for listener in self._plan_listeners:
+            listener(wanted)
 
     def _log_refused_leases(self, wanted: HostNetworkPlan) -> None:
         """Log each refused lease once. It gets no Event, because every node sees the same lease."""

@@ -21,6 +21,7 @@ from wherry.dns.answer import (
     split_labels,
 )
 from wherry.dns.zone import ServiceRecord, Zone, service_record
+from wherry.host.left_out import LeftOutRanges
 
 DOMAIN = ClusterDomain(split_labels("cluster.local"), (IPv4Address("10.96.0.10"),))
 
@@ -326,3 +327,34 @@ def test_srv_at_the_name_of_a_pod_lists_its_ports() -> None:
 def test_empty_answer_for_a_reverse_name_has_the_soa_of_its_zone() -> None:
     (soa,) = ask("5.0.96.10.in-addr.arpa", RecordType.TXT).authority
     assert soa.name == ("in-addr", "arpa")
+
+
+ALIVE = {"addresses": ["10.244.1.3"], "hostname": "alive"}
+DEAD = {"addresses": ["10.244.2.3"], "hostname": "dead"}
+DEAD_IPV6 = {"addresses": ["fd00:2::3"], "hostname": "dead"}
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "spec", "name", "wanted", "expected"),
+    [
+        ((ALIVE, DEAD), {}, "db", RecordType.A, {"10.244.1.3"}),
+        ((ALIVE, DEAD), {}, "_http._tcp.db", RecordType.SRV, {"alive"}),
+        ((ALIVE, DEAD), {}, "dead.db", RecordType.A, {"10.244.2.3"}),
+        ((DEAD,), {}, "db", RecordType.A, {"10.244.2.3"}),
+        ((ALIVE, DEAD_IPV6), {}, "db", RecordType.AAAA, {"fd00:2::3"}),
+        (
+            (ALIVE, DEAD),
+            {"publishNotReadyAddresses": True},
+            "db",
+            RecordType.A,
+            {"10.244.1.3", "10.244.2.3"},
+        ),
+    ],
+    ids=["addresses", "SRV", "own name", "last one", "last of a family", "published anyway"],
+)
+def test_headless_service_leaves_out_a_silent_peer(endpoints, spec, name, wanted, expected):
+    zone = Zone([record("db", {"clusterIP": "None", **spec}, *endpoints)])
+    left_out = LeftOutRanges(["10.244.2.0/24", "fd00:2::/64"])
+    found = answer(split_labels(f"{name}.ns.svc.cluster.local"), wanted, zone, DOMAIN, left_out)
+    data = [each.data for each in found.records]
+    assert {each.target[0] if isinstance(each, Srv) else str(each) for each in data} == expected

@@ -660,3 +660,25 @@ def test_a_host_without_ipv6_in_a_dual_stack_network_says_why_it_is_not_ready() 
         assert api.objects(kinds.SUBNET_LEASE) == []
 
     run(main())
+
+
+def test_node_condition_names_the_left_out_peers_once_there_were_any() -> None:
+    def condition(api: FakeApi) -> tuple[str, str] | None:
+        (node,) = api.objects(kinds.NODE)
+        found = [c for c in node["status"]["conditions"] if c["type"] == "PeersUnreachable"]
+        return (found[0]["status"], found[0]["message"]) if found else None
+
+    async def main() -> None:
+        api, clock = await configured()
+        await add_node(api, "node-1")
+        overlay = Host(1).overlay(api, clock)
+        async with running(overlay):
+            await eventually(lambda: "status" in api.objects(kinds.NODE)[0])
+            assert condition(api) is None
+            overlay.report_left_out(("node-2", "node-3"))
+            named = ("True", "Services leave out the pods of: node-2, node-3")
+            await eventually(lambda: condition(api) == named)
+            overlay.report_left_out(())
+            await eventually(lambda: condition(api)[0] == "False")
+
+    run(main())

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from support.network.fakes import FakeConntrack, FakeIptables, FakeNodeHost, NoHostEvents
+from support.network.proxy_parts import DeadMasters
 from support.virtual_loop import VirtualClock, run
 from support.waiting import eventually
 from wherry.api import kinds
@@ -18,6 +19,7 @@ from wherry.api.errors import UnavailableError
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
+from wherry.host.left_out import LeftOutRanges
 from wherry.host.netns_thread import HostError
 from wherry.host.ruleset import Chain
 from wherry.proxy.balancer.announceable_ips import CandidateIpTracker
@@ -457,5 +459,39 @@ def test_an_endpoint_slice_that_is_marked_as_headless_gets_no_traffic() -> None:
             mark = b'{"metadata": {"labels": {"service.kubernetes.io/headless": ""}}}'
             await api.patch(kinds.ENDPOINT_SLICE, "web", mark, "default")
             await eventually(lambda: "10.244.1.2" not in str(node.iptables.chains))
+
+    run(main())
+
+
+@pytest.mark.parametrize("has_master", [True, False])
+def test_silent_peer_leaves_the_rules_at_once_and_its_udp_flows_end(has_master: bool) -> None:
+    def endpoints(node: Node) -> set[str]:
+        rules = " ".join(rule for chain in node.iptables.chains.values() for rule in chain)
+        return set(re.findall(r"--to-destination ([\d.]+)", rules))
+
+    async def main() -> None:
+        clock = VirtualClock()
+        api = FakeApi(clock)
+        await add_service(api, "web", "10.96.0.5", "UDP")
+        both = slice_of("web", "10.244.1.2", "10.244.2.2", protocol="UDP")
+        await api.create(kinds.ENDPOINT_SLICE, both.replace(b'"here"', b'"there"'), "default")
+        node = Node()
+        async with running(proxy := node.proxy(api, clock)):
+            await proxy.synced.wait()
+        flows = [
+            Flow("udp", "10.244.1.9", 4000 + n, "10.96.0.5", 80, f"10.244.{n}.2", 8080)
+            for n in (1, 2)
+        ]
+        async with running(proxy := node.proxy(api if has_master else DeadMasters(), clock)):
+            await asyncio.sleep(5)
+            node.conntrack.flows = list(flows)
+            proxy.leave_out(LeftOutRanges(["10.244.2.0/24"]))
+            await asyncio.sleep(0.2)
+            assert endpoints(node) == {"10.244.1.2"}
+            assert node.conntrack.flows == flows[:1]
+            assert b"10.244.2.2" in node.checkpoint.data
+            proxy.leave_out(LeftOutRanges())
+            await asyncio.sleep(0.2)
+            assert endpoints(node) == {"10.244.1.2", "10.244.2.2"}
 
     run(main())
