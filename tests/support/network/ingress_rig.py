@@ -226,7 +226,13 @@ class Rig:
         )
 
     async def backend(
-        self, key: str, service: str = "", *, tls: bool | bytes = False, **conditions: bool
+        self,
+        key: str,
+        service: str = "",
+        *,
+        tls: bool | bytes = False,
+        address: str = "127.0.0.1",
+        **conditions: bool,
     ) -> None:
         """Start a server, as an endpoint of the Service of its name or of `service`; `tls` may be
         PEM.
@@ -238,7 +244,7 @@ class Rig:
             pem.write_bytes(self.setup.default_pem.encode() if tls is True else tls)
             context.load_cert_chain(pem)
         server = await asyncio.start_server(
-            partial(echo, key), "127.0.0.1", 0, ssl=context, limit=1 << 20
+            partial(echo, key), address, 0, ssl=context, limit=1 << 20
         )
         self._stack.callback(server.close)
         await self.put("Service", service or key, spec={"ports": [{"name": "web", "port": 80}]})
@@ -247,7 +253,7 @@ class Rig:
             key,
             metadata={"labels": {"kubernetes.io/service-name": (service or key).split("/")[-1]}},
             ports=[{"name": "web", "port": server.sockets[0].getsockname()[1]}],
-            endpoints=[{"addresses": ["127.0.0.1"], "conditions": conditions}],
+            endpoints=[{"addresses": [address], "conditions": conditions}],
         )
 
     async def connect(self, port: int = 80, sni: str | None = None) -> Connection:

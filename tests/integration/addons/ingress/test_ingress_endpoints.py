@@ -181,3 +181,33 @@ def test_oldest_processes_end_when_reloads_hold_too_much_memory(capfd):
 
     asyncio.run(main())
     assert "old HAProxy processes hold more than 1 KiB" in capfd.readouterr().err
+
+
+def test_servers_at_a_silent_peer_get_no_requests_unless_they_are_the_last(series):
+    async def main():
+        async with ingress_rig() as rig:
+            await rig.backend("near", "web")
+            await rig.backend("far", "web", address="127.0.2.5")
+            await rig.backend("only", address="127.0.2.6")
+            await rig.ingress("web", "web")
+            await rig.ingress("only", "only")
+            file = rig.directory / "peers" / "left-out"
+            file.parent.mkdir()
+
+            async def served_by(*names):
+                return await answering(rig, "web/") == set(names)
+
+            async with rig.running():
+                await eventually(lambda: served_by("near", "far"))
+                file.write_text("9999999999 fd00:2::/64 127.0.2.0/24\n")
+                await eventually(lambda: served_by("near"))
+                assert await answering(rig, "only/") == {"only"}
+                await rig.backend("new", "web", address="127.0.2.7")
+                await rig.backend("later", "web")
+                await eventually(lambda: served_by("near", "later"))
+                await rig.switch("a")  # a new process
+                await eventually(lambda: served_by("near", "later"))
+                file.write_text("1 127.0.2.0/24\n")  # expired
+                await eventually(lambda: served_by("near", "later", "far", "new"))
+
+    asyncio.run(main())

@@ -5,6 +5,11 @@
 --
 --     wanted    from run.sh: the archive's version, and then its file `servers`
 --     result    from this task: "ok", or why not. run.sh then starts a new process instead.
+--
+-- The task also disables the servers at peers that this node finds silent, except a backend's last
+-- ones. The node's overlay names them (wherry/host/left_out_socket.py):
+--
+--     peers/left-out    the Unix time at which the file expires, and then the peers' CIDRs
 
 local DIRECTORY = os.getenv("RUNTIME_DIRECTORY") -- nil under the run.sh of an earlier release
 local POLL_MS = 100
@@ -27,6 +32,8 @@ end
 
 local report = read_file("files/report")
 local defined = parse_servers(read_file("files/servers"))
+local configured = parse_servers(read_file("files/servers"))
+local left_out = ""
 -- Servers that get no new request. HAProxy refuses to delete one while it has a connection.
 local retired = {}
 
@@ -44,9 +51,34 @@ local function require_answer(command, pattern)
   if not answer:find(pattern) then error(command .. ": " .. answer:gsub("%s+", " "), 0) end
 end
 
+local function is_at_silent_peer(arguments, networks)
+  local address = #networks > 0 and core.parse_addr(arguments:match("^(%S+):%d+") or "")
+  for _, network in ipairs(address and networks or {}) do
+    if core.match_addr(address, network) then return true end
+  end
+  return false
+end
+
+-- Returns the set of the configured servers that get requests.
+local function usable_servers()
+  local networks, usable, served_backends = {}, {}, {}
+  for cidr in left_out:gmatch("%S+") do networks[#networks + 1] = core.parse_addr(cidr) end
+  for name, arguments in pairs(configured) do
+    if not is_at_silent_peer(arguments, networks) then
+      usable[name] = true
+      served_backends[name:match("^[^/]*")] = true
+    end
+  end
+  for name in pairs(configured) do
+    if not served_backends[name:match("^[^/]*")] then usable[name] = true end
+  end
+  return usable
+end
+
 -- Adds before it removes, so that a backend is never without a server in between.
-local function set_servers(wanted)
-  for name, arguments in pairs(wanted) do
+local function update_servers()
+  local usable = usable_servers()
+  for name, arguments in pairs(configured) do
     if not defined[name] then
       require_answer("add server " .. name .. " " .. arguments, "New server registered")
       defined[name] = arguments
@@ -54,13 +86,13 @@ local function set_servers(wanted)
     elseif defined[name] ~= arguments then
       error("server " .. name .. " has other settings", 0)
     end
-    if retired[name] then
+    if retired[name] and usable[name] then
       require_answer("enable server " .. name, "^%s*$")
       retired[name] = nil
     end
   end
   for name in pairs(defined) do
-    if not wanted[name] and not retired[name] then
+    if not usable[name] and not retired[name] then
       require_answer("disable server " .. name, "^%s*$")
       retired[name] = true
     end
@@ -69,7 +101,7 @@ end
 
 local function delete_retired_servers()
   for name in pairs(retired) do
-    if send_command("del server " .. name):find("Server deleted") then
+    if not configured[name] and send_command("del server " .. name):find("Server deleted") then
       retired[name] = nil
       defined[name] = nil
     end
@@ -81,7 +113,8 @@ local function answer_run_script()
   if not text then return end
   os.remove(DIRECTORY .. "/wanted")
   local version, servers = text:match("^(%w+)\n(.*)")
-  local succeeded, why = pcall(set_servers, parse_servers(servers))
+  configured = parse_servers(servers)
+  local succeeded, why = pcall(update_servers)
   if succeeded then report = report:gsub("^version %w+", "version " .. version) end
   local file = io.open(DIRECTORY .. "/result", "w")
   if not file then return end -- run.sh has stopped waiting, and replaced this process
@@ -89,10 +122,20 @@ local function answer_run_script()
   file:close()
 end
 
+local function follow_silent_peers()
+  local expires, cidrs = (read_file("peers/left-out") or ""):match("^(%d+) (.*)")
+  if not expires or tonumber(expires) < os.time() then cidrs = "" end
+  if cidrs == left_out then return end
+  left_out = cidrs
+  -- It fails in a process that was replaced, whose successor has taken the new requests.
+  pcall(update_servers)
+end
+
 if DIRECTORY then
   core.register_task(function()
     while true do
       for _ = 1, POLLS_BETWEEN_DELETIONS do
+        follow_silent_peers()
         core.msleep(POLL_MS)
         answer_run_script()
       end

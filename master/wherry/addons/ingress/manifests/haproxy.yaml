@@ -104,7 +104,10 @@ spec:
           volumeMounts:
             - {name: files, mountPath: /etc/ingress, readOnly: true}
             - {name: state, mountPath: /run/ingress}
+            - {name: peers, mountPath: /run/ingress/peers, readOnly: true}
       volumes:
+        # The node's overlay names the peers whose pods get no requests (haproxy/servers.lua).
+        - {name: peers, hostPath: {path: /var/lib/kubelet/wherry-peers, type: DirectoryOrCreate}}
         - {name: state, emptyDir: {medium: Memory}}
         - name: files
           projected:
