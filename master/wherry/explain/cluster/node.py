@@ -12,6 +12,7 @@ from wherry.api.volumes.kept import AT_RISK
 from wherry.control.explanation import BROKEN, FINE, HINT, WAITING, Ref
 from wherry.explain import fix
 from wherry.explain.answer import Answer, event_table
+from wherry.explain.cluster import left_out
 from wherry.explain.foreign.events import RECENT_S, last_seen_time, quote_events, sort_by_relevance
 from wherry.explain.foreign.evidence_rules import apply_evidence_rules
 from wherry.explain.other_kinds import condition_table
@@ -31,9 +32,12 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     ready = _ready_condition(node)
     if ready is None or ready.status != "True":
         answer = _explain_not_ready(about, ready, reader)
+        if clause := left_out.describe_left_out(about.name, reader):
+            answer = replace(answer, cause=f"{answer.cause}; {clause}")
     else:
         answer = (
             _explain_pressure(node, reader)
+            or left_out.explain_left_out_node(node, reader)
             or explain_outdated_services(node)
             or _explain_cordon(node, reader)
             or _explain_ready_node(node, reader)
@@ -155,4 +159,5 @@ def _explain_ready_node(node: Node, reader: CachedReader) -> Answer:
         if _KEPT.search(each.reason) and last_seen_time(each) > reader.now - RECENT_S
     ]
     said = f"; {quote_events(sort_by_relevance(kept))}" if kept else ""
+    said += left_out.describe_own_left_out(node)
     return Answer(about, FINE, "Ready", f"is ready and schedulable{said}")

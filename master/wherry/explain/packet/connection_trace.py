@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from ipaddress import ip_address
 from typing import Final
 
 from msgspec import structs
@@ -69,7 +70,7 @@ from wherry.explain.workloads.workload import pods_of, replica_sets_of
 from wherry.proxy.config import RuleSettings
 from wherry.proxy.iptables.render import render
 from wherry.proxy.policy.isolation import EGRESS, INGRESS
-from wherry.proxy.service_port import build_service_ports
+from wherry.proxy.service_port import build_service_ports, without_left_out
 
 MAX_BRANCHES: Final = 5
 """With more endpoints than this, those with the same outcome are shown as one."""
@@ -411,6 +412,8 @@ class _ConnectionTracer:
         found = build_service_ports(
             service, slices_of(service, reader), node=node, zone=zone, family=family
         )
+        left_out = overlay.left_out_ranges(node, ip_address(to.address).version, reader)
+        found = [without_left_out(portal, left_out) for portal in found]
         network = overlay.read_network_config(reader)
         ranges = [str(each.cidr) for each in network.ranges] if network else []
         pods = next((each for each in ranges if family_of(each) == family), "")

@@ -7,12 +7,14 @@ from wherry.api.families import IpNetwork
 from wherry.api.kinds import NETWORK_CONFIG, NODE, SUBNET_LEASE
 from wherry.api.objects import Node
 from wherry.control.explanation import BROKEN, FINE, Ref, State, Step
+from wherry.explain.cluster import left_out
 from wherry.explain.pods.pod import describe_unavailable_node
 from wherry.explain.reader import CachedReader
+from wherry.host.left_out import LeftOutRanges
 from wherry.overlay.devices import Underlay
 from wherry.overlay.lease import SubnetLease, parse_lease_name
 from wherry.overlay.network import HOST_GW, NetworkConfig, PodNetwork, parse_network
-from wherry.overlay.node_condition import OVERLAY_IS_UP, network_condition
+from wherry.overlay.node_condition import OVERLAY_IS_UP, left_out_peers, network_condition
 from wherry.overlay.peers import OverlayPeer, find_peers
 
 
@@ -30,6 +32,20 @@ def foreign_plugin(node: str, reader: CachedReader) -> str:
     found = reader.get_if_permitted(NODE, Node, node)
     condition = network_condition(found) if found else None
     return condition.reason if condition and condition.reason != OVERLAY_IS_UP else ""
+
+
+def _peers_left_out_by(node: str, reader: CachedReader) -> list[str]:
+    found = reader.get_if_permitted(NODE, Node, node)
+    return left_out_peers(found) if found else []
+
+
+def left_out_ranges(node: str, version: int, reader: CachedReader) -> LeftOutRanges:
+    """Return the pod subnets that the Services on `node` leave out."""
+    return LeftOutRanges(
+        str(subnet)
+        for peer in _peers_left_out_by(node, reader)
+        for _, subnet in _node_subnet_leases(peer, version, reader)
+    )
 
 
 def _node_subnet_leases(
@@ -72,6 +88,9 @@ def trace_overlay_hop(source: str, target: str, address: str, reader: CachedRead
         return overlay_step(
             BROKEN, "NodeNotReady", f"node {target} {silent}", f"start node {target} again"
         )
+    if target in _peers_left_out_by(source, reader):
+        text = f"node {target} has stopped answering the pings of node {source}"
+        return overlay_step(BROKEN, left_out.REASON, text, left_out.left_out_remedy(target))
     try:
         # Leases stay when the overlay is switched off, so they do not prove that it runs.
         leased = bool(reader.list_raw(SUBNET_LEASE))

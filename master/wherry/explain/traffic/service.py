@@ -25,6 +25,7 @@ from wherry.controllers.views import DaemonSet, Deployment, StatefulSet
 from wherry.dns.address import parse_address
 from wherry.explain import fix
 from wherry.explain.answer import Answer, DetailTable
+from wherry.explain.cluster.left_out import with_left_out_endpoints
 from wherry.explain.cluster.node import explain_outdated_services
 from wherry.explain.fix import Remedy
 from wherry.explain.foreign.events import (
@@ -108,6 +109,9 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
     answer = apply_evidence_rules(replace(answer, details=details), reader)
     if answer.reason == "Ready":
         answer = _with_load_balancer_warning(answer, service, reader)
+    if answer.reason == "Ready":
+        serving = (e for each in slices for e in each.endpoints if e.conditions.ready is not False)
+        answer = with_left_out_endpoints(answer, (e.node_name or "" for e in serving), reader)
     return _with_outdated_node(answer, reader) if answer.reason == "Ready" else answer
 
 

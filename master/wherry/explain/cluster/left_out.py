@@ -1,0 +1,88 @@
+"""Tells which nodes leave a silent peer out of their Services, by their conditions. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import NODE
+from wherry.api.objects import Node
+from wherry.control.explanation import BROKEN, HINT, Ref
+from wherry.explain.answer import Answer
+from wherry.explain.reader import CachedReader
+from wherry.overlay.node_condition import left_out_peers
+
+REASON: Final = "PeerUnreachable"
+_MAX_NAMED: Final = 5
+
+
+def nodes_leaving_out(peer: str, reader: CachedReader) -> Sequence[str]:
+    """Return the Ready nodes that leave the node `peer` out; none if Nodes cannot be listed."""
+    if not reader.is_wherry:
+        return ()
+    return reader.memoize("left-out", lambda: _index_by_peer(reader)).get(peer, ())
+
+
+def _index_by_peer(reader: CachedReader) -> Mapping[str, Sequence[str]]:
+    found = defaultdict[str, list[str]](list)
+    with suppress(ForbiddenError):
+        for node in reader.list_objects(NODE, Node):
+            for peer in left_out_peers(node):
+                found[peer].append(node.metadata.name)
+    return found
+
+
+def left_out_remedy(peer: str) -> str:
+    """Return what helps a node that others leave out."""
+    return f"check that {peer} runs, and that the tunnel's port and pings pass between the nodes"
+
+
+def describe_left_out(peer: str, reader: CachedReader) -> str:
+    """Return a clause that says which nodes leave `peer` out; "" if none does."""
+    if not (nodes := nodes_leaving_out(peer, reader)):
+        return ""
+    return f"{peer} has stopped answering {_join_names(nodes)}, where Services leave its pods out"
+
+
+def explain_left_out_node(node: Node, reader: CachedReader) -> Answer | None:
+    """Explain a Ready node that other nodes leave out; None if none does."""
+    name = node.metadata.name
+    if not (clause := describe_left_out(name, reader)):
+        return None
+    return Answer(
+        Ref.of(NODE, node.metadata),
+        BROKEN,
+        REASON,
+        f"is ready, but {clause.removeprefix(f'{name} ')}",
+        left_out_remedy(name),
+        "each node uses it again once it has answered for a while",
+    )
+
+
+def describe_own_left_out(node: Node) -> str:
+    """Return a clause that names the peers which `node` leaves out; "" if there is none."""
+    peers = left_out_peers(node)
+    return f"; its Services leave out the pods of {_join_names(peers)}" if peers else ""
+
+
+def with_left_out_endpoints(answer: Answer, nodes: Iterable[str], reader: CachedReader) -> Answer:
+    """Make a hint of a ready Service that has endpoints on `nodes`, if one of those is left out."""
+    for name in sorted(set(nodes)):
+        if observers := nodes_leaving_out(name, reader):
+            cause = (
+                f"{answer.cause}, but node {name} has stopped answering {_join_names(observers)}, "
+                "where its pods get connections only if the Service has no others"
+            )
+            helps = left_out_remedy(name)
+            culprit = Ref(NODE, name)
+            return replace(
+                answer, state=HINT, reason=REASON, cause=cause, helps=helps, culprit=culprit
+            )
+    return answer
+
+
+def _join_names(names: Sequence[str]) -> str:
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
