@@ -15,6 +15,7 @@ from lablib.chaos import (
     announcer,
     full_store,
     lost_directory,
+    lost_host,
     lost_master,
     lost_node,
     node_soak,
@@ -73,7 +74,7 @@ def _experiment(
             layout = state.running(validate_lab(lab))
             if (
                 layout.masters < masters
-                or layout.nodes < nodes
+                or len(layout.of(Role.NODE)) < nodes
                 or layout.runtime is not Runtime.CRI
             ):
                 raise LabError(
@@ -230,6 +231,20 @@ def cut_master(_layout: Layout) -> Scenario:
 def cut_node(layout: Layout, node: str | None) -> Scenario:
     """Pull a node's network cable until the cluster has noticed; plug it in again."""
     return partial(lost_node.cut_node, node=node or layout.of(Role.NODE)[-1].name)
+
+
+@_experiment("kill_host", nodes=2)
+@click.option(
+    "--node",
+    default=None,
+    help="Which one; a master must run pods.  [default: the first that runs pods]",
+    show_default=False,
+)
+@click.option("--seconds", type=click.FloatRange(10, 240), default=20, help="How long dead.")
+def kill_host(layout: Layout, node: str | None, seconds: float) -> Scenario:
+    """Pull a host's cable, and kill its processes and containers; start it again."""
+    chosen = node or layout.of(Role.NODE)[0].name
+    return partial(lost_host.kill_host, node=chosen, seconds=seconds)
 
 
 @_experiment("kill_announcer", nodes=2)

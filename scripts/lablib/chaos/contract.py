@@ -14,6 +14,10 @@ WORST_S: Final = 2.0
 """How soon writes resume when one of three masters dies."""
 SEEN_S: Final = 45.0
 """How soon every watcher sees a later change; a Go client of Kubernetes needs as long."""
+DETOUR_S: Final = 5.0
+"""How soon after a host's death new connections avoid its pods."""
+RETURN_S: Final = 20.0
+"""How soon they use those pods again, once the host is reachable and the pods are Ready."""
 
 
 class Clause(Enum):
@@ -38,6 +42,8 @@ class Clause(Enum):
     POLICY_WAIT = "a new pod under a NetworkPolicy waits for the proxy"
     REPLACEMENT = "the node's pods are replaced after their toleration time"
     SUBNET = "the node's subnet is kept for its return"
+    DETOUR = f"no connection fails that begins more than {DETOUR_S:g} s after the host's death"
+    RETURN = f"its pods get connections within {RETURN_S:g} s of being reachable and Ready again"
     READS = "reads go on"
     DELETIONS = "deletions go on"
     LEASES = "Leases are renewed"
@@ -109,6 +115,10 @@ CONTRACT: Final = (
     ),
     Failure(
         "a node fails and the cluster has noticed", {"cut_node": (*_LOST_NODE, Clause.DURABILITY)}
+    ),
+    Failure(
+        "a whole host dies, even that of the only master",
+        {"kill_host": (Clause.DETOUR, Clause.RETURN, Clause.DURABILITY)},
     ),
     Failure("the store has no room", {"fill_store": (*_ESSENTIAL, Clause.ROOM, Clause.DURABILITY)}),
     Failure("a link between the masters fails", {"cut_master": (*_SIDES, Clause.DURABILITY)}),

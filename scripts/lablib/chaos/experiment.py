@@ -223,7 +223,7 @@ class Experiment:
             LabError: there is no such node.
         """
         host = self.layout.host(name)
-        if host.role is not Role.NODE:
+        if Role.NODE not in host.roles:
             raise LabError(f"{name} is no node")
         return host
 

@@ -75,6 +75,12 @@ async def _freeze(role: Role, process: str, experiment: Experiment, _: Host) -> 
 
 
 @asynccontextmanager
+async def _freeze_one(process: str, experiment: Experiment, host: Host) -> AsyncIterator[None]:
+    with experiment.frozen([host], [process]):
+        yield
+
+
+@asynccontextmanager
 async def _delay_election(experiment: Experiment, leader: Host) -> AsyncIterator[None]:
     others = [host for host in experiment.layout.of(Role.MASTER) if host != leader]
     thaw = partial(experiment.send_signal, others, ["store"], signal.SIGCONT)
@@ -149,6 +155,10 @@ def _drop_incoming(what: str, protocol: str, port: int) -> Sabotage:
 
 _FREEZE_AGENTS: Final = Sabotage("the agents are frozen", partial(_freeze, Role.NODE, "agent"))
 _FREEZE_STORES: Final = Sabotage("the stores are frozen", partial(_freeze, Role.MASTER, "store"))
+_FREEZE_OVERLAY: Final = Sabotage(
+    "the overlay on {host} is frozen", partial(_freeze_one, "overlay")
+)
+_FREEZE_PROXY: Final = Sabotage("the proxy on {host} is frozen", partial(_freeze_one, "proxy"))
 _CORDON: Final = Sabotage("every node is cordoned", _cordon)
 _RECONNECT: Final = Sabotage("{host} is plugged in, so it answers", _reconnect)
 
@@ -173,6 +183,8 @@ SABOTAGES: Final = {
     Clause.POLICY_WAIT: Sabotage("{host} forgets that policies exist", _forget_policies),
     Clause.REPLACEMENT: _CORDON,
     Clause.SUBNET: Sabotage("the SubnetLease of {host} is deleted", _delete_lease),
+    Clause.DETOUR: _FREEZE_OVERLAY,
+    Clause.RETURN: _FREEZE_PROXY,
     Clause.READS: _drop_incoming("requests to its API server", "tcp", APISERVER_PORT),
     Clause.DELETIONS: _FREEZE_STORES,
     Clause.LEASES: _FREEZE_AGENTS,

@@ -16,6 +16,8 @@ RUNS = {
     "kill_agent --seconds=1": f"{WORKLOADS} durability",
     "kill_proxy --seconds=1": "adoption policy-wait",  # `adoption` would break `pods` as well
     "cut_node": "replacement subnet services dns durability",
+    "kill_host --seconds=10": "detour durability",
+    "kill_host --seconds=11": "return",  # with `detour`, the pod would never be left out
     "fill_store": "reads deletions leases node-status room durability",
     "cut_master": "majority minority-writes minority-reads durability",
     "slow_link": "leader large-writes changes durability",

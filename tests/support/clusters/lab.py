@@ -89,7 +89,7 @@ class Lab:
         assert "acknowledged writes; gone: 0, reverted: 0" in said, said
         assert not re.search("are not the same|were refused|nothing was tested", said), said
         assert not re.search("could not go on| died|did not resume", said), said
-        timed = {"failover", "pod-traffic", "services", "dns", "evidence"}
+        timed = {"failover", "detour", "return", "pod-traffic", "services", "dns", "evidence"}
         assert set(re.findall(r"^✗ (\S+)", said, re.MULTILINE)) <= timed, said
         _, broken, promises = said.partition("the failure contract is broken")
         assert broken if done.returncode else "the failure contract holds" in said, said
