@@ -2,7 +2,7 @@
 
 Requests come from this machine, which is outside the cluster. The Service has
 `externalTrafficPolicy: Local`: with `Cluster`, the new announcer would send some requests to the
-dead node's pods until masters have noticed, which `cut_node` measures.
+dead node's pods until it has left them out, which `kill_host` measures.
 """
 
 import asyncio

@@ -23,8 +23,8 @@ OBSERVE_S: Final = 10.0
 async def cut_node(experiment: Experiment, node: str) -> None:
     """Cut a node off until one of its pods has been replaced, then plug it in again.
 
-    Until the cluster has noticed, requests that the Service sends to the lost pods fail; the report
-    counts them. After that no request and no DNS query from another node may fail.
+    In the first seconds, requests that the Service sends to the lost pods fail, which `kill_host`
+    judges. Once the masters have noticed, no request and no DNS query from another node may fail.
     """
     host = experiment.node_host(node)
     verdict = experiment.verdict
@@ -70,7 +70,7 @@ async def cut_node(experiment: Experiment, node: str) -> None:
     failed = sum(second.http_failed for report in early for second in report.seconds)
     verdict.say(
         f"In the {noticed_at - cut_at:.0f} s until the cluster noticed, {failed} requests to the "
-        "Service failed, which the contract allows."
+        "Service failed; kill_host judges that time."
     )
 
 

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from support import ROOT
 from support.clusters.lab import CONTRACT_PAUSE_S, Lab, call, running_lab
 from support.clusters.peers import left_out_metric, overlay_page
 from support.pauses import attempts
@@ -28,6 +29,13 @@ def two_hosts():
 
 def test_connections_avoid_the_host_of_the_only_master(two_hosts: Lab):
     kill_host(two_hosts)
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/dead-hosts.md"])
+def test_pages_show_the_lab_and_the_experiment_of_this_file(page):
+    text = (ROOT / page).read_text()
+    assert f"scripts/lab up --name two {' '.join(AS_VAGRANT).replace('=', ' ')}" in text
+    assert "scripts/chaos/kill_host --name two\n" in text
 
 
 def test_silent_peer_is_named_until_it_answers(two_hosts: Lab):
