@@ -19,6 +19,7 @@ from wherry.machine.process_plan import PORTS, MachineConfig, PlannedProcess, pl
 
 PYTHON: Final = sys.executable
 _LOCK_FLAG: Final = "--leader-elect-lock-dir"
+_LOCKED: Final = 'mkdir -p "$0" && exec flock --no-fork "$0" "$@"'
 
 
 def command(layout: Layout, host: Host, process: str) -> list[str]:
@@ -34,9 +35,8 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
     if layout.masters == 1 and _LOCK_FLAG in line:
         # No `wherry up` hands its lock on. With one of its own, the process need not wait for the
         # Lease of its dead predecessor. Among several masters, another one is meant to take over.
-        lock = layout.run_of(host) / f"{process}.lock"
-        lock.mkdir(parents=True, exist_ok=True)
-        return ["flock", "--no-fork", str(lock), *line, _LOCK_FLAG, str(lock)]
+        lock = str(layout.run_of(host) / f"{process}.lock")
+        return ["sh", "-c", _LOCKED, lock, *line, _LOCK_FLAG, lock]
     return line
 
 

@@ -68,7 +68,8 @@ WHERRY = [
 def test_every_flag_of_a_command_line_is_known_to_its_command(
     layout: Layout, host: Host, process: str
 ) -> None:
-    arguments = components.command(layout, host, process)[3:]
+    line = components.command(layout, host, process)
+    arguments = line[line.index("-m") + 2 :]
     command = wherry.get_command(click.Context(wherry), process)
     assert command is not None
     command.make_context(process, arguments[1:])
