@@ -1,18 +1,16 @@
-"""The kernel's connection tracking table, by netlink.
-
-The dump is read to its end before anything is deleted: pyroute2's generator does not live
-through a deletion on the same socket.
-"""
+"""The kernel's connection tracking table, by netlink."""
 
 import socket
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from itertools import groupby
 from typing import Any, Final, Protocol
 
 from pyroute2 import NFCTSocket
-from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST
+from pyroute2.netlink import NETLINK_NETFILTER, NLM_F_DUMP, NLM_F_REQUEST
 from pyroute2.netlink.exceptions import NetlinkError
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK
 from pyroute2.netlink.nfnetlink.nfctsocket import (
     FILTER_FLAG_CTA_PROTO_DST_PORT,
     FILTER_FLAG_CTA_PROTO_NUM,
@@ -24,6 +22,7 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
 
 from wherry.api.families import IPV4, family_of
 from wherry.host.netns_thread import HostError, HostThread
+from wherry.proxy.conntrack_dump import ConntrackEntry, parse_dump
 from wherry.proxy.host_network import ADDRESS_FAMILIES
 from wherry.proxy.service_port import PROTOCOL_NUMBERS
 from wherry.proxy.stale_conntrack import Flow
@@ -31,7 +30,7 @@ from wherry.proxy.syn_ack import syn_ack
 
 PROTOCOLS: Final = ("udp", "tcp")
 _ENOENT: Final = 2
-_ESTABLISHED: Final = 3
+_DATAGRAM_BYTES: Final = 1 << 16
 
 
 class Conntrack(Protocol):
@@ -65,7 +64,7 @@ class NetlinkConntrack:
 
     async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
         """Return all UDP conntrack entries, or for `protocol` `tcp` the unanswered ones."""
-        return await self._host.call(_with_conntrack_socket, _dump, family, protocol)
+        return await self._host.call(_dump, ADDRESS_FAMILIES[family], protocol)
 
     async def delete(self, flows: Iterable[Flow]) -> None:
         """Delete the conntrack entries `flows`, one netlink request each."""
@@ -74,7 +73,7 @@ class NetlinkConntrack:
 
     async def list_established(self, port: int, family: str) -> list[Flow]:
         """Return the established TCP connections whose clients have dialled `port`."""
-        return await self._host.call(_with_conntrack_socket, _dump_established, family, port)
+        return await self._host.call(_dump_established, ADDRESS_FAMILIES[family], port)
 
     async def reset_connections(self, flows: Iterable[Flow]) -> None:
         """Delete each connection's entry, and make its client send a segment.
@@ -94,35 +93,40 @@ def _with_conntrack_socket(function: Any, family: str, *args: Any) -> Any:
         raise HostError(f"conntrack: {error}") from error
 
 
-def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
-    # The kernel filters, because a busy host has many established TCP connections, and VXLAN leaves
-    # an unanswered UDP entry for each. pyroute2's `dump` sends only one filter, protocol or status.
+def _dump(family: int, protocol: str) -> list[Flow]:
+    # The kernel filters, because a busy host has many established TCP connections.
     request = nfct_msg.create_from(
         tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS[protocol]),
         cta_filter={"attrs": [["CTA_FILTER_ORIG_FLAGS", FILTER_FLAG_CTA_PROTO_NUM]]},
         **({"status": 0, "status_mask": IPS_SEEN_REPLY} if protocol == "tcp" else {}),
     )
-    entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
-    if protocol == "tcp":  # Linux before 5.15 does not filter by status
-        entries = [e for e in entries if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
-    found = (_entry_to_flow(entry, protocol) for entry in entries)
-    return [flow for flow in found if flow is not None]
+    entries = _request_dump(request, family, protocol)
+    # Linux before 5.15 does not filter by status.
+    return [each.flow for each in entries if protocol != "tcp" or not each.has_reply]
 
 
-def _dump_established(table: Any, family: int, port: int) -> list[Flow]:
+def _dump_established(family: int, port: int) -> list[Flow]:
     flags = FILTER_FLAG_CTA_PROTO_NUM | FILTER_FLAG_CTA_PROTO_DST_PORT
     request = nfct_msg.create_from(
         tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS["tcp"], dport=port),
         cta_filter={"attrs": [["CTA_FILTER_ORIG_FLAGS", flags]]},
     )
-    entries = list(table.request(request, IPCTNL_MSG_CT_GET, msg_flags=NLM_F_REQUEST | NLM_F_DUMP))
-    state = ("CTA_PROTOINFO", "CTA_PROTOINFO_TCP", "CTA_PROTOINFO_TCP_STATE")
-    found = (
-        _entry_to_flow(entry, "tcp")
-        for entry in entries
-        if entry.get_nested(*state) == _ESTABLISHED
-    )
-    return [flow for flow in found if flow is not None and flow.destination_port == port]
+    flows = (each.flow for each in _request_dump(request, family, "tcp") if each.is_established)
+    return [flow for flow in flows if flow.destination_port == port]
+
+
+def _request_dump(request: Any, family: int, protocol: str) -> list[ConntrackEntry]:
+    """Send a request that pyroute2 has built, on a plain socket: `conntrack_dump.py` says why."""
+    request["nfgen_family"] = family
+    request["header"]["type"] = NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET
+    request["header"]["flags"] = NLM_F_REQUEST | NLM_F_DUMP
+    request.encode()
+    try:
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as link:
+            link.send(request.data)
+            return list(parse_dump(iter(partial(link.recv, _DATAGRAM_BYTES), b""), protocol))
+    except OSError as error:
+        raise HostError(f"conntrack: {error}") from error
 
 
 def _reset(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
@@ -131,36 +135,6 @@ def _reset(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
             _delete(table, family, (flow,))
             with suppress(OSError):  # there is no route to a client that is gone
                 raw.sendto(syn_ack(flow), socket.MSG_DONTWAIT, (flow.source, 0))
-
-
-def _entry_to_flow(entry: Any, protocol: str) -> Flow | None:
-    """Convert a netlink conntrack entry to a `Flow`; None if it is not of `protocol`."""
-    asked, answer = (
-        _parse_tuple(entry, name, protocol) for name in ("CTA_TUPLE_ORIG", "CTA_TUPLE_REPLY")
-    )
-    if asked is None or answer is None:
-        return None
-    return Flow(protocol, *asked, answer[0], answer[1])
-
-
-def _parse_tuple(entry: Any, name: str, protocol: str) -> tuple[str, int, str, int] | None:
-    """Return (source, port, destination, port) of a conntrack entry's tuple `name`.
-
-    Return None if the entry is not of `protocol`.
-    """
-    part = entry.get_attr(name)
-    ports = part.get_attr("CTA_TUPLE_PROTO")
-    addresses = part.get_attr("CTA_TUPLE_IP")
-    number = ports.get_attr("CTA_PROTO_NUM")
-    if number != PROTOCOL_NUMBERS[protocol]:
-        return None
-    version = "V4" if addresses.get_attr("CTA_IP_V4_SRC") else "V6"
-    return (
-        addresses.get_attr(f"CTA_IP_{version}_SRC"),
-        ports.get_attr("CTA_PROTO_SRC_PORT"),
-        addresses.get_attr(f"CTA_IP_{version}_DST"),
-        ports.get_attr("CTA_PROTO_DST_PORT"),
-    )
 
 
 def _delete(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
