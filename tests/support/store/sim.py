@@ -16,9 +16,13 @@ from support.store.network import SimNetwork
 from wherry.store.raft.disk import DiskFile
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.state_machine import JoinResult, RaftConfig, StateMachine
+from wherry.store.raft.wal_format import iter_records
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+
+SECTOR_BYTES = 512
 
 
 class CrashError(Exception):
@@ -29,14 +33,12 @@ class _Content:
     def __init__(self) -> None:
         self.data = bytearray()
         self.durable = 0  # bytes that a crash leaves
-        self.batch = 0  # where the last sync that wrote something began
         self.reserved = 0
 
     def copy(self) -> "_Content":
         other = _Content()
         other.data = bytearray(self.data)
         other.durable = self.durable
-        other.batch = self.batch
         other.reserved = self.reserved
         return other
 
@@ -61,8 +63,6 @@ class SimFile:
         if self._disk.broken:
             raise OSError(errno.EIO, "Input/output error")
         if not self._disk.lie:
-            if self._content.durable < len(self._content.data):
-                self._content.batch = self._content.durable
             self._content.durable = len(self._content.data)
         self._disk.on_sync()
         self._disk.risk()
@@ -130,7 +130,7 @@ class SimDisk:
         self.busy_until = 0.0
 
     def crash(self) -> None:
-        """Forget what was not synced, except perhaps a torn piece of it."""
+        """Forget what was not synced, except perhaps torn pieces of it."""
         self.halt()
         for name, new_name, replaced in reversed(self._renamed):
             if new_name in self._files:
@@ -139,11 +139,25 @@ class SimDisk:
                 self._files[new_name] = replaced
         self._renamed.clear()
         for content in self._files.values():
-            unsynced = len(content.data) - content.durable
-            kept = self.chance.randrange(unsynced + 1) if unsynced > 0 else 0
-            if self.chance.random() < 0.5:
-                kept = 0
+            self._tear(content)
+
+    def _tear(self, content: _Content) -> None:
+        """Keep nothing of what is not synced, or its beginning, or any of its sectors."""
+        unsynced = len(content.data) - content.durable
+        kept = self.chance.randrange(unsynced + 1) if unsynced > 0 else 0
+        way = self.chance.random()
+        if way < 0.5:
+            del content.data[content.durable :]
+        elif way < 0.7:
             del content.data[content.durable + kept :]
+        else:
+            sectors = Random(kept)  # of its own, so that a seed's other faults stay as they are
+            first = content.durable - content.durable % SECTOR_BYTES
+            for sector in range(first, len(content.data), SECTOR_BYTES):
+                if sectors.random() < 0.5:
+                    start = max(sector, content.durable)
+                    end = min(sector + SECTOR_BYTES, len(content.data))
+                    content.data[start:end] = bytes(end - start)
 
     def file_names(self) -> list[str]:
         return sorted(self._files)
@@ -171,7 +185,6 @@ class SimDisk:
         del content.data[end:]
         content.data += bytes(end - len(content.data))  # the zeros that were reserved
         content.durable = len(content.data)
-        content.batch = min(content.batch, end)
         content.reserved = max(end, reserve_bytes)
         return SimFile(self, content)
 
@@ -221,13 +234,15 @@ class SimDisk:
         return bytes(content.data[: content.durable])
 
     def settled_bytes(self, name: str) -> int:
-        """Return how much of a file has something durable behind it.
+        """Return how much of a file is such that the store must notice a flipped bit in it.
 
-        A bit that flips in the very last batch looks like a write that was torn by a crash:
-        nothing can tell. (etcd's log has the same limit.)
+        That leaves out the end mark of the log's last write, which is cut off without any loss.
         """
         content = self._files[name]
-        return content.batch if name.endswith(".wal") else len(content.data)
+        if not name.endswith(".wal"):
+            return len(content.data)
+        offsets = [offset for offset, *_ in iter_records(self.read_durable(name))]
+        return offsets[-1] if offsets else 0
 
     def copy(self) -> "SimDisk":
         """Return another disk with the same files; it is calm."""

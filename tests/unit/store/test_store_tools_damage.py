@@ -28,15 +28,14 @@ def opened(path: Path) -> list[int]:
         disk.close()
 
 
-def test_flipped_wal_byte_is_reported_unless_in_the_newest_record(tmp_path: Path) -> None:
-    """A flip in the newest record looks like a write that was torn: the one case of its kind."""
+def test_flipped_wal_byte_is_reported_unless_in_the_newest_end_mark(tmp_path: Path) -> None:
+    """That mark is cut off like a torn write, which loses no entry."""
     write_member(tmp_path / "d", count=6)
     (path,) = (tmp_path / "d").glob("*.wal")
-    good = path.read_bytes().rstrip(b"\0")
-    found = list(iter_records(good))
+    found = list(iter_records(path.read_bytes()))
     newest = found[-1][0]
     ends = found[-1][0] + 25 + len(found[-1][4])
-    assert ends == len(good)
+    good = path.read_bytes()[:ends]
     for offset in range(ends + 8):
         data = bytearray(good + bytes(64))
         data[offset] ^= 0x41
@@ -48,7 +47,7 @@ def test_flipped_wal_byte_is_reported_unless_in_the_newest_record(tmp_path: Path
             path.write_bytes(data)
             assert f"{path.name} offset {record}:" in inspect(tmp_path / "d").damage[0]
         else:
-            assert opened(tmp_path / "d") == list(range(1, 7 if offset >= ends else 6))
+            assert opened(tmp_path / "d") == list(range(1, 7))
 
 
 def test_any_flipped_byte_of_an_older_segment_is_named(tmp_path: Path) -> None:
@@ -127,7 +126,8 @@ def test_inspect_does_not_modify_the_data_directory(tmp_path: Path) -> None:
     write_member(tmp_path / "d", count=9, snapshot_at=5)
     (path,) = (tmp_path / "d").glob("*.wal")
     with path.open("r+b") as file:  # a torn write
-        file.seek(len(path.read_bytes().rstrip(b"\0")))
+        offset, *_, payload = list(iter_records(path.read_bytes()))[-1]
+        file.seek(offset + 25 + len(payload))
         file.write(b"\x01\x02\x03")
     (tmp_path / "d" / "LOCK").unlink()
 

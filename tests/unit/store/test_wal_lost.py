@@ -54,7 +54,7 @@ LOST: dict[str, tuple[Harm, int, int | None]] = {
     "cut through a record": (lambda f: os.truncate(f, end(f, -3) + 60), 10, 1),
     "cut through a record, older release": (lambda f: os.truncate(f, end(f, -3) + 60), 10, None),
     "cut between records": (lambda f: os.truncate(f, end(f, -3)), 10, 1),
-    "zeros for its end": (lambda f: overwrite(f, end(f, -4), bytes(1000)), 10, 9),
+    "zeros for its end": (lambda f: overwrite(f, end(f, -7), bytes(1000)), 10, 9),
     "second segment emptied": (lambda f: os.truncate(f, 0), 40, 1),
     "second segment zeros": (lambda f: f.write_bytes(bytes(SEGMENT)), 40, 1),
     "second segment removed": (Path.unlink, 40, None),

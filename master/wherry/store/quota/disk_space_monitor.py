@@ -120,7 +120,7 @@ class MemberUpkeep:
     def _write_served_index(self, applied: int) -> None:
         """Write `applied` - 1 to the file SERVED, the index that the log must reach at a restart.
 
-        The newest entry is left out because damage to it counts as a torn write.
+        The newest entry is left out because a lost sector of it counts as a torn write.
         """
         if applied <= self._recorded:
             return

@@ -8,7 +8,7 @@ written between `begin_write` and `finish_write` instead, and count only up to `
 A torn tail (power loss) is cut off on opening. Four other findings are corruption. The store then
 does not start, because what was acknowledged may be gone:
 
-* A bad record has valid ones behind it.
+* A bad record belongs to a write that was completed (`wal_format.py`).
 * A segment is missing. Each full segment ends with a NEXT record, which is written once the
   following segment is durable, and before that one is used.
 * The last segment is shorter than its reserved space. No crash shortens a file.
@@ -46,6 +46,8 @@ from wherry.store.raft.wal_format import (
     WalMeta,
     data_lost_error,
     encode_record_parts,
+    end_mark,
+    is_end_mark,
     iter_records,
     require_new_directory,
     require_nonempty_segments,
@@ -59,7 +61,6 @@ from wherry.store.raft.wal_write import NewSegment, WalWrite
 log = logging.getLogger(__name__)
 
 SEGMENT_BYTES: Final = 64 << 20
-_STAMP_MS: Final = 1000
 _MAX_BUFFER_BYTES: Final = 64 << 20
 
 
@@ -105,7 +106,7 @@ class Wal:
         self.base = base
         self.configurations: list[tuple[int, bytes]] = []  # in the log: index, payload
         self._now = now
-        self.written_ms = 0  # when entries were written last, to the second; 0: unknown
+        self.written_ms = 0  # when entries were written last; 0: unknown
         self.syncs = 0
         self.on_fsync: Callable[[float], None] = lambda _seconds: None
         self.on_blocked: Callable[[float], None] = lambda _seconds: None  # by the fsync of `sync`
@@ -118,7 +119,8 @@ class Wal:
         self._segments: list[tuple[str, int]] = []  # name, highest index in it
         self._buffer: list[bytes] = []
         self._position = 0
-        self._has_unstamped_entries = False  # the next write may need a TIME record
+        self._has_unstamped_entries = False  # the next write sets `written_ms`
+        self._ends_with_mark = False  # the record read last is the end of a write
         self._saw_next_record = False  # the segment read last says that there is another
         self._recorded_first_index = 0  # where the log says that it begins
         self._saw_meta_record = False  # it says whose log this is
@@ -137,6 +139,8 @@ class Wal:
             if not self._position:  # created, but nothing of it was durable
                 self._write_segment_header()
                 self.sync()
+            elif not self._ends_with_mark:
+                self._write_missing_end_mark()
             for name, end in unlinked:
                 self._write_missing_next_record(name, end)
         else:
@@ -177,6 +181,7 @@ class Wal:
         position = 0
         for offset, kind, a, b, payload in iter_records(data):
             self._replay_record(name, offset, kind, a, b, payload)
+            self._ends_with_mark = is_end_mark(kind, payload)
             position = offset + HEAD_BYTES + len(payload)
         torn = torn_bytes(name, data, position, last=last)
         if last and not self._saw_next_record:
@@ -282,8 +287,6 @@ class Wal:
         self._buffer_hard_state()
         if self.entries:
             self._buffer_record(FIRST, self._first)
-        if self.written_ms:
-            self._buffer_record(TIME, self.written_ms)
 
     def _buffer_meta_record(self) -> None:
         cluster, member = self._identity
@@ -322,7 +325,7 @@ class Wal:
         if self._commit_waits:
             self._buffer_hard_state()
         if self._has_unstamped_entries:
-            self._buffer_time_record()
+            self._stamp_entries()
         data = self._take_buffer()
         is_full = self._is_segment_due or self._position > self._segment_bytes
         segment = self._plan_segment() if is_full else None
@@ -345,6 +348,8 @@ class Wal:
 
     def _take_buffer(self) -> bytes:
         data = b"".join(self._buffer)
+        if data:
+            data += end_mark(data, self._position, self.written_ms)
         self._buffer = []
         self._buffered_entry_bytes = 0
         self._has_new_id = False
@@ -359,16 +364,14 @@ class Wal:
         self._write_segment_header()
         return NewSegment(name, self._segment_bytes, self._take_buffer())
 
-    def _buffer_time_record(self) -> None:
-        """Add a TIME record for new entries, at most one a second.
+    def _stamp_entries(self) -> None:
+        """Note the time of new entries for the write's end mark.
 
         The file's mtime is of no use for this, because it changes with each start.
         """
         self._has_unstamped_entries = False
-        now_ms = max(0, int(self._now() * 1000)) if self._now is not None else 0
-        if abs(now_ms - self.written_ms) >= _STAMP_MS:
-            self.written_ms = now_ms
-            self._buffer_record(TIME, now_ms)
+        if self._now is not None:
+            self.written_ms = max(0, int(self._now() * 1000))
 
     @property
     def segment_free_bytes(self) -> int:
@@ -393,6 +396,13 @@ class Wal:
         self._is_segment_due = True
         if wait:
             self.sync()
+
+    def _write_missing_end_mark(self) -> None:
+        """End what a torn write or an earlier release has left: from now on it counts as synced."""
+        mark = end_mark(b"", self._position, self.written_ms)
+        self._file.append(mark)
+        self._file.sync()
+        self._position += len(mark)
 
     def _write_missing_next_record(self, name: str, end: int) -> None:
         """Append to the full segment `name` the NEXT record that a crash left unwritten."""

@@ -10,17 +10,36 @@
     RESET    a: index b: term                              a snapshot took the place of all entries
     VOTER                                                  no longer `fresh`
     NEXT                                                   last of a segment: there is another
-    TIME     a: milliseconds since 1970                    when the entries around were written
+    TIME     a: milliseconds since 1970                    when the last entries were written
+             b: offset of the write    payload: its size   ends each write, see below
 
 A torn tail of the last segment is a write that power loss cut short. A bad record anywhere
 else is damage, and so is a segment that is not there: see `wal.py`.
+
+A write begins only after the one before it is synced, so only the last one can be torn. The disk
+keeps any of its sectors, in any order, and the others still hold the zeros that were reserved. So
+valid records behind a bad one prove nothing by themselves. Each write therefore ends with an *end
+mark*: a TIME record that says where the write began, and how many of its sectors were all zeros.
+Releases up to 0.6.0 read it as any TIME record, and write none.
+
+The first end mark behind the bad record decides. Here `x` is the bad record, and `|` a mark:
+
+    ..|..x..|...|    something follows the mark: the write was synced            damage
+    ..|..x......|    the mark's write began behind x: x was synced               damage
+    ..|..x..|        the last write, with more empty sectors than it was given   torn
+    ..|..x..|        the last write, with all its sectors: a bit has flipped     damage
+    ..|..x..         no mark: the write never arrived whole                      torn
+
+If a bit flips in the last mark itself, only that mark is cut off. Without a mark, valid records
+behind `x` still mean damage if no sector is missing before them, or if a release without marks
+wrote them, because they may then belong to later writes.
 """
 
 import struct
 import zlib
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -34,6 +53,10 @@ _CRC: Final = struct.Struct("<I")
 META, HARD, ENTRY, CUT, FIRST, RESET, VOTER, NEXT, TIME = range(1, 10)
 MAX_PAYLOAD: Final = 16 << 20
 FORMAT: Final = 1
+SECTOR_BYTES: Final = 512
+"""The smallest unit that a disk writes as a whole or not at all."""
+_EMPTY_SECTOR: Final = bytes(SECTOR_BYTES)
+_MARK: Final = struct.Struct("<II")  # the write's bytes before the mark, and its empty sectors
 _BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, `served_marker.py`
 
 
@@ -110,6 +133,22 @@ def iter_records(data: bytes) -> Iterator[tuple[int, int, int, int, bytes]]:
         position = end
 
 
+def _find_records(data: bytes, start: int, end: int) -> Iterator[tuple[int, int, int, int, bytes]]:
+    """Yield the valid records that begin in [start, end) as `iter_records` does, past bad bytes."""
+    view = memoryview(data)
+    position = start
+    while position < min(end, len(data) - _HEAD.size + 1):
+        if META <= data[position + 8] <= TIME:
+            crc, length, kind, a, b = _HEAD.unpack_from(data, position)
+            stop = position + _HEAD.size + length
+            fits = length <= MAX_PAYLOAD and stop <= len(data)
+            if fits and zlib.crc32(view[position + 4 : stop]) == crc:
+                yield position, kind, a, b, data[position + _HEAD.size : stop]
+                position = stop
+                continue
+        position += 1
+
+
 def read_wal_meta(disk: DiskReader) -> WalMeta | None:
     """Return the last META record of the disk's log, with cluster and member; None if new.
 
@@ -150,8 +189,25 @@ def require_nonempty_segments(disk: DiskReader) -> None:
             raise CorruptError(f"{refusal}. If the store never held anything, remove that file")
 
 
+class _EndMark(NamedTuple):
+    write_start: int
+    offset: int
+    empty_sectors: int
+
+
+def end_mark(records: bytes, start: int, written_ms: int) -> bytes:
+    """Return the record that ends a write of `records` at the offset `start` of a segment."""
+    payload = _MARK.pack(len(records), _count_empty_sectors(records, start))
+    return b"".join(encode_record_parts(TIME, written_ms, start, payload))
+
+
+def is_end_mark(kind: int, payload: bytes) -> bool:
+    """Tell whether a record ends a write."""
+    return kind == TIME and len(payload) == _MARK.size
+
+
 def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
-    """Return the length of the torn record at `position`, behind the last good record.
+    """Return the length of the torn write's rest at `position`, behind the last good record.
 
     In the last segment only, for a torn write is the last that was ever made; before that only
     a NEXT may be torn. Everywhere zeros may follow, reserved and never written.
@@ -159,24 +215,69 @@ def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
     Raises:
         CorruptError: it is no torn write.
     """
-    rest = data[position : length_without_padding(data)]
-    may_be_torn = last or NEXT_RECORD.startswith(rest)
-    if rest and (not may_be_torn or _has_valid_record(data, position + 1, position + len(rest))):
-        raise data_lost_error(f"{name} offset {position}: bad checksum in the middle of the log")
-    return len(rest)
+    end = length_without_padding(data)
+    if end <= position:
+        return 0
+    is_torn = (
+        _is_last_write_torn(data, position, end) if last else _is_torn_next(data[position:end])
+    )
+    if not is_torn:
+        raise data_lost_error(f"{name} offset {position}: bad checksum in a completed write")
+    return end - position
 
 
-def _has_valid_record(data: bytes, start: int, end: int) -> bool:
-    """Whether a valid record begins in [start, end), so an earlier bad one is no torn write."""
-    view = memoryview(data)
-    for position in range(start, min(end, len(data) - _HEAD.size)):
-        kind = data[position + 8]
-        if not META <= kind <= TIME:
-            continue
-        crc, length, _, _, _ = _HEAD.unpack_from(data, position)
-        stop = position + _HEAD.size + length
-        if length > MAX_PAYLOAD or stop > len(data):
-            continue
-        if zlib.crc32(view[position + 4 : stop]) == crc:
-            return True
-    return False
+def _is_torn_next(rest: bytes) -> bool:
+    return len(rest) <= len(NEXT_RECORD) and all(
+        found in (0, written) for found, written in zip(rest, NEXT_RECORD, strict=False)
+    )
+
+
+def _is_last_write_torn(data: bytes, position: int, end: int) -> bool:
+    """Judge the bad record at `position` by the table above; only zeros follow `end`."""
+    next_valid = None
+    may_span_writes = False
+    for offset, kind, _, write_start, payload in _find_records(data, position + 1, end):
+        if is_end_mark(kind, payload):
+            length, empty_sectors = _MARK.unpack(payload)
+            if write_start + length == offset:  # or it is part of a value, such as a copy of a log
+                mark = _EndMark(write_start, offset, empty_sectors)
+                return _has_lost_sectors(data, position, end, mark)
+        elif kind in (TIME, NEXT):
+            may_span_writes = True
+        next_valid = next_valid or offset
+    if next_valid is None:
+        return True
+    if may_span_writes or _was_written_without_marks(data):
+        return False
+    gap = data[position : next_valid - next_valid % SECTOR_BYTES]
+    return _count_empty_sectors(gap, position) > 0
+
+
+def _has_lost_sectors(data: bytes, position: int, end: int, mark: _EndMark) -> bool:
+    """Tell whether `mark` ends the last write, which holds `position` and lacks a sector."""
+    if mark.write_start > position or mark.offset + HEAD_BYTES + _MARK.size < end:
+        return False
+    records = data[mark.write_start : mark.offset]
+    return _count_empty_sectors(records, mark.write_start) > mark.empty_sectors
+
+
+def _was_written_without_marks(data: bytes) -> bool:
+    """Tell whether the newest TIME among a segment's good records is no end mark."""
+    marks = [
+        is_end_mark(kind, payload) for _, kind, _, _, payload in iter_records(data) if kind == TIME
+    ]
+    return bool(marks) and not marks[-1]
+
+
+def _count_empty_sectors(records: bytes, start: int) -> int:
+    """Count the sectors in which `records`, written at the offset `start`, have only zeros."""
+    return sum(_EMPTY_SECTOR.startswith(piece) for piece in _split_at_sectors(records, start))
+
+
+def _split_at_sectors(records: bytes, start: int) -> Iterator[bytes]:
+    begin = 0
+    end = SECTOR_BYTES - start % SECTOR_BYTES
+    while begin < len(records):
+        yield records[begin:end]
+        begin = end
+        end += SECTOR_BYTES

@@ -2,9 +2,8 @@
 
 Each file is judged by itself, record by record; then the log is opened as the store would
 open it, so that what is said here is what the store would say. Three endings of the newest
-segment are no damage: nothing behind the last record, reserved zeros, and a torn record, for
-a write that was never completed was never acknowledged. That a *completed* last write was
-damaged later cannot be told from that (docs/store.md).
+segment are no damage: nothing behind the last record, reserved zeros, and a torn write, for
+a write that was never completed was never acknowledged (`raft/wal_format.py`).
 """
 
 from collections import Counter

@@ -110,7 +110,7 @@ def _format_record(kind: int, a: int, b: int, payload: bytes) -> str:
         FIRST: f"the entries before {a} are in a snapshot: no longer needed",
         RESET: f"a snapshot replaced all entries up to {a} of term {b}",
         NEXT: "the log continues in the next segment",
-        TIME: f"written at {format_time(a / 1000)}",
+        TIME: f"written at {format_time(a / 1000)}" if a else "the end of a write",
         VOTER: "it has caught up: from here on its vote counts as any other",
     }.get(kind, f"of a newer version; a={a} b={b}")
 
