@@ -72,7 +72,6 @@ class WritePlan(msgspec.Struct, frozen=True):
     value: bytes | None
     guards: Sequence[TxnGuard] = ()
     also: Sequence[Op] = ()
-    lease: int = 0
 
 
 Transform = Callable[[CurrentObject], Awaitable[WritePlan]]

@@ -145,7 +145,7 @@ class ServiceAllocator:
             _NeedsServiceCIDRsError: call again with the usable ServiceCIDRs in `further`.
         """
         allocation = ServiceAllocation()
-        had_ips, had_ports = allocated_ips_and_ports(old)
+        had_ips, _ = allocated_ips_and_ports(old)
         was = old["spec"] if old is not None else {}
         spec = new["spec"]
         if spec.get("type") != "ExternalName":
@@ -156,19 +156,9 @@ class ServiceAllocator:
             needs_health_check_node_port(was) and was.get("healthCheckNodePort")
         ):
             self._allocate_health_check_port(new, allocation)
-        has_ips, has_ports = allocated_ips_and_ports(new)
-        self._release(had_ips - has_ips, had_ports - has_ports, allocation)
+        kept = allocation_keys(new)
+        allocation.ops += [DeleteRange(key) for key in allocation_keys(old) if key not in kept]
         return allocation
-
-    def release(self, old: Object) -> list[Op]:
-        """Return the writes that free a Service's addresses and ports."""
-        allocation = ServiceAllocation()
-        self._release(*allocated_ips_and_ports(old), allocation)
-        return allocation.ops
-
-    def _release(self, ips: set[str], ports: set[int], allocation: ServiceAllocation) -> None:
-        allocation.ops += [DeleteRange(IP_PREFIX + ip.encode()) for ip in sorted(ips)]
-        allocation.ops += [DeleteRange(b"%b%d" % (PORT_PREFIX, port)) for port in sorted(ports)]
 
     # -- addresses --------------------------------------------------------------------------
 
@@ -383,6 +373,15 @@ def allocated_ips_and_ports(service: Object | None) -> tuple[set[str], set[int]]
     return ips, _node_port_numbers(spec) | ({checked} if checked else set())
 
 
+def allocation_keys(service: Object | None) -> list[bytes]:
+    """Return the store's keys for the addresses and node ports that a stored Service holds."""
+    ips, ports = allocated_ips_and_ports(service)
+    return [
+        *(IP_PREFIX + ip.encode() for ip in sorted(ips)),
+        *(b"%b%d" % (PORT_PREFIX, port) for port in sorted(ports)),
+    ]
+
+
 def _node_port_numbers(spec: Object) -> set[int]:
     """Return the node ports of a Service's ports."""
     return {p["nodePort"] for p in spec.get("ports", ()) if p.get("nodePort")}
@@ -399,7 +398,7 @@ def _range_full_error(what: str) -> StatusError:
 
 
 class ServiceAddresses:
-    """Allocates and frees cluster IPs and node ports for Services; does nothing for other kinds."""
+    """Allocates cluster IPs and node ports for Services; does nothing for other kinds."""
 
     def __init__(self, allocator: ServiceAllocator, reader: RegistryReader) -> None:
         self._allocator = allocator
@@ -423,10 +422,6 @@ class ServiceAddresses:
         cidrs = (msgspec.json.decode(raw, type=ServiceCIDR) for raw in page.items)
         further = [cidr for cidr in cidrs if cidr.usable and not cidr.is_default]
         return self._allocator.allocate(new, old, further)
-
-    def release_ops(self, resource: Resource, old: Object) -> Sequence[Op]:
-        """Return the writes that free a deleted Service's IPs and ports; () for other kinds."""
-        return self._allocator.release(old) if resource.kind == kinds.SERVICE else ()
 
 
 def kubernetes_service_ip(cidr: str) -> str:

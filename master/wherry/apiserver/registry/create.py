@@ -135,5 +135,4 @@ async def _plan_create(
     if resource.kind == kinds.NAMESPACE and parts.namespace_content:
         absence_guards, default_object_puts = await default_object_writes(parts, name, again=again)
         return WritePlan(encode(obj), [*attempt.guards, *absence_guards], default_object_puts)
-    lease = await parts.event_lease.current_lease_id() if resource.kind == kinds.EVENT else 0
-    return WritePlan(encode(obj), attempt.guards, lease=lease)
+    return WritePlan(encode(obj), attempt.guards)

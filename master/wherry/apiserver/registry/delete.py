@@ -98,7 +98,7 @@ def plan_deletion(
     )
     if isinstance(decision, graceful_deletion.MarkForDeletion):
         return plan_update(resource, decision.object, old, current)
-    return WritePlan(None, also=parts.addresses.release_ops(resource, old))
+    return WritePlan(None)
 
 
 async def delete_collection(

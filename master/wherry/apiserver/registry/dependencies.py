@@ -1,6 +1,5 @@
 """The dependencies that the registry's verbs share: reader, writer, admission, addresses."""
 
-import math
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,35 +23,8 @@ from wherry.apiserver.registry.write import StoreWriter, WriteOutcome
 from wherry.apiserver.verbs import ApiRequest, WriteResult
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
-from wherry.store.kv import Store
 
 T = TypeVar("T")
-_REUSE_PART = 0.05
-"""New Events share a lease for this fraction of their TTL, and the lease lives that much longer."""
-
-
-class EventLease:
-    """Store leases that delete Events after an hour; many Events share one lease."""
-
-    def __init__(self, store: Store, clock: Clock, ttl_s: int) -> None:
-        self._store = store
-        self._clock = clock
-        self._ttl_s = ttl_s
-        self._reuse_s = max(1, math.ceil(ttl_s * _REUSE_PART))
-        self._lease = 0
-        self._until = -math.inf
-
-    async def current_lease_id(self) -> int:
-        """Return the id of a store lease for a new Event, which lasts at least the Event TTL."""
-        if not self._lease or self._clock.monotonic() >= self._until:
-            lease = await self._store.lease_grant(self._ttl_s + self._reuse_s)
-            self._lease = lease
-            self._until = self._clock.monotonic() + self._reuse_s
-        return self._lease
-
-    def drop_expired_lease(self) -> None:
-        """Drop the current lease, which has expired, so that the next Event gets a new one."""
-        self._lease = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +42,6 @@ class RegistryDependencies:
     writer: StoreWriter
     admission: AdmissionChain
     addresses: ServiceAddresses
-    event_lease: EventLease
     tokens: TokenRequestHandler
     root_ca: str
     catalogue: Catalogue

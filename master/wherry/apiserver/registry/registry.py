@@ -32,7 +32,9 @@ from wherry.apiserver.registry.custom.controller import CrdController
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
 from wherry.apiserver.registry.custom.converting_storage import ConvertingReader, ConvertingWriter
 from wherry.apiserver.registry.custom.crd_tracker import CrdChangeSignal, CrdTracker, WatchCaches
-from wherry.apiserver.registry.dependencies import EventLease, RegistryDependencies
+from wherry.apiserver.registry.dependencies import RegistryDependencies
+from wherry.apiserver.registry.event_lease import EventLease
+from wherry.apiserver.registry.leak_sweep import LeakSweep
 from wherry.apiserver.registry.request_options import VIEWS, not_served_error
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.registry.subresources.action_dispatch import perform_action
@@ -108,17 +110,23 @@ class Registry:
         self._compacted = compacted
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
         self.authorizer = Authorizer(self.caches)
+        event_lease = EventLease(store, clock, self.config.event_ttl_s)
+        self._sweep = LeakSweep(store, self.caches[BUILT_IN[kinds.SERVICE]], event_lease, clock)
         self._parts = RegistryDependencies(
             clock=clock,
             rng=rng,
             caches=self.caches,
             reader=self._reader,
             writer=ConvertingWriter(
-                converter, store, self._reader, self.caches, clock if self.config.authors else None
+                converter,
+                store,
+                self._reader,
+                self.caches,
+                event_lease,
+                clock if self.config.authors else None,
             ),
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
-            event_lease=EventLease(store, clock, self.config.event_ttl_s),
             tokens=TokenRequestHandler(self.config.tokens, clock=token_clock or clock, rng=rng),
             root_ca=self.config.root_ca,
             namespace_content=self.config.namespace_content,
@@ -147,6 +155,7 @@ class Registry:
                 tasks.create_task(self.feed.run())
                 tasks.create_task(self._maintain_caches())
                 tasks.create_task(self._compactor.run())
+                tasks.create_task(self._sweep.run(self.synced))
                 tasks.create_task(self.outbound.run())
                 tasks.create_task(self._definitions.run())
                 tasks.create_task(CrdController(self._definitions, self._parts).run())

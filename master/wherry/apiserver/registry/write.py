@@ -4,6 +4,9 @@ Every write is one transaction that compares the object's mod_revision, so two w
 overwrite each other unseen. The first attempt builds on the cache, so a write without conflict
 needs no read. If that attempt would refuse the request, the decision is repeated on a fresh read,
 because the cached object may have been stale.
+
+What must go with every write of a kind is added here, so that no verb or subresource can forget it:
+an Event gets a lease, and the removal of a Service frees its addresses.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,9 +23,12 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
-from wherry.api.kinds import LEASE
+from wherry.api.kinds import LEASE, SERVICE
 from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.cache.entry_codec import decode
+from wherry.apiserver.registry.allocator import allocation_keys
+from wherry.apiserver.registry.event_lease import EVENT_PREFIX, EventLease
 from wherry.apiserver.registry.full_store_writes import is_allowed_when_store_full
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.registry.write_author import author_put_op
@@ -75,8 +81,10 @@ class StoreWriter:
         store: Store,
         reader: RegistryReader,
         caches: dict[Resource, WatchCache],
+        event_lease: EventLease,
         author_clock: Clock | None = None,
     ) -> None:
+        self._event_lease = event_lease
         self._author_clock = author_clock
         self._store = store
         self._reader = reader
@@ -183,6 +191,8 @@ class StoreWriter:
         plan: WritePlan,
         guards: Sequence[TxnGuard],
         last: bytes = b"",
+        *,
+        may_repeat: bool = True,
     ) -> WriteOutcome | KeyValue | None:
         """Run a plan's transaction.
 
@@ -195,9 +205,18 @@ class StoreWriter:
             TimeoutStatusError: the store's answer was lost, and the outcome is unknown.
             InsufficientStorageError: the store is out of space.
         """
-        own: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
         compares = []
-        writes = [own, *plan.also]
+        is_essential = is_allowed_when_store_full(request, last, plan.value)
+        lease = 0
+        writes: list[Op]
+        if plan.value is None:
+            writes = [DeleteRange(key), *plan.also]
+            if request.resource.kind == SERVICE:
+                writes += map(DeleteRange, allocation_keys(decode(last)))
+        else:
+            if key.startswith(EVENT_PREFIX):
+                lease = await self._lease_for_event(is_essential=is_essential)
+            writes = [Put(key, plan.value, lease), *plan.also]
         reads: dict[bytes, Op] = {key: Range(key)}  # run if a guard does not hold
         for guard in guards:
             compares.append(guard.compare)
@@ -205,11 +224,14 @@ class StoreWriter:
                 writes.append(guard.put)
             if guard.compare.key not in reads:
                 reads[guard.compare.key] = Range(guard.compare.key)
-        if is_allowed_when_store_full(request, last, plan.value):
+        if is_essential:
             compares.append(ESSENTIAL)  # always true: a marker that the store's quota recognises
         try:
             answer = await self._transact(request, compares, writes, list(reads.values()))
-        except LeaseNotFoundError as error:
+        except LeaseNotFoundError as error:  # revoked, or the store is an older copy
+            self._event_lease.forget(lease)
+            if may_repeat:
+                return await self._execute_plan(request, key, plan, guards, last, may_repeat=False)
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
         except ValueError as error:  # etcd: "too many operations in txn request"
             raise status_errors.internal_error(str(error)) from error
@@ -232,6 +254,15 @@ class StoreWriter:
             ):
                 raise guard.lost()
         return states[key]
+
+    async def _lease_for_event(self, *, is_essential: bool) -> int:
+        """Return the lease for a write of an Event; 0 lets an essential one into a full store."""
+        try:
+            return await self._event_lease.current_lease_id()
+        except InsufficientStorageError:
+            if is_essential:
+                return 0
+            raise
 
     async def _transact(
         self, request: ApiRequest, compares: list[Compare], success: list[Op], failure: list[Op]
