@@ -17,6 +17,8 @@ from wherry.local.image import BASE
 from wherry.local.settings_record import SettingsRecord
 
 Say = Callable[[str], None]
+_STOP_S: Final = 60
+"""How long a container has to stop, beyond the grace periods of its pods."""
 _WRITER: Final = "io.wherry.writer"
 
 
@@ -75,8 +77,17 @@ class LocalCluster:
         """Stop these containers; their volumes stay."""
         self.unpause(parts)
         if present := [part for part in parts if part in self.containers]:
-            self.engine.run("stop", "-t", "60", *self.full_names(present))
+            timeout_s = _STOP_S + max(map(self._pod_grace_s, present))
+            self.engine.run("stop", "-t", str(timeout_s), *self.full_names(present))
             self.refresh()
+
+    def _pod_grace_s(self, part: str) -> int:
+        """Return the longest grace period of a machine's pods; 0 if it does not say."""
+        if container_specs.is_machine(part) and self.is_running(part):
+            with suppress(EngineError, ValueError):
+                name = full_name(self.name, part)
+                return int(self.engine.run("exec", name, "entrypoint", "grace", timeout_s=_STOP_S))
+        return 0
 
     def save_settings(self, new: SettingsRecord) -> None:
         """Make `new` the cluster's settings.

@@ -30,13 +30,15 @@ def test_disk_checkpoint_round_trips_pods_and_config_maps(tmp_path: Path) -> Non
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
         made = pod({"volumes": [{"name": "v", "configMap": {"name": "m"}}]})
         await checkpoint.save_pod(made)
+        await checkpoint.save_pod(made, None, 1234.5)
         config_map = ConfigMap(metadata=ObjectMeta(name="m", namespace="ns"), data={"a": "1"})
         secret = Secret(metadata=ObjectMeta(name="s", namespace="ns"), data={"k": "aw=="})
         await checkpoint.save_object(config_map)
         await checkpoint.save_object(secret)
         (tmp_path / "checkpoints/pods/torn.json").write_bytes(b'{"metadata')
         fresh = DiskCheckpoint(tmp_path, FakeMounter())
-        ((saved, rejection),) = (await fresh.load_pods()).values()
+        ((saved, rejection, ending_since),) = (await fresh.load_pods()).values()
+        assert ending_since == 1234.5
         assert (saved.metadata, saved.spec, rejection) == (made.metadata, made.spec, None)
         assert await fresh.load_config_map("ns", "m") == config_map
         assert await fresh.load_secret("ns", "s") == secret

@@ -118,5 +118,5 @@ def test_the_checkpoint_keeps_unknown_fields_and_an_eviction(tmp_path: Path) -> 
     asyncio.run(
         DiskCheckpoint(tmp_path, FakeMounter()).save_pod(decode_pod(orjson.dumps(came)), evicted)
     )
-    pod, rejection = asyncio.run(DiskCheckpoint(tmp_path, FakeMounter()).load_pods())["u"]
+    pod, rejection, _ = asyncio.run(DiskCheckpoint(tmp_path, FakeMounter()).load_pods())["u"]
     assert (pod_json(pod), rejection) == (came, evicted)

@@ -10,8 +10,10 @@ import pytest
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase, ready
 from support.waiting import eventually
+from wherry.agent import hollow_fleet
 from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.plugins.interface import Rejection
+from wherry.agent.pod.checkpoint import NoCheckpoint, SavedPod
 from wherry.agent.probe.results import ProbeResult
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.runtime.cri.grpc_errors import wait_for_exit
@@ -19,6 +21,7 @@ from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.runtime.interface import ExecResult
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
+from wherry.machine.install.pod_cleanup import remove_pods
 from wherry.process.task_restart import keep_running
 from wherry.wire.cri import runtime_pb2 as pb
 
@@ -104,7 +107,51 @@ def test_hooks_apps_and_sidecars_share_one_grace_period() -> None:
     play(scenario, runtime=Stubborn)
 
 
-def test_restarted_agent_keeps_the_termination_deadline() -> None:
+def test_agent_that_hears_late_of_a_deletion_gives_the_whole_grace_period() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p")
+        await bench.until(ready)
+        await bench.kill()
+        await bench.api.delete(POD, "p", "default", grace_s=30)
+        await asyncio.sleep(100)
+        bench.start()
+        await eventually(lambda: not bench.api.objects(POD), within_s=33)
+        assert bench.runtime.story() == [(0, "c", 30)]
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_uninstall_gives_each_pod_its_own_grace_period() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("db", containers=[one("db")], terminationGracePeriodSeconds=120)
+        await bench.create("web", containers=[one("web")], terminationGracePeriodSeconds=5)
+        await eventually(lambda: all(map(ready, bench.api.objects(POD))), within_s=60)
+        await bench.kill()
+        said: list[str] = []
+        assert await remove_pods(bench.runtime, said.append) == []
+        assert sorted(bench.runtime.story()) == [(0, "db", 120), (0, "web", 5)]
+        assert said == ["pod default/db may take 120 s to end"]
+
+    play(scenario, runtime=Stubborn)
+
+
+class PodCheckpoint(NoCheckpoint):
+    """Keeps pods in memory, as a real node keeps them on its disk."""
+
+    def __init__(self) -> None:
+        self._pods: dict[str, SavedPod] = {}
+
+    async def load_pods(self) -> dict[str, SavedPod]:
+        return dict(self._pods)
+
+    async def save_pod(self, pod, rejection=None, ending_since=None) -> None:
+        self._pods[pod.metadata.uid] = SavedPod(pod, rejection, ending_since)
+
+
+def test_restarted_agent_keeps_the_termination_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    checkpoint = PodCheckpoint()
+    monkeypatch.setattr(hollow_fleet, "NoCheckpoint", lambda: checkpoint)
+
     async def scenario(bench: Bench) -> None:
         await bench.create("p")
         await bench.until(ready)
@@ -407,7 +454,7 @@ def test_rejection_that_comes_during_a_checkpoint_is_saved_before_the_pod_is_sto
         shutdown = Rejection("Terminated", "shutdown", 30)
         saved = []
 
-        async def save_on_a_slow_disk(_pod, rejection=None) -> None:
+        async def save_on_a_slow_disk(_pod, rejection=None, _ending_since=None) -> None:
             worker.reject(shutdown)
             await asyncio.sleep(1)
             saved.append(rejection)

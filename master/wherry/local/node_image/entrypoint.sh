@@ -7,6 +7,7 @@
 # and what `wherry local` runs in a machine:
 #   entrypoint join FLAG...      `wherry join` with the token on stdin, where `ps` does not show it
 #   entrypoint ready             ends when `wherry up` is ready
+#   entrypoint grace             prints how many seconds its pods may take to end
 set -euo pipefail
 joined=/var/lib/wherry-joined ready=/run/wherry-ready
 
@@ -65,18 +66,19 @@ import_pause() {
   until ctr --namespace k8s.io images import /opt/pause.tar > /dev/null; do pause 5; done
 }
 
-# As at a shutdown, the processes of pods get SIGTERM and ten seconds. containerd ends before them,
-# or it would record their exits, and a Job that was interrupted could count as complete.
+pod_grace() {
+  python3 -I -S /opt/site/wherry/local/node_image/pod_grace.py "$1" /var/lib/wherry/agent/checkpoints/pods
+}
+
+# As at a shutdown, the processes of pods get SIGTERM and their grace periods. containerd ends before
+# them, or it would record their exits, and a Job that was interrupted could count as complete.
 shut_down() {
   trap '' TERM
   # shellcheck disable=SC2046  # a word for each pid
   kill $(jobs -p) 2> /dev/null || true
   wait
   kill -TERM -1 2> /dev/null || true
-  for _ in {1..100}; do
-    grep -qs kubepods /proc/[0-9]*/cgroup || break
-    pause 0.1
-  done
+  pod_grace wait
 }
 
 run_machine() {
@@ -103,5 +105,6 @@ case $mode in
     /opt/wherry/bin/python -c 'import sys; from wherry.cli.main import main; sys.argv.append(input()); main()' join "$@"
     touch $joined ;;
   ready) until [ -s $ready ]; do pause 0.1; done ;;
+  grace) pod_grace longest ;;
   *) echo "entrypoint: no mode $mode" >&2; exit 2 ;;
 esac

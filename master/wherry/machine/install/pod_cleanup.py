@@ -4,13 +4,14 @@ import asyncio
 import os
 import signal
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S, live_containers, recorded_grace_s
 from wherry.agent.runtime.cri.client import CriRuntime
-from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.runtime.interface import Runtime, RuntimePod
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.errors import ConfigError, WherryError
 from wherry.machine.install import paths
@@ -18,38 +19,45 @@ from wherry.machine.install.machine_inspection import read_text_or_empty
 from wherry.machine.install.service_control import has_systemd
 from wherry.machine.install.system_commands import output_or_none
 
-GRACE_S: Final = 30.0
-"""How long containers have between SIGTERM and SIGKILL: the default of
-`terminationGracePeriodSeconds`."""
+_UNREMARKED_S: Final = 30.0
+"""A longer grace period is announced, so that the wait does not look like a hang."""
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LOOKS: Final = 600
 _LOOK_S: Final = 0.1
 
 
-async def remove_all_pods(endpoint: str) -> list[str]:
+async def remove_all_pods(endpoint: str, say: Callable[[str], None]) -> list[str]:
     """Stop and remove all pods through the CRI `endpoint`; return a message for each failure.
 
     The runtime also calls CNI to take down each pod's network.
     """
+    try:
+        async with CriRuntime(endpoint) as runtime:
+            return await remove_pods(runtime, say)
+    except WherryError as error:
+        return [str(error)]
+
+
+async def remove_pods(runtime: Runtime, say: Callable[[str], None]) -> list[str]:
+    """Stop and remove a runtime's pods, each within its own `terminationGracePeriodSeconds`."""
     failures: list[str] = []
 
-    async def remove_pod(runtime: CriRuntime, pod: RuntimePod) -> None:
+    async def remove_pod(pod: RuntimePod) -> None:
+        grace_s = max([LEAST_GRACE_S, *map(recorded_grace_s, live_containers(pod))])
+        if grace_s > _UNREMARKED_S:
+            say(f"pod {pod.pod.namespace}/{pod.pod.name} may take {grace_s:.0f} s to end")
         try:
-            await asyncio.gather(*(runtime.stop_container(c.id, GRACE_S) for c in pod.containers))
+            await asyncio.gather(*(runtime.stop_container(c.id, grace_s) for c in pod.containers))
             for sandbox in pod.sandboxes:
                 await runtime.stop_sandbox(sandbox.id)
                 await runtime.remove_sandbox(sandbox.id)
         except WherryError as error:
             failures.append(f"pod {pod.pod.name}: {error}")
 
-    try:
-        async with CriRuntime(endpoint) as runtime:
-            pods = await runtime.list_pods()
-            async with asyncio.TaskGroup() as group:
-                for pod in pods:
-                    group.create_task(remove_pod(runtime, pod))
-    except WherryError as error:
-        failures.append(str(error))
+    pods = await runtime.list_pods()
+    async with asyncio.TaskGroup() as group:
+        for pod in pods:
+            group.create_task(remove_pod(pod))
     return failures
 
 

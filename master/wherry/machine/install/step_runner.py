@@ -332,7 +332,7 @@ class StepRunner:
         own = endpoint == paths.OWN_ENDPOINT
         if own and preflight.why_no_runtime(endpoint):
             self._run_or_warn(self._start_runtime, needed=False)
-        for failure in asyncio.run(pod_cleanup.remove_all_pods(endpoint)):
+        for failure in asyncio.run(pod_cleanup.remove_all_pods(endpoint, self._say)):
             self._say(f"warning: killing what the runtime did not stop: {failure}")
         if step.cgroups:
             pod_cleanup.remove_cgroups(step.node.cgroup_root)

@@ -294,9 +294,11 @@ class Agent:
         Pods that were admitted before come first, then the others by age.
         """
         listed = {pod.metadata.uid: pod for pod in self._pods.values()}
-        for uid, (pod, rejection) in saved.items():
+        for uid, (pod, rejection, ending_since) in saved.items():
             worker = self._new_worker(pod_ref(pod))
             worker.update(pod)
+            if ending_since is not None:
+                worker.resume_ending(ending_since)
             if rejection is not None:
                 worker.reject(rejection)
             if self._pods.synced.is_set() and uid not in listed and not pod.is_static:

@@ -1,7 +1,7 @@
 # ruff: noqa: ARG002 - NoCheckpoint's arguments are those of the protocol
 """Checkpoint files with the last objects seen, for a start while every master is dead.
 
-    <root>/checkpoints/pods/<uid>.json               each pod's JSON, and its rejection, if any
+    <root>/checkpoints/pods/<uid>.json               each pod's JSON, and why and since when it ends
     <root>/checkpoints/configmaps/<ns>_<name>.json   the ConfigMaps that pods refer to
     <root>/checkpoints/services.json                 all Services, for environment variables
     <root>/secrets/<ns>_<name>.json                  the Secrets that pods refer to, on a tmpfs
@@ -15,7 +15,7 @@ import hashlib
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -35,22 +35,32 @@ _LONGEST_NAME: Final = 236
 additions of `atomic_write`."""
 _UNREADABLE: Final = (OSError, UnicodeDecodeError, msgspec.MsgspecError)
 T = TypeVar("T")
-SavedPod = tuple[Pod, Rejection | None]
 
 
-class _SavedRejection(msgspec.Struct):
+class SavedPod(NamedTuple):
+    """A pod of the checkpoint; `ending_since` is when the node began to stop a deleted one."""
+
+    pod: Pod
     rejection: Rejection | None = None
+    ending_since: float | None = None
+
+
+class _SavedEnd(msgspec.Struct, rename="camel"):
+    rejection: Rejection | None = None
+    ending_since: float | None = None
 
 
 class Checkpoint(Protocol):
     """Stores the last objects read from the API, so that the agent can start during an outage."""
 
     async def load_pods(self) -> dict[str, SavedPod]:
-        """Return the saved pods by uid, each with the node's rejection of it or None."""
+        """Return the saved pods by uid."""
         ...
 
-    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
-        """Save a pod and its `rejection` to the checkpoint, unless nothing relevant changed."""
+    async def save_pod(
+        self, pod: Pod, rejection: Rejection | None = None, ending_since: float | None = None
+    ) -> None:
+        """Save the fields of a `SavedPod` to the checkpoint, unless nothing relevant changed."""
         ...
 
     async def forget_pod(self, uid: str) -> None:
@@ -89,7 +99,9 @@ class NoCheckpoint:
         """Return an empty dict: hollow nodes save no pods."""
         return {}
 
-    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
+    async def save_pod(
+        self, pod: Pod, rejection: Rejection | None = None, ending_since: float | None = None
+    ) -> None:
         """Do nothing: hollow nodes save no pods."""
 
     async def forget_pod(self, uid: str) -> None:
@@ -158,7 +170,9 @@ class DiskCheckpoint:
         """Return the pods by uid; a file that cannot be read is left out."""
         return await asyncio.to_thread(_read_pods, self._pods)
 
-    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
+    async def save_pod(
+        self, pod: Pod, rejection: Rejection | None = None, ending_since: float | None = None
+    ) -> None:
         """Write the pod's checkpoint file if the pod has changed.
 
         Status changes are frequent and cause no write, except for reaching a final phase.
@@ -173,10 +187,13 @@ class DiskCheckpoint:
             meta.annotations,
             _termination_state(pod),
             rejection,
+            ending_since,
         )
         content = msgspec.json.encode(compared)
         if self._saved.get(meta.uid) != content:
-            data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
+            data = msgspec.json.encode(
+                {**pod_json(pod), "rejection": rejection, "endingSince": ending_since}
+            )
             await self._write_or_queue(self._pods / f"{meta.uid}.json", data)
             self._saved[meta.uid] = content
 
@@ -298,10 +315,8 @@ def _read_pods(directory: Path) -> dict[str, SavedPod]:
     for path in sorted(directory.glob("*.json")):
         try:
             raw = path.read_bytes()
-            found[path.stem] = (
-                decode_pod(raw),
-                msgspec.json.decode(raw, type=_SavedRejection).rejection,
-            )
+            end = msgspec.json.decode(raw, type=_SavedEnd)
+            found[path.stem] = SavedPod(decode_pod(raw), end.rejection, end.ending_since)
         except _UNREADABLE as error:
             log.warning("checkpoint of pod %s cannot be read: %s", path.stem, error)
     return found

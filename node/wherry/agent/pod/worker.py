@@ -165,6 +165,10 @@ class PodWorker:
             self._interrupt.set()
             self.wake()
 
+    def resume_ending(self, since: float) -> None:
+        """Go on with the grace period that an earlier run of the agent began at `since`."""
+        self._ending_since = since
+
     def suspend(self, grace_s: float | None) -> None:
         """Stop the containers within `grace_s` for a reboot; a call with None lets them restart."""
         self._suspend_by = None if grace_s is None else self._node.clock.now() + grace_s
@@ -268,15 +272,21 @@ class PodWorker:
             self.suspended.set()
 
     async def _save_checkpoint(self) -> None:
-        """Save the pod, and again if it was rejected meanwhile.
+        """Save the pod, and again if it was rejected or deleted meanwhile.
 
-        The next step stops a rejected pod. After a reboot, only the checkpoint tells why.
+        The next step stops such a pod. After a restart, only the checkpoint tells why and since
+        when.
         """
-        while self._pod is not None:
-            rejection = self._rejection
-            await self._node.checkpoint.save_pod(self._pod, rejection)
-            if rejection is self._rejection:
+        saved = None
+        while (pod := self._pod) is not None:
+            is_deleted = pod.metadata.deleting
+            if saved == (self._rejection, is_deleted):
                 return
+            saved = (self._rejection, is_deleted)
+            if is_deleted and self._ending_since is None:
+                self._ending_since = self._node.clock.now()
+            since = self._ending_since if is_deleted else None
+            await self._node.checkpoint.save_pod(pod, self._rejection, since)
 
     async def _refresh_runtime_state(self) -> None:
         if (found := await self.cache.refresh()) is not self.runtime:

@@ -357,7 +357,8 @@ def decode_pod(raw: bytes) -> Pod:
 def pod_json(pod: Pod) -> dict[str, Any]:
     """Return the pod's JSON as received; hollow nodes keep only the fields of the view."""
     whole: dict[str, Any] = msgspec.json.decode(pod.raw or msgspec.json.encode(pod))
-    parts = {key: part for key, part in whole.items() if key not in ("raw", "rejection")}
+    own = ("raw", "rejection", "endingSince")  # of the view and of the checkpoint
+    parts = {key: part for key, part in whole.items() if key not in own}
     return {"kind": "Pod", "apiVersion": "v1", **parts}
 
 

@@ -7,7 +7,9 @@ s2, and a deletion at 0 s with a grace period of 30 s:
     12 s  s2 gets SIGTERM and 18 s; it ignores the signal
     30 s  s2 is killed; all sidecars that are left get SIGTERM together, and `LEAST_GRACE_S`
 
-The end time of a deleted pod is its `deletionTimestamp`, so a restarted agent keeps it.
+The period counts from when this node began to stop the pod, which the checkpoint keeps for a
+restarted agent. The `deletionTimestamp` is no deadline: it has passed already on a node that was
+cut off, or whose clock is ahead.
 """
 
 import math
@@ -16,7 +18,6 @@ from typing import Final
 from wherry.agent.pod.lifecycle.sync_types import KillContainer, PodSnapshot
 from wherry.agent.runtime.config import GRACE_ANNOTATION
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
-from wherry.api.times import parse_time
 
 LEAST_GRACE_S: Final = 2.0
 """Every container has this long between SIGTERM and SIGKILL, as under the kubelet.
@@ -29,6 +30,11 @@ def live_containers(runtime: RuntimePod) -> list[ContainerRecord]:
     """Return the pod's containers that are running or in an unknown state."""
     states = (ContainerState.RUNNING, ContainerState.UNKNOWN)
     return [c for c in runtime.containers if c.state in states]
+
+
+def recorded_grace_s(record: ContainerRecord) -> float:
+    """Return the grace period that a container's pod had when the container was created."""
+    return float(record.annotations.get(GRACE_ANNOTATION, "30"))
 
 
 def next_kills(snapshot: PodSnapshot) -> tuple[KillContainer, ...]:
@@ -52,12 +58,11 @@ def _kill_deadline(snapshot: PodSnapshot, record: ContainerRecord) -> float:
     pod = snapshot.pod or snapshot.last_seen
     rejection = snapshot.rejection
     if pod is None:
-        return since + float(record.annotations.get(GRACE_ANNOTATION, "30"))
+        return since + recorded_grace_s(record)
     meta = pod.metadata
     end = since + pod.spec.termination_grace_period_seconds
     if meta.deletion_timestamp is not None and meta.deletion_grace_period_seconds is not None:
-        # The second time is the earlier one on a node whose clock is behind the API server's.
-        end = min(parse_time(meta.deletion_timestamp), since + meta.deletion_grace_period_seconds)
+        end = since + meta.deletion_grace_period_seconds
     if rejection is not None and rejection.grace_s is not None:
         end = min(end, since + rejection.grace_s)
     if snapshot.suspend_by is not None:
