@@ -39,6 +39,9 @@ TCP_BYTES: Final = 65535
 _DATAGRAM_BYTES: Final = 65507
 _LABEL_BYTES: Final = 63
 _NAME_BYTES: Final = 255
+_NAME_POINTERS: Final = _NAME_BYTES // 2
+"""A name needs no more pointers than it can have labels."""
+_POINTER_BITS: Final = 0xC0
 _MAX_POINTER: Final = 0x3FFF
 _POINTER_TO_QUESTION: Final = b"\xc0\x0c"
 _EDNS_RECORD: Final = struct.pack("!xHHIH", QTYPE.OPT, EDNS_BYTES, 0, 0)
@@ -135,7 +138,7 @@ def parse_query(message: bytes, *, tcp: bool) -> DnsQuery | RejectedQuery:
         return refusal
     identifier, flags = struct.unpack_from("!HH", message)
     try:
-        parsed = DNSRecord.parse(message)
+        parsed = _parse_message(message)
         (question,) = parsed.questions
         name = _from_dns_label(question.qname)
         option = next((rr for rr in parsed.ar if rr.rtype == QTYPE.OPT), None)
@@ -157,6 +160,48 @@ def parse_query(message: bytes, *, tcp: bool) -> DnsQuery | RejectedQuery:
     if question.qclass not in (_CLASS_IN, _CLASS_ANY):
         return RejectedQuery(build_reply(query, DnsAnswer(Rcode.REFUSED), authoritative=False))
     return query
+
+
+class _BoundedBuffer(DNSBuffer):  # type: ignore[misc]
+    """Reads names within the limits of RFC 1035, 2.3.4, of which dnslib checks none.
+
+    The work for a name grows with the square of its labels, and one datagram has room for 30,000.
+    """
+
+    offset: int
+
+    def decode_name(self) -> Any:
+        """Read the name at the buffer's offset, following its pointers."""
+        labels: list[bytes] = []
+        name_bytes = 1
+        resume_at = []
+        while length := self.get(1)[0]:
+            if length >= _POINTER_BITS:
+                target = ((length << 8) | self.get(1)[0]) & _MAX_POINTER
+                resume_at.append(self.offset)
+                if target >= self.offset - 2 or len(resume_at) > _NAME_POINTERS:
+                    raise ValueError("a name's pointers lead forward, or in a circle")
+                self.offset = target
+                continue
+            name_bytes += 1 + length
+            if length > _LABEL_BYTES or name_bytes > _NAME_BYTES:
+                raise ValueError("a name or one of its labels is too long")
+            labels.append(self.get(length))
+            labels[-1].decode()  # dnslib cannot handle a label that is not UTF-8
+        if resume_at:
+            self.offset = resume_at[0]
+        return DNSLabel(labels)
+
+
+def _parse_message(message: bytes) -> Any:
+    """Do as `DNSRecord.parse`, which takes no other buffer than its own."""
+    buffer = _BoundedBuffer(message)
+    header = DNSHeader.parse(buffer)
+    questions = [DNSQuestion.parse(buffer) for _ in range(header.q)]
+    answers = [RR.parse(buffer) for _ in range(header.a)]
+    authority = [RR.parse(buffer) for _ in range(header.auth)]
+    additional = [RR.parse(buffer) for _ in range(header.ar)]
+    return DNSRecord(header, questions, answers, auth=authority, ar=additional)
 
 
 def _check_header(message: bytes) -> RejectedQuery | None:
@@ -333,7 +378,7 @@ def build_query(identifier: int, name: Name, wanted: int, *, edns: bool = True) 
 def parse_reply(reply: bytes, *, most_ttl_s: int) -> UpstreamReply:
     """Parse an upstream's DNS reply, capping TTLs at `most_ttl_s`; SERVFAIL if malformed."""
     try:
-        parsed = DNSRecord.parse(reply)
+        parsed = _parse_message(reply)
         rcode = Rcode(parsed.header.rcode)
     except _MALFORMED:
         return UpstreamReply()
@@ -376,7 +421,7 @@ def same_question(query: bytes, reply: bytes) -> bool:
 
 
 def _parse_question(message: bytes) -> tuple[Name, int, int]:
-    buffer = DNSBuffer(message)
+    buffer = _BoundedBuffer(message)
     buffer.offset = HEADER_BYTES
     question = DNSQuestion.parse(buffer)
     return _from_dns_label(question.qname), question.qtype, question.qclass

@@ -289,3 +289,41 @@ def test_prepared_replies_are_bounded_in_bytes() -> None:
         cache.put(message, asked, reply)
     assert cache.get(messages[0]) is None
     assert cache.get(messages[-1]) is not None
+
+
+LONGEST_NAME = b"\1a" * 127 + b"\0"
+BAD_NAMES = {
+    "256 bytes": b"\2aa" + b"\1a" * 126 + b"\0",
+    "12,000 labels": b"\1a" * 12_000 + b"\0",
+    "a label of 64 bytes": b"\x40" + b"a" * 64 + b"\0",
+}
+
+
+def wire_query(name: bytes) -> bytes:
+    return struct.pack("!6H", 1, 0x100, 1, 0, 0, 0) + name + struct.pack("!HH", 1, 1)
+
+
+def wire_reply(name: bytes, owner: bytes, target: bytes) -> bytes:
+    """Return a reply with one CNAME record."""
+    question = struct.pack("!6H", 1, 0x8180, 1, 1, 0, 0) + name + struct.pack("!HH", 1, 1)
+    return question + owner + struct.pack("!HHIH", 5, 1, 30, len(target)) + target
+
+
+def test_name_of_255_bytes_is_read() -> None:
+    assert query(wire_query(LONGEST_NAME)).name == ("a",) * 127
+    reply = wire_reply(LONGEST_NAME, b"\xc0\x0c", b"\1b\xc0\x0e")
+    assert len(parse_reply(reply, most_ttl_s=30).records) == 1
+
+
+@pytest.mark.parametrize("name", BAD_NAMES.values(), ids=BAD_NAMES)
+def test_query_with_an_overlong_name_gets_formerr(name: bytes) -> None:
+    refusal = RejectedQuery(struct.pack("!6H", 1, 0x8100 | Rcode.FORMERR, 0, 0, 0, 0))
+    assert parse_query(wire_query(name), tcp=False) == refusal
+
+
+@pytest.mark.parametrize(
+    "name", [*BAD_NAMES.values(), b"\1b\xc0\x0c"], ids=[*BAD_NAMES, "too long by its pointer"]
+)
+def test_upstream_reply_with_an_overlong_name_is_a_failure(name: bytes) -> None:
+    for reply in (wire_reply(LONGEST_NAME, name, b"\0"), wire_reply(LONGEST_NAME, b"\0", name)):
+        assert parse_reply(reply, most_ttl_s=30).rcode == Rcode.SERVFAIL
