@@ -8,7 +8,8 @@
 
 Begin with `cluster.py`, which is what a test sees, and go on to `in_process_cluster.py`, which is
 what it gets. `control_socket.py` is the channel between the two processes, and
-`virtual_time_loop.py` lets a test move the cluster's clock. Four packages build on these modules:
+`virtual_time_loop.py` lets a test move the cluster's clock. `session_guard.py` keeps pytest from
+the user's own cluster. Four packages build on these modules:
 
     faults/     injects faults into API requests, and sweeps over an operator's writes
     stand_ins/  answers exec and port-forward for hollow pods

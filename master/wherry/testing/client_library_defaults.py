@@ -18,7 +18,7 @@ import pytest
 
 from wherry.testing.no_proxy import no_proxy_variables
 
-_OFFICIAL: Final = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
+OFFICIAL_CLIENTS: Final = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
 _LOCATION: Final = "KUBE_CONFIG_DEFAULT_LOCATION"
 
 
@@ -39,7 +39,7 @@ def default_cluster(kubeconfig: Path) -> Iterator[None]:
             patch.setenv(name, value)
         for module in imported:
             patch.setattr(module, _LOCATION, str(kubeconfig), raising=False)
-        for library in _OFFICIAL:
+        for library in OFFICIAL_CLIENTS:
             if loaded := sys.modules.get(f"{library}.client.configuration"):
                 was_loaded = getattr(loaded.Configuration, "_default", None) is not None
                 patch.setattr(loaded.Configuration, "_default", None, raising=False)
@@ -57,5 +57,7 @@ def default_cluster(kubeconfig: Path) -> Iterator[None]:
 
 
 def _config_modules() -> set[ModuleType]:
-    names = (f"{library}.config{part}" for library in _OFFICIAL for part in ("", ".kube_config"))
+    names = (
+        f"{library}.config{part}" for library in OFFICIAL_CLIENTS for part in ("", ".kube_config")
+    )
     return {sys.modules[name] for name in names if name in sys.modules}

@@ -3,7 +3,12 @@
 Every pytest run of an environment with Wherry loads this module, so it imports only pytest.
 """
 
+import os
+import re
+import sys
 from collections.abc import Generator, Iterator
+from contextlib import ExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -15,6 +20,35 @@ if TYPE_CHECKING:
 pytest_plugins = ["wherry.testing.faults.plugin"]
 _FORBIDDEN = "wherry: forbidden (403)"
 _CLUSTER = pytest.StashKey["Cluster"]()
+_GUARD = pytest.StashKey[ExitStack]()
+_USES_KIT = re.compile(rb"\bwherry_(cluster|template)\b|\b(from|import) wherry\.testing\b")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> None:
+    """Guard the session before a test module that names the kit is imported."""
+    if _GUARD not in parent.config.stash and _USES_KIT.search(module_path.read_bytes()):
+        _guard_session(parent.config)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Guard the session if its tests reach the kit through other fixtures or modules."""
+    if "wherry.testing.cluster" in sys.modules or any(
+        "wherry_template" in getattr(item, "fixturenames", ()) for item in items
+    ):
+        _guard_session(config)
+
+
+def _guard_session(config: pytest.Config) -> None:
+    """Take the user's own cluster from all clients, until pytest ends."""
+    if _GUARD in config.stash or "WHERRY_TEST_SOCKET" in os.environ:  # `wherry test` has done so
+        return
+    from wherry.testing.session_guard import no_default_cluster
+
+    guard = config.stash[_GUARD] = ExitStack()
+    config.add_cleanup(guard.close)
+    guard.enter_context(no_default_cluster())
 
 
 @pytest.fixture(scope="session")
@@ -33,6 +67,7 @@ def wherry_cluster(
     """A Kubernetes cluster of this test's own: a `wherry.testing.Cluster`."""
     from wherry.testing.client_library_defaults import default_cluster
 
+    _guard_session(request.config)  # if a test has asked for this fixture only now
     with wherry_template.fork() as cluster, default_cluster(cluster.kubeconfig):
         request.node.stash[_CLUSTER] = cluster
         yield cluster

@@ -18,9 +18,10 @@ OURS_ONLY = ["-m", "pytest", "-q", "-p", "wherry", "-p", "no:cacheprovider"]
 """The entry point by its name; other plugins of this environment only take time."""
 REWRITTEN = "error::pytest.PytestAssertRewriteWarning"
 UNUSED = """
-import sys
+import os, sys
 
 def test_unused():
+    assert "KUBECONFIG" not in os.environ
     ours = {name for name in sys.modules if name.startswith("wherry.")}
     assert ours == {"wherry.testing" + part for part in ("", ".plugin", ".faults", ".faults.plugin")}
 """  # noqa: E501
@@ -42,9 +43,11 @@ def test_hangs(wherry_template, wherry_cluster):
     time.sleep(1000)
 """
 USUAL = """
-import kubernetes, pytest
+import kubernetes, pytest, urllib3
+from conftest import OF_CONFTEST
 
 kubernetes.config.load_kube_config()
+OF_MODULE = kubernetes.client.CoreV1Api()
 
 def write(name):
     kubernetes.client.CoreV1Api().create_namespaced_secret("default", {"metadata": {"name": name}})
@@ -65,8 +68,26 @@ def test_loaded_in_the_test(wherry_cluster):
     write("b")
     assert wherry_cluster.get("secret/b")
 
-def test_without_a_cluster():
-    write("without-a-cluster")
+@pytest.fixture(scope="module")
+def of_fixture():
+    kubernetes.config.load_kube_config()
+    return kubernetes.client.CoreV1Api()
+
+def test_made_before_the_test(wherry_cluster, of_fixture):
+    for name, api in {"conftest": OF_CONFTEST, "module": OF_MODULE, "fixture": of_fixture}.items():
+        with pytest.raises(urllib3.exceptions.MaxRetryError, match="wherry_cluster"):
+            api.create_namespaced_secret("default", {"metadata": {"name": name}})
+
+def test_that_names_its_kubeconfig():
+    own = kubernetes.config.new_client_from_config(".kube/config")
+    secret = {"metadata": {"name": "by-its-name"}}
+    kubernetes.client.CoreV1Api(own).create_namespaced_secret("default", secret)
+"""
+CONFTEST = """
+import kubernetes
+
+kubernetes.config.load_kube_config()
+OF_CONFTEST = kubernetes.client.CoreV1Api()
 """
 MANY = """
 import os, pytest, wherry.testing
@@ -95,6 +116,7 @@ def environment(tmp_path, **more):
 
 def test_no_client_library_reaches_the_users_own_cluster(tmp_path):
     (tmp_path / "test_a.py").write_text(USUAL)
+    (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / ".kube").mkdir()
     with Cluster(nodes=0) as usual:
         shutil.copy(usual.kubeconfig, tmp_path / ".kube/config")
@@ -108,13 +130,19 @@ def test_no_client_library_reaches_the_users_own_cluster(tmp_path):
             check=False,
         )
         written = [each["metadata"]["name"] for each in usual.get("secrets")]
-    assert written == ["without-a-cluster"], ran.stdout
-    assert "3 passed" in ran.stdout, ran.stdout
+    assert written == ["by-its-name"], ran.stdout
+    assert "4 passed" in ran.stdout, ran.stdout
 
 
-def test_plugin_runs_the_doc_example_reports_failures_and_is_lazy(tmp_path):
+def test_plugin_leaves_a_session_without_the_kit_alone(tmp_path):
+    (tmp_path / "test_a.py").write_text(UNUSED)
+    env = environment(tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    subprocess.run([sys.executable, *OURS_ONLY], cwd=tmp_path, env=env, timeout=300, check=True)
+
+
+def test_plugin_runs_the_doc_example_and_reports_failures(tmp_path):
     first = re.findall(r"```python\n(.*?)```", (ROOT / "docs/operators.md").read_text(), re.S)[0]
-    for name, text in {"a": UNUSED, "b": first, "c": FAILING}.items():
+    for name, text in {"b": first, "c": FAILING}.items():
         (tmp_path / f"test_{name}.py").write_text(text)
     (tmp_path / "tempfile.py").write_text("raise SystemExit('a module of the user')")
     ran = subprocess.run(
@@ -125,7 +153,7 @@ def test_plugin_runs_the_doc_example_reports_failures_and_is_lazy(tmp_path):
         text=True,
         timeout=600,
     )
-    assert ran.stdout.startswith("..F"), ran.stdout + ran.stderr
+    assert ran.stdout.startswith(".F"), ran.stdout + ran.stderr
     assert "operator exited with code 1" in ran.stdout
     assert re.search(r"wherry: output of operator \(exited with code 1\) -+\nno luck\n", ran.stdout)
     assert list((tmp_path / "tmp").iterdir()) == []
