@@ -33,6 +33,7 @@ from wherry.api.objects.cluster_link import (
 )
 from wherry.api.times import format_time
 from wherry.cli.cluster_access_flags import ClusterAccessFlags
+from wherry.cli.secret_output import echo_secret
 from wherry.client.api import Api
 from wherry.client.clock import SystemClock
 from wherry.machine.process_plan import join_host_port
@@ -193,7 +194,7 @@ async def _create_invitation(
         "  wherry cluster link NAME-FOR-THIS-CLUSTER --token TOKEN",
         err=True,
     )
-    click.echo(InvitationToken(id_, _derive_public_key(own), key, reached, expires).text)
+    echo_secret(InvitationToken(id_, _derive_public_key(own), key, reached, expires).text)
 
 
 async def _accept_invitation(

@@ -7,6 +7,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
+from wherry.cli.secret_output import echo_secret
 from wherry.machine.default_directory import default_directory, installed_directory
 from wherry.machine.install import paths
 from wherry.machine.join.new_token import create_token
@@ -49,4 +50,4 @@ def create(
     token, address = create_token(directory, role, ttl_s)
     as_master = " --role master" if role == "master" else ""
     join = f"wherry join {token.text}{as_master} --server {address.url}"
-    click.echo(join if print_join_command else token.text)
+    echo_secret(join if print_join_command else token.text)

@@ -2,6 +2,7 @@
 
 import base64
 import os
+import subprocess
 import sys
 import threading
 from contextlib import suppress
@@ -12,7 +13,7 @@ import yaml
 
 from support import forks
 from support.clients.stack import path_with_compose
-from support.clusters.hollow import hollow_cluster
+from support.clusters.hollow import first_port, lasting_cluster
 from support.clusters.kit import deployment, named
 from support.waiting import until
 from wherry.api.errors import ForbiddenError, UnauthorizedError
@@ -21,7 +22,7 @@ from wherry.testing.client import Client
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with hollow_cluster(tmp_path_factory.mktemp("up")) as running:
+    with lasting_cluster(tmp_path_factory.mktemp("up") / "data", first_port()) as running:
         yield running
 
 
@@ -92,10 +93,10 @@ def test_user_works_within_namespace_limits_and_cannot_change_them(add, admin):
 
 
 def test_adding_again_changes_the_role_and_keeps_the_token(add, user):
-    with add("bob", "-n", "default") as bob:
+    with add("bob", "-n", "default", "--unfenced") as bob:
         token = token_of(bob)
         bob.apply(named("ConfigMap", "a"))
-    assert "kubectl label namespace default" in user("add", "bob", "-n", "default").stderr
+    assert user("add", "bob", "-n", "default").returncode == 0  # and leaves it without a fence
     with add("bob", "-n", "default", "--role", "view") as bob:
         assert token_of(bob) == token
         with pytest.raises(ForbiddenError):
@@ -104,6 +105,47 @@ def test_adding_again_changes_the_role_and_keeps_the_token(add, user):
         row.split()[:4] for row in user("list").stdout.splitlines()
     ]
     assert "serviceaccount/default -n default" in user("remove", "bob").stdout
+
+
+PRIVILEGED = {"containers": [{"name": "c", "image": "i", "securityContext": {"privileged": True}}]}
+
+
+def test_existing_namespace_is_fenced_or_refused(add, admin, user):
+    admin.apply(named("Namespace", "used"))
+    admin.wait("serviceaccount/default", "create", namespace="used", timeout=180)
+    admin.apply(named("Pod", "root", spec=PRIVILEGED), namespace="used")
+    refused = user("add", "kim", "-n", "used")
+    assert (refused.returncode != 0, refused.stdout) == (True, "")
+    assert "pod/root: privileged" in refused.stderr
+    assert admin.get("rolebindings", namespace="used") == []
+
+    admin.delete("pod/root", namespace="used")
+    admin.wait("pod/root", "delete", namespace="used", timeout=180)
+    with add("kim", "-n", "used") as kim, pytest.raises(ForbiddenError, match="PodSecurity"):
+        kim.apply(named("Pod", "root", spec=PRIVILEGED))
+
+
+def test_status_names_a_user_without_a_fence_until_that_is_chosen(add, admin, cluster):
+    def status():
+        command = [*forks.WHERRY, "status", f"--data-dir={cluster.kubeconfig.parent}"]
+        return forks.run(command, timeout=240)
+
+    add("lee", "-n", "lee").close()
+    admin.patch("namespace/lee", {"metadata": {"labels": {"wherry.io/fenced": None}}})
+    found = status()
+    assert (found.returncode, "lee can take over every node" in found.stdout) == (2, True)
+    add("lee", "-n", "lee", "--unfenced").close()
+    assert "lee can" not in status().stdout
+
+
+def test_file_that_gets_the_kubeconfig_is_private(cluster, tmp_path):
+    file = tmp_path / "max"
+    command = [*forks.WHERRY, "user", "add", "max", "-n", "max", "--role=view"]
+    with file.open("w") as output:
+        file.chmod(0o644)
+        subprocess.run([*command, f"--kubeconfig={cluster.kubeconfig}"], stdout=output, check=True)
+    assert "token" in file.read_text()
+    assert file.stat().st_mode & 0o777 == 0o600
 
 
 def test_user_remove_revokes_the_token_and_watches_and_lists_leftovers(cluster, add, admin, user):

@@ -159,7 +159,7 @@ class Shop:
 
     def add_user(self, name: str, role: str, file: Path) -> Path:
         """Run `wherry user add`, and return the user's kubeconfig."""
-        ran = self.run("user", "add", name, f"--role={role}")
+        ran = self.run("user", "add", name, f"--role={role}", "--unfenced")
         assert ran.code == 0, ran.text
         file.write_text(ran.stdout)
         return file

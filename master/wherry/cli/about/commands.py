@@ -80,7 +80,7 @@ HEADINGS: Final = {
             "wherry.cli.recovery", "Set the backup location; write the recovery file."
         ),
         "user": SubcommandEntry(
-            "wherry.cli.user", "Add users, each with a kubeconfig; remove them."
+            "wherry.cli.user.command", "Add users, each with a kubeconfig; remove them."
         ),
         "alerts": SubcommandEntry(
             "wherry.cli.alerts", "Send a test message to the destinations of alerts."

@@ -11,7 +11,7 @@ from wherry.api.objects import fence
 from wherry.control.framework import Action, Caches, Create, Environment, Result, Source, own_key
 from wherry.control.guarded import delete
 
-_HARD: Final = {
+HARD_LIMITS: Final = {
     "pods": "30",
     "requests.cpu": "2",
     "requests.memory": "4Gi",
@@ -23,12 +23,15 @@ _HARD: Final = {
     "services.nodeports": "5",
     "services.loadbalancers": "0",  # one could take port 443 of every node
 }
-_DEFAULTS: Final = {
+CONTAINER_DEFAULTS: Final[dict[str, Any]] = {
     "type": "Container",
     "default": {"memory": "512Mi", "ephemeral-storage": "1Gi"},
     "defaultRequest": {"cpu": "20m", "memory": "64Mi", "ephemeral-storage": "16Mi"},
 }
-_SPECS: Final = {LIMIT_RANGE: {"limits": [_DEFAULTS]}, RESOURCE_QUOTA: {"hard": _HARD}}
+_SPECS: Final = {
+    LIMIT_RANGE: {"limits": [CONTAINER_DEFAULTS]},
+    RESOURCE_QUOTA: {"hard": HARD_LIMITS},
+}
 """The LimitRange comes first: without its defaults, the quota refuses pods that name no limits."""
 
 

@@ -52,6 +52,7 @@ from wherry.machine.status.report import (
 )
 from wherry.machine.status.rotation import unfinished_rotation_problem
 from wherry.machine.status.rows import StatusRow
+from wherry.machine.status.users import fetch_user_rows
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
@@ -139,6 +140,7 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         if "addon-ingress" in ports
         else None,
         kept_volumes=await _probe_kept_volumes(directory, name, masters, cluster),
+        users=await _probe_users(directory, masters, cluster),
         kubectl=fetch_kubectl_row(directory) if cluster.masters else None,
         backup=SavedFile(backup.file, backup.saved_at) if backup else None,
         daily_backup=daily_backup_state(directory),
@@ -242,6 +244,15 @@ async def _probe_kept_volumes(
     for master in (one for one in masters if one.api_server == ""):
         server = join_host_port(master.address, cluster.ports["secure"])
         return await fetch_kept_volume_rows(directory, server, name)
+    return []
+
+
+async def _probe_users(
+    directory: Path, masters: list[MasterStatus], cluster: ClusterFile
+) -> list[StatusRow]:
+    for master in (one for one in masters if one.api_server == ""):
+        server = join_host_port(master.address, cluster.ports["secure"])
+        return await fetch_user_rows(directory, server)
     return []
 
 

@@ -122,6 +122,7 @@ class StatusFacts:
         cluster_dns: None unless this node's query to the cluster's DNS address got no reply.
         ingress: None unless that add-on runs here, and an API server is ready.
         kept_volumes: The warnings about other nodes that lack the room to keep deleted volumes.
+        users: The users who may edit a namespace without a fence.
         kubectl: None unless this is an installed master whose kubectl is missing or too old.
         snapshot_interval_s: 0 if none are scheduled.
     """
@@ -156,6 +157,7 @@ class StatusFacts:
     cluster_dns: StatusRow | None = None
     ingress: StatusRow | None = None
     kept_volumes: Sequence[StatusRow] = ()
+    users: Sequence[StatusRow] = ()
     kubectl: StatusRow | None = None
     backup: SavedFile | None = None
     daily_backup: DailyBackup | None = None
@@ -182,6 +184,7 @@ def status_rows(facts: StatusFacts) -> list[StatusRow]:
     )
     rows = [row for topic in topics for row in topic(facts)]
     rows += filter(None, (facts.cluster_dns, facts.ingress, *facts.kept_volumes, facts.kubectl))
+    rows += facts.users
     return [*rows, *_problem_rows(facts, {row.topic for row in rows if row.level})]
 
 

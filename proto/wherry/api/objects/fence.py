@@ -15,11 +15,20 @@ LIMITS: Final = "wherry-fence"
 """The name of a fenced namespace's ResourceQuota, and of its LimitRange."""
 USERS: Final = "wherry-users"
 """The namespace with a ServiceAccount for each user of `wherry user add`."""
+USER_LABEL: Final = "wherry.io/user"
+"""The label of the objects that were made for a user."""
+UNFENCED: Final = "wherry.io/unfenced-namespaces"
+"""The annotation of a user's account with the namespaces that were given with `--unfenced`."""
 
 
 def is_fenced(labels: Mapping[str, str]) -> bool:
     """Tell whether a namespace with these labels is fenced."""
     return labels.get(LABEL) == "true"
+
+
+def unfenced_namespaces(annotations: Mapping[str, str]) -> set[str]:
+    """Return the namespaces in which the user with this account is trusted without a fence."""
+    return set(annotations.get(UNFENCED, "").split(",")) - {""}
 
 
 def patterns_of(host: str) -> list[str]:

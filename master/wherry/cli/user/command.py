@@ -30,6 +30,9 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.objects import fence
 from wherry.cli.cluster_access_flags import ClusterAccessFlags
+from wherry.cli.secret_output import echo_secret
+from wherry.cli.user.fence_obstacles import KINDS, fence_obstacles
+from wherry.client.clock import SystemClock
 from wherry.client.credentials import StaticCredentials, read_pem
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
@@ -37,8 +40,6 @@ from wherry.explain.answer import printable_line
 from wherry.process.flags import Argument, Flag, Group
 from wherry.process.text_table import format_columns
 
-_USER: Final = "wherry.io/user"
-"""The label of the objects that were made for a user."""
 _GIVEN: Final = "wherry.io/edited-namespaces"
 """The account's annotation with each namespace that the user was ever allowed to change."""
 _TOKEN: Final = "kubernetes.io/service-account-token"  # noqa: S105  # a type of Secret
@@ -48,6 +49,7 @@ _WAIT_S: Final = 120.0
 _LAG_S: Final = 5.0
 """A token that gets 401 for so long is dead, and not just unknown to an API server's cache."""
 _POLL_S: Final = 0.2
+_OBSTACLES_SHOWN: Final = 20
 
 
 def _validate_name(_context: click.Context, parameter: click.Parameter, text: str) -> str:
@@ -79,7 +81,7 @@ def add(
     name: Annotated[str, Argument(callback=_validate_name)],
     namespace: Annotated[
         str,
-        "The user's namespace. If it does not exist, it is created and fenced.",
+        "The user's namespace. It is created if it does not exist, and fenced.",
         Flag("--namespace", "-n", callback=_validate_name),
     ],
     role: Annotated[
@@ -90,6 +92,9 @@ def add(
         "The URL at which the user reaches the API.  [default: that of your kubeconfig]",
         Flag(callback=_validate_server_url),
     ] = "",
+    unfenced: Annotated[
+        bool, "Do not fence the namespace. With edit or admin, the user can take over every node."
+    ] = False,
     access: ClusterAccessFlags,
 ) -> None:
     """Give NAME a role in a namespace, and print the user's kubeconfig.
@@ -98,8 +103,8 @@ def add(
     token that no longer works is replaced.
     """
     config = access.load_config()
-    token = asyncio.run(_add_user(config, name, namespace, role))
-    click.echo(_format_kubeconfig(config, server, name, namespace, token), nl=False)
+    token = asyncio.run(_add_user(config, name, namespace, role, unfenced=unfenced))
+    echo_secret(_format_kubeconfig(config, server, name, namespace, token), nl=False)
     if not server and re.match(r"https://(127\.|localhost|\[::1\])", config.server):
         _print_note(f"{config.server} works only on this machine; --server names another address")
 
@@ -135,12 +140,23 @@ def _print_note(text: str) -> None:
     click.echo(text, err=True)
 
 
-async def _add_user(config: ClientConfig, name: str, namespace: str, role: str) -> str:
+async def _add_user(
+    config: ClientConfig, name: str, namespace: str, role: str, *, unfenced: bool
+) -> str:
     """Create what is missing of the user, and return the token once the API server accepts it."""
     async with RestApi(config) as api:
         await _create_if_missing(api, kinds.NAMESPACE, {"metadata": {"name": fence.USERS}})
-        await _ensure_namespace(api, namespace)
-        await _ensure_service_account(api, name, namespace if role != "view" else "")
+        account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
+        trusted_in = fence.unfenced_namespaces(account.get("metadata", {}).get("annotations", {}))
+        if unfenced:
+            trusted_in.add(namespace)
+        is_trusted = namespace in trusted_in
+        if await _ensure_namespace(api, namespace, fence_if_new=not is_trusted):
+            await _wait_for_quota(api, namespace)
+            trusted_in.discard(namespace)  # the choice must not outlast a fence that came later
+        elif role != "view" and not is_trusted:
+            await _fence_existing(api, namespace)
+        await _ensure_service_account(api, name, namespace if role != "view" else "", trusted_in)
         await _ensure_role_binding(api, name, namespace, role)
         return await _wait_for_token(api, config, name, namespace)
 
@@ -173,20 +189,41 @@ async def _wait_for_token(api: RestApi, config: ClientConfig, name: str, namespa
     return await _poll_until_answer(try_token, "the API server does not accept the token")
 
 
-async def _ensure_namespace(api: RestApi, namespace: str) -> None:
-    new = {"metadata": {"name": namespace, "labels": {fence.LABEL: "true"}}}
+async def _ensure_namespace(api: RestApi, namespace: str, *, fence_if_new: bool) -> bool:
+    """Create the namespace if it is missing; return whether it is fenced."""
+    new = {"metadata": {"name": namespace, "labels": {fence.LABEL: "true"} if fence_if_new else {}}}
     if await _create_if_missing(api, kinds.NAMESPACE, new):
-        _print_note(f"namespace {namespace} created and fenced")
+        _print_note(f"namespace {namespace} created{' and fenced' if fence_if_new else ''}")
     meta = (await _get_or_empty(api, kinds.NAMESPACE, namespace)).get("metadata", {})
     if meta.get("deletionTimestamp"):
         raise ConfigError(f"namespace {namespace} is being deleted: try again when it is gone")
-    if not fence.is_fenced(meta.get("labels", {})):
-        label = f"kubectl label namespace {namespace} {fence.LABEL}=true"
-        _print_note(
-            f"namespace {namespace} is not fenced, so its pods can take over a node. Run: {label}"
-        )
-        return
+    return fence.is_fenced(meta.get("labels", {}))
 
+
+async def _fence_existing(api: RestApi, namespace: str) -> None:
+    """Fence a namespace that is in use.
+
+    Raises:
+        ConfigError: something in it does not fit a fence; nothing was changed.
+    """
+    objects = {kind: await _list_objects(api, kind, namespace) for kind in KINDS}
+    bindings = await _list_all_bindings(api)
+    if obstacles := fence_obstacles(namespace, objects, bindings, SystemClock().now()):
+        lines = [f"  {printable_line(each)}\n" for each in obstacles[:_OBSTACLES_SHOWN]]
+        if more := len(obstacles) - len(lines):
+            lines.append(f"  and {more} more\n")
+        raise ConfigError(
+            f"namespace {namespace} does not fit a fence, without which its users can take over "
+            f"every node:\n{''.join(lines)}Choose another namespace, or give --unfenced if you "
+            "trust this user with the whole cluster"
+        )
+    label = {"metadata": {"labels": {fence.LABEL: "true"}}}
+    await api.patch(kinds.NAMESPACE, namespace, orjson.dumps(label))
+    _print_note(f"namespace {namespace} fenced: 'wherry docs users' has its limits")
+    await _wait_for_quota(api, namespace)
+
+
+async def _wait_for_quota(api: RestApi, namespace: str) -> None:
     async def poll_quota_status() -> str:
         quota = await _get_or_empty(api, kinds.RESOURCE_QUOTA, fence.LIMITS, namespace)
         return "counted" if "status" in quota and "used" in quota["status"] else ""
@@ -196,13 +233,16 @@ async def _ensure_namespace(api: RestApi, namespace: str) -> None:
     )
 
 
-async def _ensure_service_account(api: RestApi, name: str, edited: str) -> None:
+async def _ensure_service_account(
+    api: RestApi, name: str, edited: str, trusted_in: set[str]
+) -> None:
     await _create_if_missing(
         api, kinds.SERVICE_ACCOUNT, {"metadata": _user_object_metadata(name, name)}, fence.USERS
     )
     account = await _get_or_empty(api, kinds.SERVICE_ACCOUNT, name, fence.USERS)
     given = ",".join(sorted({*_granted_namespaces(account), edited} - {""}))
-    meta = {"labels": {_USER: name}, "annotations": {_GIVEN: given}}
+    annotations = {_GIVEN: given, fence.UNFENCED: ",".join(sorted(trusted_in)) or None}
+    meta = {"labels": {fence.USER_LABEL: name}, "annotations": annotations}
     await api.patch(kinds.SERVICE_ACCOUNT, name, orjson.dumps({"metadata": meta}), fence.USERS)
 
 
@@ -252,7 +292,7 @@ def _format_kubeconfig(
 
 
 async def _user_table_rows(api: RestApi) -> list[tuple[str, ...]]:
-    accounts = await _list_objects(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=_USER)
+    accounts = await _list_objects(api, kinds.SERVICE_ACCOUNT, fence.USERS, labels=fence.USER_LABEL)
     bindings = await _list_all_bindings(api)
     fenced = await _list_objects(api, kinds.NAMESPACE, labels=f"{fence.LABEL}=true")
     is_fenced = {each["metadata"]["name"] for each in fenced}
@@ -343,7 +383,7 @@ def _granted_namespaces(account: Json) -> list[str]:
 
 
 def _user_object_metadata(name: str, user: str) -> Json:
-    return {"name": name, "labels": {_USER: user}}
+    return {"name": name, "labels": {fence.USER_LABEL: user}}
 
 
 async def _list_all_bindings(api: RestApi) -> list[Json]:
