@@ -16,7 +16,8 @@ FOURTH = "e0bfec774d152e68e56a2f963753045b105d40ae"
 FIFTH = "89f01e14060553d5b66eeae10760d2f1826a8d65"
 SIXTH = "3d4346293066597424c4da9848c1829f9381d4b8"
 SEVENTH = "f50833e17df5d5d077e9dd6e41d9cc45936c22b4"
-ALL = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)
+EIGHTH = "3e8372804a2b6fa53d57375c22b53d05ac755c2f"
+ALL = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)
 """The releases whose programs and data must keep working, oldest first."""
 LAST = ALL[-1]
 """Moves with each release. A test that needs what one release did or lacked names that release."""
