@@ -20,6 +20,7 @@ from wherry.store.rpc.framed_connections import Network
 _PROBE_S: Final = 0.5
 _UNREADY_S: Final = 3.0
 """The address stays through a shorter failure, such as an election of the store."""
+_FAILED_PROBES: Final = 2
 _FORMER_S: Final = 2.0
 _PLACED_S: Final = 10.0
 
@@ -91,6 +92,29 @@ def check_certificate(machine: MachineConfig) -> None:
                 )
 
 
+class Readiness:
+    """Whether the API server serves, by its probes.
+
+    Time alone proves nothing, and neither does one probe: this process may have been the slow one.
+    """
+
+    def __init__(self) -> None:
+        self.serves = False
+        self._ready_at = float("-inf")
+        self._failures = 0
+
+    def record(self, now: float, *, is_ready: bool) -> None:
+        """Take in the result of a probe that has just ended."""
+        if is_ready:
+            self.serves = True
+            self._ready_at = now
+            self._failures = 0
+            return
+        self._failures += 1
+        if self._failures >= _FAILED_PROBES and now - self._ready_at >= _UNREADY_S:
+            self.serves = False
+
+
 class FloatingApiAddress:
     """Lets this master announce the floating `--api-address` while its API server is ready."""
 
@@ -99,14 +123,16 @@ class FloatingApiAddress:
 
         self._machine = machine
         self._clock = clock
-        self._ready_at = float("-inf")
+        self._readiness = Readiness()
         self._network = network
         self._yields: str | None = None
         """Why the address is left to the former masters; None until they have been asked."""
         self._resigned = False
         self._host = HostThread()
         address = IPv4Address(machine.api_address)
-        self._floating = FloatingAddress(address, self._can_serve, self._host, clock)
+        self._floating = FloatingAddress(
+            address, machine.ports["secure"], self._can_serve, self._host, clock
+        )
 
     @property
     def problem(self) -> str | None:
@@ -136,11 +162,8 @@ class FloatingApiAddress:
                 tasks.create_task(self._floating.run())
                 tasks.create_task(self._watch_former_masters())
                 while True:
-                    if (
-                        await probe_not_ready_reason(self._machine.ports["apiserver-health"])
-                        is None
-                    ):
-                        self._ready_at = self._clock.monotonic()
+                    why = await probe_not_ready_reason(self._machine.ports["apiserver-health"])
+                    self._readiness.record(self._clock.monotonic(), is_ready=why is None)
                     await asyncio.sleep(_PROBE_S)
 
     async def _watch_former_masters(self) -> None:
@@ -159,5 +182,4 @@ class FloatingApiAddress:
             self._resigned = False
 
     def _can_serve(self) -> bool:
-        ready = self._clock.monotonic() - self._ready_at < _UNREADY_S
-        return ready and not self._resigned and self._yields == ""
+        return self._readiness.serves and not self._resigned and self._yields == ""

@@ -7,5 +7,6 @@ Begin with `election.py`, the state machine that elects the node which answers f
     announcer         runs an election for each of them, on each interface in its subnet
     arp, arp_socket   the format of ARP packets, and the socket that sends and receives them
 
-`floating.py` uses the same election for the floating address of the API servers.
+`floating.py` uses the same election for the floating address of the API servers, and
+`silent_holder.py` leaves that address to a holder that is only busy.
 """

@@ -51,6 +51,10 @@ class ArpElection:
         self._due = {a: self._due.get(a) or now + self._takeover_delay_s(a) for a in addresses}
         self.announced.intersection_update(addresses)
 
+    def postpone_takeover(self, address: IPv4Address, now: float) -> None:
+        """Start a standby's wait again, because the announcer has shown otherwise that it lives."""
+        self._due[address] = now + self._takeover_delay_s(address)
+
     def step(self, received: Iterable[Arp], now: float) -> list[Arp]:
         """Advance the election by the `received` ARP packets; return the packets to send."""
         out = []

@@ -9,7 +9,8 @@ the interface, so a process can listen on it without any rule of the proxy.
 
 The last rule keeps the address reachable while no machine serves: an overloaded server still gets
 requests, and one that is not ready can say why. The address has a lifetime that is renewed, so the
-kernel removes it when this process is killed or frozen.
+kernel removes it when this process is killed or frozen. Until then, a holder whose process is slow
+keeps the address for as long as its kernel accepts connections (`silent_holder.py`).
 
 Before a machine gives the address up, it resets the TCP connections to it. Afterwards it could not
 reach their clients, and an idle one would wait for ever.
@@ -18,6 +19,7 @@ reach their clients, and an idle one would wait for ever.
 import asyncio
 import errno
 import logging
+import socket
 from collections.abc import Callable
 from contextlib import closing, suppress
 from ipaddress import IPv4Address
@@ -31,11 +33,14 @@ from wherry.host.netlink import FLOATING_LABEL
 from wherry.host.netns_thread import HostError, HostThread
 from wherry.proxy.balancer.arp_socket import ArpSocket, Link, attached_networks
 from wherry.proxy.balancer.election import ArpElection
+from wherry.proxy.balancer.silent_holder import SilentHolder, resignation
 
 log = logging.getLogger(__name__)
 LIFETIME_S: Final = 6
 RENEW_S: Final = 2.0
 _STEP_S: Final = 0.2
+_ASK_S: Final = 0.4
+"""How long the kernel of a silent holder has to accept a connection."""
 
 
 def link_for(address: IPv4Address) -> Link:
@@ -75,7 +80,7 @@ def _change_address(action: str, link: Link, address: IPv4Address) -> None:
 class FloatingAddress:
     """Holds a floating IP on this machine while the machine wins the ARP election for it.
 
-    The machine is a candidate while `serves` returns True.
+    The machine is a candidate while `serves` returns True. Its server listens on TCP `port`.
 
     Attributes:
         problem: Why this machine cannot take the address, None if it can.
@@ -83,9 +88,15 @@ class FloatingAddress:
     """
 
     def __init__(
-        self, address: IPv4Address, serves: Callable[[], bool], host: HostThread, clock: Clock
+        self,
+        address: IPv4Address,
+        port: int,
+        serves: Callable[[], bool],
+        host: HostThread,
+        clock: Clock,
     ) -> None:
         self._address = address
+        self._port = port
         self._serves = serves
         self._host = host
         self._clock = clock
@@ -110,23 +121,31 @@ class FloatingAddress:
         """Run the floating IP's election on `link`; return if the interface is replaced."""
         election = ArpElection(link.mac)
         address = self._address
+        holder = SilentHolder(address, link.mac)
         renew_at = 0.0
         try:
             while True:
                 now = self._clock.monotonic()  # before the packets: a pause is no silence
-                election.set_candidate_ips([address] if self._serves() else [], now)
+                serves = self._serves()
+                election.set_candidate_ips([address] if serves else [], now)
                 received = arp.receive()
+                heard = holder.hear(received, now)
+                is_waiting = serves and not self._held and not heard
+                if is_waiting and election.wake_at <= now + _ASK_S and holder.may_be_busy(now):
+                    if await self._is_accepting():
+                        election.postpone_takeover(address, now)
+                    else:
+                        holder.give_up()
+                    continue
                 answers = election.step(received, now)
-                heard = any(
-                    packet.sender == packet.target == address and packet.sender_mac != link.mac
-                    for packet in received
-                )
                 hold = bool(election.announced) or (self._held and not heard)
                 if hold != self._held or now >= renew_at:
                     renew_at = now + RENEW_S
                     if await self._host.call(link_for, address) != link:
                         return
                     await self._set_held(link, hold=hold)
+                if hold and not serves:
+                    answers.append(resignation(address, link.mac))
                 for packet in answers:
                     arp.send(packet)
                 if hold or heard:
@@ -135,6 +154,21 @@ class FloatingAddress:
         finally:
             with suppress(HostError):
                 await self._set_held(link, hold=False)
+
+    async def _is_accepting(self) -> bool:
+        """Tell whether the holder's kernel completes a TCP handshake within `_ASK_S`.
+
+        The socket's state is read afterwards, so a pause of this process cannot hide the answer.
+        """
+        try:
+            with await self._host.call(socket.socket) as connection:
+                connection.settimeout(0)
+                connection.connect_ex((str(self._address), self._port))
+                await asyncio.sleep(_ASK_S)
+                connection.getpeername()
+        except OSError:
+            return False
+        return True
 
     async def _set_held(self, link: Link, *, hold: bool) -> None:
         was = self._held
