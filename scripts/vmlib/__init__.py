@@ -6,6 +6,7 @@ one. `cli.py` is the command line.
 The machines:
 
     image, network   their disk, and the network between them
+    box              that disk as a box for Vagrant
     machine          one machine: its power switch, and root by ssh
     qemu, monitor    QEMU's command line, and its monitor
     programs         runs programs on this machine, outside of the virtual ones

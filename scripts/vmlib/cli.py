@@ -8,7 +8,7 @@ import click
 
 from lablib.errors import LabError
 from lablib.steps import Steps, consoles, explain
-from vmlib import bringup, release, teardown
+from vmlib import box, bringup, release, teardown
 from vmlib.cluster import Kubectl
 from vmlib.layout import GUESTS, Layout, guest
 from vmlib.programs import Programs
@@ -50,6 +50,14 @@ def up(layout: Layout, nodes: int, *, master_outside: bool, demo: bool) -> None:
     steps.note(f"ready after {steps.elapsed_s:.0f} s; look around:")
     steps.note(f"  scripts/vm kubectl --name {layout.name} -- get pods -A -o wide")
     steps.note(f"  scripts/vm ssh --name {layout.name} node")
+
+
+@cli.command("box")
+def make_box() -> None:
+    """Make out/libvirt.box, with which `vagrant up` needs no registry of boxes."""
+    steps = Steps(consoles()[0])
+    box.hand_over(box.cached(steps))
+    steps.note(f"`vagrant up` now finds {box.FILE}")
 
 
 @cli.command()

@@ -99,9 +99,9 @@ def make_whole(target: Path, build: Callable[[Path], None]) -> None:
     new.rename(target)
 
 
-def script(log: Path, *arguments: str | Path) -> None:
-    """Run image.sh in a mount namespace of its own: what the script mounts goes with it."""
-    command = ["unshare", "--mount", "--propagation=private", "--", "bash", str(ROOT / _SCRIPT)]
+def script(log: Path, *arguments: str | Path, file: str = _SCRIPT) -> None:
+    """Run image.sh or `file` in a mount namespace of its own: what it mounts goes with it."""
+    command = ["unshare", "--mount", "--propagation=private", "--", "bash", str(ROOT / file)]
     run_logged([*command, *map(str, arguments)], log, timeout_s=_BUILD_S)
 
 

@@ -12,6 +12,7 @@ from support import ROOT
 
 LOADED_BY = {
     "Vagrantfile": "netns/lab/test_vagrantfile.py",
+    "scripts/vagrant/Dockerfile": "netns/lab/test_vagrant_docker.py",
     "tests/support/vagrant/providers.rb": "netns/lab/test_vagrantfile.py",
     "master/wherry/addons/ingress/haproxy/actions.lua": (
         "integration/addons/ingress/test_ingress_table.py"

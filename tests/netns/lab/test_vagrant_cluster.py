@@ -4,9 +4,10 @@ import pytest
 
 from lablib.shell import run
 from support.clients.first_commands import check_first_commands
-from support.clients.manual import Step, steps, text_of
+from support.clients.manual import Step
 from support.systems.installed import MARKS
 from support.vagrant.host import clone, systems_host
+from support.vagrant.page import first_steps
 
 pytestmark = [*MARKS, pytest.mark.needs("vagrant", "kubectl")]
 
@@ -22,7 +23,7 @@ def test_a_clone_from_windows_gives_a_cluster_that_survives_a_reload(tmp_path):
     project = tmp_path / "my clone"
     clone(project, "--config=core.autocrlf=true")
     run(["chmod", "-R", "a-x,a+X", str(project)])
-    up, *rest = steps(text_of("vagrant.md").replace("/home/me/wherry", str(project)))
+    up, *rest = first_steps(project)
     with systems_host() as host:
         printed = host.type(up.command, project / "docs")
         assert up.fits(printed)

@@ -1,13 +1,17 @@
 """Real Vagrant runs the Vagrantfile, with folders as machines and stubs as provisioning scripts."""
 
+import io
+import os
 import re
 import shutil
+import tarfile
+from pathlib import Path
 
 import pytest
 
 from lablib.shell import run
 from support import ROOT
-from support.vagrant.host import folders_host
+from support.vagrant.host import INSTALLED_BOX, folders_host
 
 pytestmark = pytest.mark.needs("vagrant")
 
@@ -54,6 +58,18 @@ def node(tmp_path):
     return tmp_path / "home/guests/node/var/lib/wherry"
 
 
+def make_box(file, content="first"):
+    with tarfile.open(file, "w") as archive:
+        for name, text in {"metadata.json": '{"provider": "folders"}', "content": content}.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(text)
+            archive.addfile(member, io.BytesIO(text.encode()))
+
+
+def box_of(guest):
+    return Path((guest.parents[2] / "box").read_text())
+
+
 def follow_advice(host, project, printed):
     commands = re.findall(r"`(vagrant .*?)`", printed.strip().splitlines()[-1])
     assert READY not in printed
@@ -63,7 +79,8 @@ def follow_advice(host, project, printed):
 def test_vagrant_up_from_a_subfolder_joins_the_node_and_runs_the_smoke_test(
     host, project, master, node
 ):
-    line = "WHERRY_BOX=my/box WHERRY_MIRROR='[fd00::1]:5000 $x' vagrant up"
+    make_box(project / "my.box")
+    line = "WHERRY_BOX=my.box WHERRY_MIRROR='[fd00::1]:5000 $x' vagrant up"
     printed = host.type(line, project / "scripts")
     *_, proof, last = printed.strip().splitlines()
     assert "proof of master node" in proof
@@ -87,12 +104,41 @@ def test_vagrant_up_from_a_subfolder_joins_the_node_and_runs_the_smoke_test(
         assert settings["WHERRY_ADDRESS"] == address
         assert settings["WHERRY_MIRROR"] == "[fd00::1]:5000 $x"
         assert [name for name in settings if f"${{{name}" not in scripts] == []
-        assert (guest.parents[2] / "box").read_text() == "my/box"
+        assert box_of(guest).joinpath("content").exists()
 
     (master / "broken").touch()
     printed = host.type("vagrant reload", project, code=1)
     assert "The proof has failed" in printed
     assert READY not in printed
+
+
+def test_without_a_box_vagrant_up_stops_and_asks_no_registry(host, project, master):
+    shutil.rmtree(Path(host.env["VAGRANT_HOME"], INSTALLED_BOX))
+    printed = host.type("vagrant up", project, code=1)
+    assert "There is no box for folders" in printed
+    assert "Install and start Docker" in printed
+    assert "scripts/vm" not in printed, "its box is for libvirt"
+    assert not master.parent.exists()
+
+
+@pytest.mark.release
+def test_a_box_comes_from_the_users_boxes_a_file_or_a_url(host, project, master):
+    def content_with(variables):
+        host.type(f"vagrant destroy -f master && {variables} vagrant up master", project)
+        return [file.read_text() for file in box_of(master).glob("content")]
+
+    assert content_with("") == []
+    assert "bookworm64" in str(box_of(master))
+    make_box(file := project / "my.box")
+    assert content_with("WHERRY_BOX=my.box") == ["first"]
+    make_box(file, "second")
+    os.utime(file, (0, 0))
+    assert content_with("WHERRY_BOX=my.box") == ["second"]
+    assert content_with(f"WHERRY_BOX={file.as_uri()}") == ["second"]
+    file.unlink()
+    host.type("WHERRY_BOX=my.box vagrant reload master && vagrant destroy -f", project)
+    for missing in ("my.box", "debian/trixie64"):
+        assert "is no file" in host.type(f"WHERRY_BOX={missing} vagrant up", project, code=1)
 
 
 def test_a_node_is_not_created_without_a_master(host, project, node):

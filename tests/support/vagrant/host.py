@@ -20,6 +20,7 @@ from support.systems.system import site
 from vmlib import bare, image
 from vmlib.layout import IMAGES, REGISTRY
 
+INSTALLED_BOX = "boxes/debian-VAGRANTSLASH-bookworm64/0"
 _BUILD_BACKEND = "hatchling|packaging|pathspec|pluggy|tomlkit|trove-classifiers"
 
 
@@ -30,25 +31,29 @@ class Host:
     enter: list[str]
     env: dict[str, str]
 
+    def command(self, folder: Path, *command: str) -> list[str]:
+        """Return the command line that runs `command` on the host, in `folder`."""
+        return [*self.enter, "env", f"--chdir={folder}", *command]
+
     def type(self, line: str, folder: Path, *, code: int = 0) -> str:
         """Run a line in a terminal in which keys were pressed; print and return its output."""
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, b"impatient\n")
             done = subprocess.run(
-                [*self.enter, "bash", "-c", line],
-                cwd=folder,
+                self.command(folder, "bash", "-c", line),
                 env=self.env,
                 stdin=terminal,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,
-                timeout=1800,
+                timeout=7200,
             )
         finally:
             os.close(keyboard)
             os.close(terminal)
-        print(f"$ {line}\n{done.stdout}", flush=True)
+        printed = re.sub(r"(\n?\x1b\[KProgress: [^\x1b\n]*)+", "", done.stdout)  # of a box's upload
+        print(f"$ {line}\n{printed}", flush=True)
         assert done.returncode == code
         assert ".rb:" not in done.stdout, "Ruby printed a backtrace or a warning"
         return done.stdout
@@ -65,7 +70,7 @@ def systems_host() -> Iterator[Host]:
     with site() as here:
         layout = here.layout
         share = here.layout.data / "share"
-        shutil.copytree(_locked_wheels(), share / "wheels")
+        shutil.copytree(locked_wheels(), share / "wheels")
         for wheel in bare.supplies("bookworm").glob("wheels/setuptools-*"):  # builds PySyncObj
             shutil.copy(wheel, share / "wheels")
         rsync = debian.download(debian.candidates(["rsync", "libpopt0"]), CACHE / "debs")
@@ -91,22 +96,28 @@ def clone(target: Path, *flags: str) -> None:
 
 
 def _prepare_home(home: Path, provider: str) -> dict[str, str]:
-    """Install the providers, and return Vagrant's environment."""
+    """Install the tests' providers and the box of earlier releases; return the environment."""
     home.mkdir()
     shutil.copy(Path(__file__).with_name("providers.rb"), home / "Vagrantfile")
+    (box := home / INSTALLED_BOX / provider).mkdir(parents=True)
+    (box / "metadata.json").write_text(f'{{"provider": "{provider}"}}')
+    return vagrant_environment(home) | {"VAGRANT_DEFAULT_PROVIDER": provider}
+
+
+def vagrant_environment(home: Path) -> dict[str, str]:
+    """Return an environment in which Vagrant asks no public server, and no Docker of ours."""
     return {
         "PATH": os.environ["PATH"],
         "TERM": os.environ.get("TERM", "dumb"),
         "LANG": "C.UTF-8",
         "HOME": str(home),
         "VAGRANT_HOME": str(home),
-        "VAGRANT_DEFAULT_PROVIDER": provider,
+        "DOCKER_HOST": f"unix://{home}/docker.sock",
         "VAGRANT_CHECKPOINT_DISABLE": "1",
-        "VAGRANT_BOX_UPDATE_CHECK_DISABLE": "1",
     }
 
 
-def _locked_wheels() -> Path:
+def locked_wheels() -> Path:
     """Return the wheels that `scripts/env runtime` installs on Debian 12; fetched once."""
     locks = {"runtime": r"[\w.-]+", "installer": r"[\w.-]+", "dev": _BUILD_BACKEND}
     pins = [

@@ -4,7 +4,7 @@
 #   folders   A machine is a folder, which a mount namespace shows as /var/lib, /opt, /run and /tmp.
 #             The rest is the host's, so it is only for stubs of the provisioning scripts.
 #
-# Neither uses the box, the memory limit or Vagrant's configuration of networks.
+# Neither boots from the box, or uses the memory limit or Vagrant's configuration of networks.
 
 require "fileutils"
 require "open3"
@@ -79,13 +79,13 @@ module TestProviders
     MOUNTS = %w[opt run var/lib tmp].freeze
 
     def root = @machine.env.home_path.join("guests", @machine.name.to_s)
-    def boot_steps = [Provision, [Change, :start]]
+    def boot_steps = [HandleBox, Provision, [Change, :start]]
     def stop = nil
     def destroy = root.rmtree
 
     def start
       MOUNTS.each { |folder| root.join(folder).mkpath }
-      root.join("box").write(@machine.config.vm.box)
+      root.join("box").write(@machine.box.directory.to_s)
       @machine.config.vm.synced_folders.each_value do |folder|
         FileUtils.cp_r("#{@machine.env.root_path}/#{folder[:hostpath]}/.", "#{root}#{folder[:guestpath]}") unless folder[:disabled]
       end
