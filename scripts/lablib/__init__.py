@@ -15,7 +15,8 @@ Making and removing a lab:
     images/, addons/        the container images, and the add-ons
     demo                    checks that pods reach each other, a Service and DNS
     state, ownership        record that the lab exists, and which directories are its own
-    teardown                removes the lab
+    saved                   what the lab was made with, to start it again after a reboot
+    teardown                stops or removes the lab
 
 Using a lab:
 

@@ -1,7 +1,8 @@
 """`scripts/lab up`: from a bare machine to a cluster whose nodes are Ready.
 
 Each step leaves a state that `down` can remove. A failed `up` leaves everything as it is, to
-be looked at; the next `up` or `down` clears it away.
+be looked at; only `down` deletes objects and volumes. `restart` builds network, mounts and
+processes anew around the directory of a lab that exists.
 """
 
 import os
@@ -9,8 +10,8 @@ import shutil
 import ssl
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -25,15 +26,17 @@ from lablib import (
     network,
     ownership,
     ranges,
+    saved,
     state,
     teardown,
 )
 from lablib.errors import LabError
 from lablib.images import build
-from lablib.layout import APISERVER_PORT, DEFAULT_RANGES, Layout
+from lablib.layout import APISERVER_PORT, DATA, DEFAULT_RANGES, Layout
 from lablib.load_balancer import write_pool
-from lablib.names import Host, Role, Runtime, hosts
+from lablib.names import NODE_PROCESSES, Host, Role, Runtime, hosts
 from lablib.processes import Processes, State
+from lablib.saved import NodeOptions, SavedLab
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
@@ -46,19 +49,6 @@ from wherry.machine.ranges import ClusterRanges
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0
 CONTAINERD_S: Final = 90.0
-LOOPBACK_RESOLVER: Final = "nameserver 127.0.0.1\n"
-"""Each host's own loopback, where nothing listens: no query leaves the lab."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeOptions:
-    """The size of each node's own file system (0: it uses the machine's); more flags."""
-
-    disk_bytes: int = 0
-    agent_args: tuple[str, ...] = ()
-    proxy_mode: str = "iptables"
-    controller_manager_args: tuple[str, ...] = ()
-    resolv_conf: str = LOOPBACK_RESOLVER
 
 
 def up(
@@ -76,7 +66,7 @@ def up(
     """Build the lab, start everything, wait until every node is Ready.
 
     Raises:
-        LabError: a step failed, or the lab is up already.
+        LabError: a step failed, or a lab of that name exists.
     """
     hosts(masters, nodes, runtime, kubelets)  # refuse a bad size before anything is touched
     if kubelets:
@@ -99,39 +89,108 @@ def up(
             )
             _create_hosts(layout)
         steps.note(f"  underlay {layout.network}, this machine is {layout.root_address} there")
-        try:
-            _prepare_nodes(layout, options or NodeOptions())
-            _start(layout, steps)
-        except BaseException:
-            state.write(layout, state.Phase.FAILED)
-            raise
-        state.write(layout, state.Phase.UP)
+        options = options or NodeOptions()
+        with _recording_outcome(layout):
+            _write_options(layout, options)
+            _mount_nodes(layout, options)
+            _fill_directory(layout, steps)
+            _start_masters(layout, steps)
+            saved.write(layout, options)
+            _start_nodes(layout, steps)
     return layout
 
 
+def restart(lab: SavedLab, steps: Steps) -> Layout:
+    """Start a lab again with its objects and volumes, as if all its hosts had been rebooted.
+
+    The processes of its add-ons are left to `addons.enable`.
+
+    Raises:
+        LabError: a step failed, or the lab is up already. Its directory stays in any case.
+    """
+    layout = lab.record.layout
+    with state.exclusive(f"lab-{layout.lab}"):
+        _check_not_up(layout.lab)
+        with steps.step(f"stop what is left of lab {layout.lab!r}; its objects and volumes stay"):
+            teardown.stop(layout.lab)
+        with steps.step("kernel: namespaces, veth, bridge, vxlan, overlayfs, iptables"):
+            kernel.check()
+        with steps.step(f"hosts: {_names(layout.hosts)}"), state.exclusive("ranges"):
+            _check_range_is_free(layout)
+            _create_hosts(layout)
+        with _recording_outcome(layout):
+            _mount_nodes(layout, lab.options)
+            _check_store_exists(layout)
+            _start_masters(layout, steps)
+            _start_nodes(layout, steps)
+            with steps.step("every process is ready"):  # the Nodes were still listed as Ready
+                _wait_for_node_processes(layout)
+    return layout
+
+
+@contextmanager
+def _recording_outcome(layout: Layout) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        state.write(layout, state.Phase.FAILED)
+        raise
+    state.write(layout, state.Phase.UP)
+
+
 def _clear(lab: str, steps: Steps) -> None:
-    record = state.read(lab)
-    if record is not None and record.phase is state.Phase.UP and _is_whole(record):
+    """Remove the remains of an `up` that failed before it had a store."""
+    _check_not_up(lab)
+    ownership.check_removable(lab)
+    if saved.holds_data(lab):
         raise LabError(
-            f"lab {lab!r} is up already",
-            f"use it (scripts/lab status --name {lab}), or first: scripts/lab down --name {lab}",
+            f"an earlier lab {lab!r} has left objects or volumes in {DATA / lab}",
+            f"choose another --name, or {saved.how_to_delete(lab)}",
         )
     if teardown.leftovers(lab):
         with steps.step(f"clear away what is left of an earlier lab {lab!r}"):
             teardown.destroy(lab)
 
 
+def _check_not_up(lab: str) -> None:
+    record = state.read(lab)
+    if record is not None and record.phase is state.Phase.UP and _is_whole(record):
+        raise LabError(
+            f"lab {lab!r} is up already",
+            f"use it (scripts/lab status --name {lab}), or first: scripts/lab down --name {lab}",
+        )
+
+
 def _is_whole(record: state.Record) -> bool:
-    """Whether no process of the lab has died, except those that `lab kill` or `stop` ended."""
+    """Whether the lab runs, and has lost only processes that `lab kill` or `stop` ended."""
     if record.boot != state.boot_id():
         return False
     layout = record.layout
     processes = Processes(layout)
-    return all(
-        processes.state(host, process)[1] in (State.RUNNING, State.KILLED)
+    states = {
+        processes.state(host, process)[1]
         for host in layout.hosts
         for process in host.processes(layout.runtime)
-    )
+    }
+    return states - {State.KILLED} == {State.RUNNING}
+
+
+def _check_range_is_free(layout: Layout) -> None:
+    """The lab's certificates and its stores' members name its addresses, so it cannot move."""
+    if not ranges.is_free(layout.network, network.routed_networks()):
+        raise LabError(
+            f"lab {layout.lab!r} needs its range {layout.network}, which is in use",
+            f"free it (see `ip route`), or {saved.how_to_delete(layout.lab)}",
+        )
+
+
+def _check_store_exists(layout: Layout) -> None:
+    """An empty store would tell the nodes that no pod and no volume is wanted any more."""
+    if not any((layout.data_of(host) / "store").exists() for host in layout.of(Role.MASTER)):
+        raise LabError(
+            f"no master of lab {layout.lab!r} has its store any more",
+            saved.how_to_delete(layout.lab),
+        )
 
 
 def _create_hosts(layout: Layout) -> None:
@@ -139,11 +198,11 @@ def _create_hosts(layout: Layout) -> None:
     try:
         network.create(layout)
     except BaseException:
-        teardown.destroy(layout.lab)
+        teardown.stop(layout.lab)
         raise
 
 
-def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
+def _write_options(layout: Layout, options: NodeOptions) -> None:
     layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
     components.agent_args(layout).write_text("\n".join(options.agent_args))
     components.controller_manager_args(layout).write_text(
@@ -151,6 +210,9 @@ def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
     )
     components.proxy_config(layout).write_text(f"proxy-mode: {options.proxy_mode}\n")
     components.resolv_conf(layout).write_text(options.resolv_conf)
+
+
+def _mount_nodes(layout: Layout, options: NodeOptions) -> None:
     if layout.runtime is Runtime.CRI:
         for host in layout.of(Role.NODE):
             mounts.create(layout, host, options.disk_bytes)
@@ -158,14 +220,19 @@ def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
                 kubelet.prepare(layout, host, components.resolv_conf(layout))
 
 
-def _start(layout: Layout, steps: Steps) -> None:
-    processes = Processes(layout)
+def _fill_directory(layout: Layout, steps: Steps) -> None:
     with steps.step("keys and certificates (wherry init)"):
         _init(layout)
     write_pool(layout)
     if layout.runtime is Runtime.CRI:
         with steps.step("images from Debian packages: nginx, python, busybox, pause"):
             fill_registry(layout, steps.note)
+
+
+def _start_masters(layout: Layout, steps: Steps) -> None:
+    """Start the masters' processes, and before them the registry and containerd."""
+    processes = Processes(layout)
+    if layout.runtime is Runtime.CRI:
         with steps.step(f"image registry on {layout.registry}, containerd on every node"):
             _start_runtime(layout, processes)
     for process in ("store", "apiserver", "scheduler", "controller-manager"):
@@ -173,6 +240,10 @@ def _start(layout: Layout, steps: Steps) -> None:
             launch(layout, processes, layout.of(Role.MASTER), process)
             if process == "apiserver":
                 wait_for_apiservers(layout, processes)
+
+
+def _start_nodes(layout: Layout, steps: Steps) -> None:
+    processes = Processes(layout)
     for process in ("overlay", "agent", "kubelet", "proxy", "kube-proxy", "dns"):
         at = [h for h in layout.of(Role.NODE) if process in h.processes(layout.runtime)]
         if at:
@@ -181,6 +252,19 @@ def _start(layout: Layout, steps: Steps) -> None:
     if layout.of(Role.NODE):
         with steps.step("every node is Ready"):
             wait_for_nodes(layout, processes)
+
+
+def _wait_for_node_processes(layout: Layout) -> None:
+    processes = Processes(layout)
+    for host in layout.of(Role.NODE):
+        for process in components.planned(layout, host).keys() & set(NODE_PROCESSES):
+            until(
+                partial(ready, layout, host, process),
+                f"{process} on {host.name} being ready",
+                timeout_s=READY_S,
+                alive=partial(processes.check, host, process),
+                details=partial(processes.tail, host, process),
+            )
 
 
 def launch(

@@ -9,8 +9,9 @@ from functools import partial, wraps
 from typing import Any, TextIO
 
 import click
+from click.core import ParameterSource
 
-from lablib import access, bringup, mounts, network, state, status, teardown, user_tools
+from lablib import access, bringup, mounts, network, saved, state, status, teardown, user_tools
 from lablib import demo as demo_of
 from lablib.addons import enable as addons
 from lablib.addons.ingress import ingress_image
@@ -134,41 +135,66 @@ def up(
     kubelet: tuple[str, ...],
     resolv_conf: TextIO | None,
 ) -> None:
-    """Start a lab; clears away a half-dead one of that name first."""
+    """Make a lab, or start a dead or half-dead one again with its objects and volumes."""
     out, _ = consoles()
     steps = Steps(out)
-    options = bringup.NodeOptions(
+    options = saved.NodeOptions(
         disk_bytes=(node_disk or 0) << 20,
         agent_args=agent_arg,
         proxy_mode=proxy_mode,
         controller_manager_args=controller_manager_arg,
-        resolv_conf=resolv_conf.read() if resolv_conf else bringup.LOOPBACK_RESOLVER,
+        resolv_conf=resolv_conf.read() if resolv_conf else saved.LOOPBACK_RESOLVER,
     )
     try:
         cidrs = ClusterRanges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:
         raise LabError(str(error)) from error
-    all_nodes = nodes + masters if masters_run_pods else nodes
-    names = addons.choose([*enable, "ingress" if ingress else ""], all_nodes, Runtime(runtime))
-    layout = bringup.up(
-        lab,
-        masters,
-        nodes,
-        Runtime(runtime),
-        steps,
-        options=options,
-        cidrs=cidrs,
-        kubelets=kubelet,
-        masters_run_pods=masters_run_pods,
-    )
-    layout = addons.enable(layout, names, steps)
-    steps.note(f"ready after {steps.elapsed_s:.1f} s")
-    if demo and all_nodes and layout.runtime is Runtime.CRI:
-        demo_of.run(layout, steps)
+    wanted_addons = [*enable, "ingress" if ingress else ""]
+    if (existing := saved.read(lab)) is not None:
+        existing.check_flags(_given_flags(resolv_conf=options.resolv_conf))
+        layout = _restart(existing, wanted_addons, steps)
+    else:
+        all_nodes = nodes + masters if masters_run_pods else nodes
+        names = addons.choose(wanted_addons, all_nodes, Runtime(runtime))
+        layout = bringup.up(
+            lab,
+            masters,
+            nodes,
+            Runtime(runtime),
+            steps,
+            options=options,
+            cidrs=cidrs,
+            kubelets=kubelet,
+            masters_run_pods=masters_run_pods,
+        )
+        layout = addons.enable(layout, names, steps)
+        steps.note(f"ready after {steps.elapsed_s:.1f} s")
+        if demo and all_nodes and layout.runtime is Runtime.CRI:
+            demo_of.run(layout, steps)
     with steps.step("kubectl of Debian 13, and kubectl why"):
         tools = user_tools.provide(layout, steps.note)
     steps.note(f"export PATH={tools}:$PATH")
     steps.note(f"export KUBECONFIG={layout.kubeconfig}")
+
+
+def _given_flags(**read: object) -> dict[str, object]:
+    """The values of the flags that the user typed; `read` has the contents of files."""
+    context = click.get_current_context()
+    return {
+        name: value
+        for name, value in (context.params | read).items()
+        if context.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
+
+
+def _restart(lab: saved.SavedLab, more_addons: list[str], steps: Steps) -> Layout:
+    """Start a lab again. The demo is left out, because it would overwrite objects."""
+    layout = lab.record.layout
+    nodes = len(layout.of(Role.NODE))
+    names = addons.choose([*layout.addons, *more_addons], nodes, layout.runtime)
+    layout = addons.enable(bringup.restart(lab, steps), names, steps)
+    steps.note(f"ready after {steps.elapsed_s:.1f} s")
+    return layout
 
 
 @cli.command()

@@ -34,7 +34,7 @@ done
 
 
 def create(layout: Layout, host: Host, disk_bytes: int = 0) -> None:
-    """Make the node's directories; with `disk_bytes`, on a file system of that size."""
+    """Make or mount the node's directories; with `disk_bytes`, on a file system of that size."""
     data = layout.data_of(host)
     sockets = layout.run_of(host)
     for directory in (data, sockets):
@@ -42,14 +42,21 @@ def create(layout: Layout, host: Host, disk_bytes: int = 0) -> None:
     _share(["--bind", str(sockets)], sockets)
     if disk_bytes:
         image = layout.data / f"{host.name}.disk"
-        with image.open("wb") as file:
-            file.truncate(disk_bytes)
-        run(["mkfs.ext4", "-q", "-m0", "-T", "default", str(image)], advice="install e2fsprogs")
+        if not image.exists():
+            _make_disk(image, disk_bytes)
         _share(["-o", "loop,discard", str(image)], data)
     else:
         _share(["--bind", str(data)], data)
     for own in OWN:
-        (data / own).mkdir(parents=True)
+        (data / own).mkdir(parents=True, exist_ok=True)
+
+
+def _make_disk(image: Path, size_bytes: int) -> None:
+    new = image.with_suffix(".new")
+    with new.open("wb") as file:
+        file.truncate(size_bytes)
+    run(["mkfs.ext4", "-q", "-m0", "-T", "default", str(new)], advice="install e2fsprogs")
+    new.rename(image)
 
 
 def _share(source: Sequence[str], directory: Path) -> None:

@@ -29,16 +29,21 @@ def choose(lab: str, taken: Iterable[IPv4Network]) -> IPv4Network:
     Raises:
         LabError: every range of the pool is covered by a route.
     """
-    routes = [network for network in taken if network != DEFAULT_ROUTE]
+    routes = list(taken)
     ranges = list(POOL.subnets(new_prefix=24))
     first = zlib.crc32(lab.encode()) % len(ranges)
     for candidate in ranges[first:] + ranges[:first]:
-        if not any(candidate.overlaps(route) for route in routes):
+        if is_free(candidate, routes):
             return candidate
     raise LabError(
         f"no free /24 in {POOL}: routes of this machine cover it",
         "see `ip route`; `scripts/lab down --name NAME` frees the range of another lab",
     )
+
+
+def is_free(network: IPv4Network, taken: Iterable[IPv4Network]) -> bool:
+    """Whether `network` overlaps none of `taken`, the default route aside."""
+    return not any(network.overlaps(route) for route in taken if route != DEFAULT_ROUTE)
 
 
 def address(network: IPv4Network, host: int) -> IPv4Address:

@@ -74,9 +74,9 @@ def boot_id() -> str:
     return BOOT_ID.read_text().strip()
 
 
-def write(layout: Layout, phase: Phase) -> None:
-    """Write the state file of this lab."""
-    record = Record(
+def record_of(layout: Layout, phase: Phase) -> Record:
+    """The record of this lab, as of now."""
+    return Record(
         lab=layout.lab,
         network=str(layout.network),
         masters=layout.masters,
@@ -89,10 +89,14 @@ def write(layout: Layout, phase: Phase) -> None:
         kubelets=layout.kubelets,
         masters_run_pods=layout.masters_run_pods,
     )
+
+
+def write(layout: Layout, phase: Phase) -> None:
+    """Write the state file of this lab."""
     file = path(layout.lab)
     file.parent.mkdir(parents=True, exist_ok=True)
     new = file.with_suffix(".new")
-    new.write_bytes(msgspec.json.encode(record))
+    new.write_bytes(msgspec.json.encode(record_of(layout, phase)))
     new.replace(file)
 
 

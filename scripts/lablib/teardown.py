@@ -44,6 +44,16 @@ def uplink(lab: str) -> str:
     return f"wry-{lab}"
 
 
+def stop(lab: str) -> None:
+    """Do to the lab what a reboot does: only its directory in /var/lib/wherry stays.
+
+    Raises:
+        LabError: a process does not end, or the name is that of a directory which no lab has made.
+    """
+    _end(lab)
+    shutil.rmtree(RUN / lab, ignore_errors=True)
+
+
 def destroy(lab: str) -> None:
     """Remove everything.
 
@@ -51,16 +61,7 @@ def destroy(lab: str) -> None:
         LabError: something could not be removed; a second run may succeed. Or the name is that of
             a directory which no lab has made; then nothing is touched.
     """
-    ownership.check_removable(lab)
-    network.remove_wireguard_sockets(lab)
-    _kill(lab)
-    record = state.read(lab)
-    if record is not None:
-        _forget_containers(record.layout)
-    network.destroy(lab, uplink(lab))
-    if mounts := _mounts(lab):
-        attempt(["umount", "--lazy", *map(str, reversed(mounts))])
-    _remove_cgroups(lab)
+    _end(lab)
     shutil.rmtree(DATA / lab, ignore_errors=True)
     # The state file is removed last, so that it names a lab of which something is left.
     shutil.rmtree(RUN / lab, ignore_errors=True)
@@ -73,6 +74,20 @@ def destroy(lab: str) -> None:
             f"run `scripts/lab down --name {lab}` again",
             "\n".join(remaining),
         )
+
+
+def _end(lab: str) -> None:
+    """Remove processes, network, mounts and cgroups."""
+    ownership.check_removable(lab)
+    network.remove_wireguard_sockets(lab)
+    _kill(lab)
+    record = state.read(lab)
+    if record is not None:
+        _forget_containers(record.layout)
+    network.destroy(lab, uplink(lab))
+    if mounts := _mounts(lab):
+        attempt(["umount", "--lazy", *map(str, reversed(mounts))])
+    _remove_cgroups(lab)
 
 
 def _kill(lab: str) -> None:

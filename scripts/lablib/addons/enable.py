@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
 
-from lablib import bringup, components, state
+from lablib import bringup, components, saved, state
 from lablib.errors import LabError
 from lablib.layout import Layout
 from lablib.names import Role, Runtime
@@ -51,6 +51,7 @@ def enable(layout: Layout, names: Sequence[str], steps: Steps) -> Layout:
     masters = layout.of(Role.MASTER)
     layout = replace(layout, addons=tuple(each.name for each in found if each.has_process))
     state.write(layout, state.Phase.UP)
+    saved.update(layout)
     with steps.step(f"add-ons: {', '.join(names)}"):
         for host in masters:
             addons.write_manifests(components.machine(layout, host).manifests_directory, found)

@@ -65,7 +65,7 @@ def real_host(provider: str) -> Iterator[Host]:
         _serve(layout)
         home = layout.data / "home"
         home.mkdir()
-        line = f'config.vm.provision "shell", inline: <<~\'END\'\n{PACKAGE_SETTINGS}END\n'
+        line = f"config.vm.provision \"shell\", inline: <<~'END'\n{PACKAGE_SETTINGS}END\n"
         (home / "Vagrantfile").write_text(f'Vagrant.configure("2") do |config|\n{line}end\n')
         env = vagrant_environment(home) | {
             "PATH": f"{CONDA_FORGE}:/usr/sbin:/usr/bin",
