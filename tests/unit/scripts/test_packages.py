@@ -58,3 +58,21 @@ def test_script_names_the_supported_systems_where_there_is_no_apt(tmp_path: Path
     assert done.returncode == 1
     assert "Debian 12 or 13" in done.stderr
     assert "wherry local" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("error", "calls"),
+    [("E: Could not get lock /var/lib/apt/lists/lock", 4), ("E: The repository is not signed", 1)],
+)
+def test_script_repeats_apt_only_while_its_lock_is_held(
+    tmp_path: Path, error: str, calls: int
+) -> None:
+    log = tmp_path / "log"
+    fails_once = f'echo "$*" >> {log}; [ $(grep -cxFe "$*" {log}) = 2 ] || ! echo "{error}"'
+    programs = {"apt-get": fails_once, "id": "echo 0", "dpkg-query": "", "sleep": ""}
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    done = subprocess.run([SCRIPT, "base"], env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, check=False)
+    assert len(log.read_text().splitlines()) == calls
+    assert (done.returncode == 0) == (calls == 4)

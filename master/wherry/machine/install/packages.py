@@ -48,7 +48,7 @@ _BY_HAND: Final = {
     "lego": "the add-on acme needs lego 4 in /usr/local/bin, from https://github.com/go-acme/lego/releases",
     "helm": "the add-on helm needs Helm 4 in /usr/local/bin, from https://helm.sh/docs/intro/install/",
 }
-_APT: Final = ("apt-get", "-q", "-o", "DPkg::Lock::Timeout=300")
+_APT: Final = ("apt-get", "-q")
 KUBECTL_PACKAGE: Final = "kubernetes-client"
 HAS_KUBECTL: Final = ("debian",)
 """The distributions with that package; Ubuntu has kubectl as a snap, Fedora under a name for

@@ -39,6 +39,7 @@ from wherry.machine.install.system_commands import (
     find_program,
     indented_tail,
     output_or_none,
+    repeat_while_locked,
     run,
     run_uninterruptible,
 )
@@ -184,6 +185,7 @@ class StepRunner:
         containerd's own systemd service is masked meanwhile and then disabled, because Debian's
         package would start a second instance at each boot.
         """
+        patiently = partial(repeat_while_locked, clock=self._clock, say=self._say)
         interrupted = bool(self._record.unfinished)
         self._save_record(replace(self._record, unfinished=names))
         unwanted = "containerd" in names and has_systemd()
@@ -192,11 +194,13 @@ class StepRunner:
         try:
             if interrupted and manager == "apt":  # as by a power cut
                 repair = partial(run_uninterruptible, "dpkg", "--configure", "-a", say=self._say)
-                self._run_or_warn(repair, needed=False)
+                self._run_or_warn(partial(patiently, repair), needed=False)
             for command in packages.download_commands(manager, names):
                 # One source that cannot be reached need not be the one with these packages.
-                self._run_or_warn(partial(run, *command), needed="install" in command)
-            run_uninterruptible(*packages.install_command(manager, names), say=self._say)
+                download = partial(patiently, partial(run, *command))
+                self._run_or_warn(download, needed="install" in command)
+            install = packages.install_command(manager, names)
+            patiently(partial(run_uninterruptible, *install, say=self._say))
         finally:
             if unwanted:
                 run("systemctl", "unmask", "--runtime", "containerd")

@@ -2,17 +2,23 @@
 
 import fcntl
 import os
+import re
 import shlex
 import shutil
 import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.machine.install.paths import LIB, SYSTEM_PATH
 
+LOCK_PATIENCE_S = 300.0
+LOCK_AGAIN_S = 1.0
+_LOCKED = re.compile(r"E: Could not get lock .*|dpkg: error: .* locked by another process.*")
 _SHOWN_LINES = 15
 _ENVIRONMENT = {
     "PATH": SYSTEM_PATH,
@@ -115,6 +121,34 @@ def run_uninterruptible(*command: str, say: Callable[[str], None]) -> None:
             raise ConfigError(f"'{shlex.join(command)}' failed:\n{indented_tail(output.read())}")
     if presses:
         raise KeyboardInterrupt
+
+
+def repeat_while_locked(
+    command: Callable[[], object], clock: Clock, say: Callable[[str], None]
+) -> None:
+    """Repeat a command of apt or dpkg while it fails at a lock, for up to `LOCK_PATIENCE_S`.
+
+    cloud-init or apt's timers hold these locks after a first boot. `DPkg::Lock::Timeout` covers
+    neither that of the package lists nor that of the downloads, and dpkg itself never waits.
+
+    Raises:
+        ConfigError: it has failed for another reason, or the lock is still held.
+    """
+    deadline = clock.monotonic() + LOCK_PATIENCE_S
+    has_said = False
+    while True:
+        try:
+            command()
+        except ConfigError as error:
+            locked = _LOCKED.search(str(error))
+            if locked is None or clock.monotonic() > deadline:
+                raise
+            if not has_said:
+                say(f"wait up to {LOCK_PATIENCE_S:g} s for another package manager ({locked[0]})")
+                has_said = True
+            time.sleep(LOCK_AGAIN_S)
+        else:
+            return
 
 
 def output_or_none(*command: str) -> str | None:
