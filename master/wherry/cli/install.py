@@ -33,6 +33,7 @@ from wherry.machine.install import checks, file_templates, packages, paths, step
 from wherry.machine.install.desired_state import data_directory
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
+from wherry.machine.install.failure_tolerance import failure_tolerance_line
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.machine_inspection import (
     observe_installed,
@@ -446,3 +447,4 @@ def _next_steps_lines(wanted: DesiredInstallation, facts: MachineFacts) -> Itera
     yield from packages.manual_install_hints(facts.missing_programs(wanted), facts.manager)
     if advice := kubectl_advice(found):
         yield f"warning: {advice}"
+    yield asyncio.run(failure_tolerance_line(wanted.data_dir))

@@ -71,7 +71,7 @@ def lost(o: Owner) -> Story:
     o.made.kill("m3")
     shutil.rmtree(o.made.data("m3"))
     o.type("m1", (yield), "wherry store member remove")
-    o.well("m1", "m2")
+    o.well_but_two("m1", "m2")
     o.made.become_master("m3", "m1")
 
 
@@ -245,7 +245,7 @@ def node_alone(o: Owner) -> Story:
 
 def remove_and_replace(o: Owner, line: str) -> None:
     o.type("m1", line, "wherry store member remove")
-    o.well("m1", "m2")
+    o.well_but_two("m1", "m2")
     o.made.stop("m3")
     shutil.rmtree(o.made.data("m3"))
     o.made.become_master("m3", "m1")

@@ -55,6 +55,9 @@ def claims(token):
     return jwt.decode(token, options={"verify_signature": False})
 
 
+TWO_MASTERS = ("members", "WARNING")
+
+
 def status_problems(made):
     report = json.loads(made.run("m1", "status", f"--data-dir={made.data('m1')}", "-ojson").stdout)
     return [(row["topic"], row["status"]) for row in report["checks"] if row["status"] != "OK"]
@@ -113,7 +116,7 @@ def test_token_settings_last_through_rotation_join_and_restore(tmp_path):
         tokens = [in_secret, pod_token(made, "m1"), pod_token(made, "m2")]
         assert {jwt.get_unverified_header(each)["alg"] for each in tokens} == {"RS256"}
         assert (codes(made, *tokens, further), codes(made, old)) == ({"200"}, {"401"})
-        wait_for_status_ok(made)
+        until(lambda: status_problems(made) == [TWO_MASTERS])
 
         backup = (str(tmp_path / "m1.tar"), f"--data-dir={made.data('m1')}")
         made.done("m1", "backup", *backup)
@@ -145,7 +148,7 @@ def test_a_released_master_shares_tokens_and_is_given_no_rsa_key(tmp_path):
     with machines(tmp_path, 2) as made:
         found_cluster(made, {}, python=python)
         made.become_master("m2", "m1")
-        until(lambda: status_problems(made) == [("version", "WARNING")])
+        until(lambda: status_problems(made) == [TWO_MASTERS, ("version", "WARNING")])
         refused = made.run("m2", *rotation.words(made, "m2", *ROTATE[3:], "--timeout=20s"))
         assert "m1 cannot use a key for RS256" in refused.stderr
         made.done("m2", *rotation.words(made, "m2", "abort"))

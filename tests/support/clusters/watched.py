@@ -69,6 +69,12 @@ class Owner:
         for name in names or MASTERS:
             self._wait(name, r"\AOK: ")
 
+    def well_but_two(self, *names: str) -> None:
+        """Wait until the only row that is not ok says that two masters can lose none."""
+        others = r"(ok .*\n)*"
+        for name in names:
+            self._wait(name, rf"\AWARNING: .*\n{others}WARNING +members .*a third.*\n{others}\Z")
+
     def _wait(self, name: str, pattern: str) -> str:
         last = ""
 

@@ -57,7 +57,7 @@ def test_healthy_master_report_has_the_expected_text() -> None:
         "ok        quota          100.0 MiB of 1.0 GiB (9 %)",
         "ok        clock          2027-01-15T08:00:00Z",
         "ok        certificates   the first expires in 300 days (admin.crt)",
-        "ok        members        m1, m2, m3",
+        "ok        members        m1, m2, m3; 1 of 3 masters may fail",
         "ok        last backup    3 days ago, /mnt/b.tar",
         "ok        last snapshot  5 hours ago, /d/snapshots/m1.snap",
     ]
@@ -137,6 +137,13 @@ STOPPED = {"holder": "", "processes": [], "start_command": "wherry up --name=m1"
     ("change", "code", "said"),
     [
         (compared(), 0, "m1 (leader), m2, m3; cluster id aa"),
+        (compared(), 0, "1 of 3 masters may fail"),
+        (compared(m4={}), 0, "1 of 4 masters may fail"),
+        (compared(m4={}, m5={}), 0, "2 of 5 masters may fail"),
+        (compared(m4={}, m5=SILENT), 1, "1 more may fail"),
+        (compared(m3=SILENT), 1, "no further master may fail"),
+        (answering(True), 0, "no master may fail"),
+        (answering(True, True), 1, "add a third, or remove one"),
         (compared(), 0, "ready on m1, m2, m3"),
         (compared(m3=SILENT), 1, "'wherry store member remove 3f --socket /d/store.sock'"),
         (compared(m3={"cluster_id": "bb"}), 2, "its cluster id is bb and not aa"),

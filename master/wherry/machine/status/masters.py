@@ -100,7 +100,7 @@ def master_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[
     foreign = [one for one in masters if one.is_foreign(here.cluster_id)]
     up = [one for one in masters if one.answers and one not in foreign]
     voters = [one for one in masters if not one.learner]
-    voting = [one for one in voters if one in up]
+    voting = voters_that_answer(masters, here.cluster_id)
     majority = len(voting) > len(voters) // 2
     rows = [*_voter_rows(voters, voting, foreign, here), *_learner_rows(masters, here)]
     if here.name and all(one.name != here.name for one in masters):
@@ -112,7 +112,7 @@ def master_rows(masters: Sequence[MasterStatus], here: LocalMaster) -> Iterator[
         rows.append(StatusRow("members", Severity.CRITICAL, text))
     if majority:
         rows += _replication_rows(voting, len(voters), here)
-    yield from rows or [StatusRow("members", Severity.OK, _healthy_message(masters, here))]
+    yield from rows or [_all_answer_row(masters, here)]
     outvoted = [one for one in voters if one.other_authority]
     if 2 * len(outvoted) >= len(voters) > 1:
         foreign = [one for one in foreign if one not in outvoted]
@@ -162,9 +162,36 @@ def _other_ca_message(others: Sequence[MasterStatus], here: LocalMaster) -> str:
     )
 
 
-def _healthy_message(masters: Sequence[MasterStatus], here: LocalMaster) -> str:
+def voters_that_answer(masters: Sequence[MasterStatus], cluster_id: str) -> list[MasterStatus]:
+    """Return the masters that count towards the quorum now."""
+    return [m for m in masters if m.answers and not m.learner and not m.is_foreign(cluster_id)]
+
+
+def failure_tolerance(voters: int, answering: int) -> str:
+    """Say how many masters may fail before writes stop, if `answering` of the `voters` are up."""
+    if answering < voters:
+        return f"{answering} of {voters} voters answer; {_further_failures(voters, answering)}"
+    if voters == 1:
+        return "no master may fail: without the only one, pods keep running but nothing can change"
+    if voters == 2:
+        return (
+            "no master may fail: the loss of either of the two stops all writes; add a third, or "
+            "remove one (see 'wherry docs masters')"
+        )
+    return f"{(voters - 1) // 2} of {voters} masters may fail"
+
+
+def _further_failures(voters: int, answering: int) -> str:
+    spare = answering - (voters // 2 + 1)
+    return f"{spare} more may fail" if spare > 0 else "no further master may fail"
+
+
+def _all_answer_row(masters: Sequence[MasterStatus], here: LocalMaster) -> StatusRow:
+    """Two masters are worse than one: they stop twice as often."""
     names = ", ".join(f"{m.name} (leader)" if m.leader == m.name else m.name for m in masters)
-    return f"{names}; cluster id {here.cluster_id}" if here.cluster_id else names
+    text = f"{names}; cluster id {here.cluster_id}" if here.cluster_id else names
+    level = Severity.WARNING if len(masters) == 2 else Severity.OK
+    return StatusRow("members", level, f"{text}; {failure_tolerance(len(masters), len(masters))}")
 
 
 def _member_remove_command(master: MasterStatus, here: LocalMaster) -> str:
@@ -192,6 +219,7 @@ def _voter_rows(
         yield StatusRow("members", Severity.CRITICAL, text)
     elif silent:
         text = f"{count}: {ask}, or check the network"
+        text += f"; {_further_failures(len(voters), len(voting))}"
         if (
             silent[0].member_id
             and _has_leader(voting)
