@@ -192,8 +192,8 @@ def test_a_detected_address_is_detected_again_and_a_chosen_one_is_kept(machines:
 
 
 def follow(asked: System, fragment: str, systems: dict[str, System]) -> None:
-    """Run the command in the line of `wherry status` that has `fragment`, as it is printed."""
-    pattern = rf"(?m)^[A-Z]+ .*{re.escape(fragment)}.*?run '(sudo [^']*)'(?: on ([\w-]+))?"
+    """Run the commands in the line of `wherry status` that has `fragment`, as they are printed."""
+    pattern = rf"(?m)^[A-Z]+ .*{re.escape(fragment)}.*?run 'sudo .*"
     found = until(
         lambda: re.search(pattern, asked.attempt("wherry", "status").stdout),
         fragment,
@@ -202,7 +202,8 @@ def follow(asked: System, fragment: str, systems: dict[str, System]) -> None:
         details=lambda: asked.attempt("wherry", "status").stdout,
     )
     print(found[0])
-    sh(systems.get(found[2], asked), found[1])
+    for command, name in re.findall(r"run '(sudo [^']*)'(?: on ([\w-]+))?", found[0]):
+        sh(systems.get(name, asked), command)
     for system in systems.values():
         wait_well(system)
 
@@ -212,7 +213,6 @@ def test_suggested_commands_fix_setting_mismatches_on_installed_masters(machines
     second = machines.join(first, NODE, "master")
     third = machines.join(first, NODE_2, "master")
     systems = {system.guest.name: system for system in (first, second, third)}
-    shared = yaml.safe_load(sh(second, f"cat {CONFIG}"))
 
     for flags, fragment in (
         ("--enable ingress --disable logging", "enable differs"),
@@ -220,8 +220,9 @@ def test_suggested_commands_fix_setting_mismatches_on_installed_masters(machines
         ("--api-address 192.168.56.99", "api-address differs"),
     ):
         sh(second, f"wherry install {flags}")
+        changed = sh(second, f"cat {CONFIG}")
         follow(first, fragment, systems)
-        assert yaml.safe_load(sh(second, f"cat {CONFIG}")) == shared
+        assert sh(second, f"cat {CONFIG}") == changed, "the others follow the newest change"
 
     sh(second, ": > /var/lib/wherry/pki/scheduler.crt")
     follow(second, "cannot read scheduler.crt", systems)

@@ -312,8 +312,13 @@ def dead_learner(o: Owner) -> Story:
 
 def odd_flag(o: Owner, *flags: str) -> Story:
     o.restart("m2", *flags)
-    name, flag = re.search(r"restart 'wherry up' on (m\d) with (\S+), or", (yield)).groups()
-    o.restart(name, *shlex.split(flag))
+    remedies = dict(re.findall(r"restart 'wherry up' on (m\d) with (\S+)[;,] ", (yield)))
+    assert list(remedies) == ["m1", "m3"]
+    for name, flag in remedies.items():
+        o.restart(name, *shlex.split(flag))
+    o.well()
+    for name in MASTERS:  # for the next state
+        o.restart(name)
 
 
 state("only m2 has an add-on", "m1", "enable differs")(lambda o: odd_flag(o, "--enable", "ingress"))
