@@ -63,7 +63,7 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
         (
             kinds.POD,
             f"spec: {{{CONTAINERS}, nodeSelector: {{{ROLE}: 'true'}}}}",
-            f"kubectl label node NAME {ROLE}=true",
+            f"kubectl label node NAME {ROLE}=true --overwrite",
             (kinds.NODE, f"metadata: {{labels: {{{ROLE}: 'true'}}}}"),
         ),
         (

@@ -7,6 +7,7 @@ the store. Go on to `learner_promotion.py`, which takes those steps.
     address_files   the files of a data directory that list the masters
     remote_stores   sends requests to the stores of the other masters
     peer_check      asks those stores whether they still belong to this cluster
+    node_label      labels the Node of a master as control-plane
     former_masters  the masters of the cluster that a restored master has left
     leave           removes this master from the members, for `wherry uninstall`
 """

@@ -17,11 +17,14 @@ from wherry.controllers.manifests.fingerprint_exchange import patch_masters_conf
 from wherry.controllers.manifests.masters_config_map import MANIFESTS, SETTINGS, master_entry_key
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.remedy_messages import StartedBy
-from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.compare import find_differences
 from wherry.machine.shared.own_settings import OwnSettings
 from wherry.machine.shared.settings import SettingsRecords, SharedSettings, own_config_map_entries
-from wherry.machine.shared.settings_config_map import call_api_server, read_settings_records
+from wherry.machine.shared.settings_config_map import (
+    call_api_server,
+    own_api_server,
+    read_settings_records,
+)
 from wherry.process.supervisor import ChildState
 
 log = logging.getLogger(__name__)
@@ -53,11 +56,7 @@ class SettingsPublisher:
         server: Callable[[], tuple[ChildState, int, int]],
         connect: Connect | None = None,
     ) -> None:
-        port = (
-            last_argument_value(machine.extra_flags_for("apiserver"), "secure-port")
-            or machine.ports["secure"]
-        )
-        address = f"{machine.host.address}:{port}"
+        address = own_api_server(machine)
         self._machine = machine
         self._server = server
         self._connect: Connect = connect or (

@@ -13,6 +13,8 @@ from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.controllers.manifests.masters_config_map import CONFIG_MAP_NAME, CONFIG_MAP_NAMESPACE
+from wherry.machine.process_plan import MachineConfig
+from wherry.machine.settings.flag_merging import last_argument_value
 from wherry.machine.shared.settings import SettingsRecords
 from wherry.pki.tls import TlsFiles
 
@@ -37,6 +39,12 @@ async def read_settings_records(api: Api) -> SettingsRecords:
             if not each["metadata"].get("deletionTimestamp")
         },
     )
+
+
+def own_api_server(machine: MachineConfig) -> str:
+    """Return HOST:PORT of this master's API server."""
+    given = last_argument_value(machine.extra_flags_for("apiserver"), "secure-port")
+    return f"{machine.host.address}:{given or machine.ports['secure']}"
 
 
 def master_client_config(directory: Path, server: str) -> ClientConfig:

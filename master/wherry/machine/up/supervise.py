@@ -184,6 +184,10 @@ async def supervise(
                 )
             if cluster is not None:
                 group.create_task(keep_certificates_issued(cluster, runtime.clock))
+            if stores:
+                from wherry.machine.masters.node_label import keep_node_labelled  # late, as above
+
+                group.create_task(keep_node_labelled(machine))
             if machine.is_worker:
                 group.create_task(maintain_node(machine, lists, runtime))
             for part in (floating, rotation, retired, shared, member, fellows, programs):
