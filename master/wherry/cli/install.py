@@ -34,6 +34,7 @@ from wherry.machine.install.desired_state import data_directory
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 from wherry.machine.install.failure_tolerance import failure_tolerance_line
+from wherry.machine.install.inherited_mirror import forget_inherited_mirror, inherited_mirror
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.machine_inspection import (
     observe_installed,
@@ -221,9 +222,10 @@ class _Installer:
     def inspect_machine(self, *, joining: bool = False) -> tuple[DesiredInstallation, MachineFacts]:
         """Return the desired installation and the machine's state, once the checks have passed."""
         wanted = wanted_from(self.given, joining=joining)
+        inherited = inherited_mirror(self.data_dir, paths.MIRROR)
         wanted = replace(
             wanted,
-            mirror=self.mirror,
+            mirror=inherited if self.mirror is None else self.mirror,
             firewall=self.firewall,
             snapshot=self.snapshot,
             daily_backup=self.daily_backup,
@@ -241,6 +243,7 @@ def _install(installer: _Installer) -> None:
         installer.step_runner.perform(restored)
         wanted, facts = installer.inspect_machine()
     installer.step_runner.perform(plan_install(wanted, facts))
+    forget_inherited_mirror(wanted.data_dir)
     click.echo("\n".join(_next_steps_lines(wanted, facts)))
 
 

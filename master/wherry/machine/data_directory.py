@@ -24,6 +24,8 @@ MOVE: Final = "move.json"
 """The order of a `wherry datastore move` in which this master takes part."""
 START_EMPTY: Final = "start-empty"
 """Allows a lone master to start without a store, once (`up/lost_store.py`)."""
+INHERITED_MIRROR: Final = "inherited-mirror"
+"""On a master that has joined: the token's `--registry-mirror`, until it is installed."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -120,6 +122,7 @@ ENTRIES: Final = (
         "**users' data**: the `local-path` [volumes](storage.md) of this node",
         reserved=True,
     ),
+    DataDirectoryEntry(INHERITED_MIRROR),
     DataDirectoryEntry("agent/pod-manifests", "the node's static pods", saved=True),
     DataDirectoryEntry(
         "agent/registries.yaml", "the node's own [mirrors and logins](registries.md)", saved=True

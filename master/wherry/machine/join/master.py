@@ -36,6 +36,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import SECRET
 from wherry.machine import machine_file
 from wherry.machine.certificates.key_pairs import FileWriter
+from wherry.machine.data_directory import INHERITED_MIRROR
 from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import FILES
 from wherry.machine.datastore.startup_store_check import cluster_id
@@ -139,6 +140,8 @@ class JoinMaster:
         masters = await self._check_admission(host, cluster)
         flags = {**cluster.flags, **shared.machine_flags(self._directory)}
         machine = JoinedMachine(host, (), tuple(roles), flags)
+        if shared.registry_mirror and not self._read(machine_file.FILE_NAME):  # else it has run
+            self._write(self._directory / INHERITED_MIRROR, shared.registry_mirror.encode())
         remembered = ClusterFile(masters, cluster.flags)
         self._write(self._directory / cluster_file.FILE_NAME, format_cluster(remembered))
         self._write(self._directory / machine_file.FILE_NAME, format_machine(machine))

@@ -13,6 +13,9 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.controllers.manifests.listing import list_files
 from wherry.machine.addons import former_images_in_use
+from wherry.machine.default_directory import is_installed
+from wherry.machine.install.inherited_mirror import mirror_to_hand_over
+from wherry.machine.install.paths import MIRROR
 from wherry.machine.join.master_files import ENCRYPTION_FILE, FURTHER_KEYS_FILE, MANIFESTS, SHARED
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.settings.flag_merging import Values, last_argument_value
@@ -43,6 +46,7 @@ class InheritedSettings(msgspec.Struct, frozen=True):
         sans: Further names of the API servers.
         encrypts: The API server is to use `ENCRYPTION_FILE`.
         has_further_keys: It is to use `FURTHER_KEYS_FILE`.
+        registry_mirror: Of `wherry install`, as a URL.
     """
 
     flags: Values = {}
@@ -50,6 +54,7 @@ class InheritedSettings(msgspec.Struct, frozen=True):
     sans: tuple[str, ...] = ()
     encrypts: bool = False
     has_further_keys: bool = False
+    registry_mirror: str = ""
 
     def machine_flags(self, directory: Path) -> Values:
         """Return the flags for the `machine.yaml` of a new master."""
@@ -113,6 +118,7 @@ def collect_handover_files(directory: Path, cluster: ClusterFile) -> dict[str, b
         tuple(extra_san_hosts(names, cluster.service_cidr, own)),
         encrypts=bool(encryption),
         has_further_keys=bool(further_keys),
+        registry_mirror=mirror_to_hand_over(MIRROR) if is_installed(directory) else "",
     )
     return {**files, SHARED: msgspec.json.encode(handover)}
 
