@@ -123,6 +123,16 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     )
 
 
+POD_ON_M3 = """
+apiVersion: v1
+kind: Pod
+metadata: {name: stays}
+spec:
+  nodeName: m3
+  containers: [{name: sleep, image: busybox, command: [sleep, "9999"]}]
+"""
+
+
 def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> None:
     page = Page("masters.md", "emergencies.md#a-master-runs-another-cluster")
     pipx = machines.installer()
@@ -130,13 +140,12 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     machines.install(m1)
     page.type(m1, "export KUBECONFIG")
 
-    # Without the site's registry a master keeps Debian's kubectl, about which its status warns.
-    page.words["--role node"] = f"--role node --registry-mirror {REGISTRY}"
-
     page.section = "From one master to three"
     page.words["TOKEN"] = page.block(m1, 0).strip()
-    page.block(m2, 1, pipx=pipx)
+    assert "add a third" in page.block(m2, 1, pipx=pipx).splitlines()[-1]
+    assert REGISTRY in m2.run("cat", "/etc/wherry/certs.d/_default/hosts.toml")
     has_voters(m1, "m1", "m2")
+    assert "add a third" in page.type(m1, "wherry status", code=1)
 
     # The second of two cannot leave while the first is down, and leaves it working otherwise.
     m1.run("systemctl", "stop", "wherry")
@@ -153,8 +162,18 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     has_voters(m1, "m1", "m2")
     assert notes(m2) == {"two", "alone"}
 
-    page.block(m3, 1, pipx=pipx)
+    # The third is a running node first.
+    node_token = m1.run("cat", "/var/lib/wherry/join.token").strip()
+    m3.install(f"--join={M1.address}", f"--token={node_token}")
+    m1.kubectl("apply", "--filename=-", stdin=POD_ON_M3)
+    m1.kubectl("wait", "--for=condition=Ready", "--timeout=280s", "pod/stays")
+    container = ("get", "pod/stays", "-ojsonpath={.status.containerStatuses[0].containerID}")
+    before = m1.kubectl(*container)
+    assert page.block(m3, 1, pipx=pipx).endswith("\n1 of 3 masters may fail\n")
     has_voters(m1, "m1", "m2", "m3")
+    wait(lambda: m1.kubectl("get", "nodes").count(" control-plane ") == 3, "three labels")
+    assert m1.kubectl(*container) == before
+    m1.kubectl("delete", "pod/stays", "--now")
     assert "192.168.56.13:2380" in page.block(m1, 2)
 
     page.section = "A master runs another cluster"
