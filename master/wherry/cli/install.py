@@ -33,8 +33,6 @@ from wherry.machine.install import checks, file_templates, packages, paths, step
 from wherry.machine.install.desired_state import data_directory
 from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
-from wherry.machine.install.failure_tolerance import failure_tolerance_line
-from wherry.machine.install.inherited_mirror import forget_inherited_mirror, inherited_mirror
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.machine_inspection import (
     observe_installed,
@@ -57,6 +55,8 @@ from wherry.machine.recovery.volume_restore import restore_volumes
 from wherry.machine.settings.flag_merging import NOT_KEPT, Values, as_list
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.last_start import last_settings
+from wherry.machine.shared.inherited_mirror import forget_inherited_mirror, inherited_mirror
+from wherry.machine.status.failure_tolerance import failure_tolerance_line
 from wherry.machine.step_back.consequences import StepBackPlan
 from wherry.machine.step_back.rollback import pin_pod_security_labels, plan_rollback
 from wherry.process.config_file import read_config

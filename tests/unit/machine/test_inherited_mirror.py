@@ -6,7 +6,7 @@ import pytest
 
 from wherry.machine.data_directory import INHERITED_MIRROR
 from wherry.machine.install.file_templates import render_mirror_hosts
-from wherry.machine.install.inherited_mirror import (
+from wherry.machine.shared.inherited_mirror import (
     forget_inherited_mirror,
     inherited_mirror,
     mirror_to_hand_over,

@@ -14,7 +14,6 @@ from wherry.api.errors import ConfigError
 from wherry.controllers.manifests.listing import list_files
 from wherry.machine.addons import former_images_in_use
 from wherry.machine.default_directory import is_installed
-from wherry.machine.install.inherited_mirror import mirror_to_hand_over
 from wherry.machine.install.paths import MIRROR
 from wherry.machine.join.master_files import ENCRYPTION_FILE, FURTHER_KEYS_FILE, MANIFESTS, SHARED
 from wherry.machine.masters.cluster_file import ClusterFile
@@ -26,6 +25,7 @@ from wherry.machine.settings.service_account_arguments import (
     ServiceAccountArguments,
 )
 from wherry.machine.shared.compare import extra_san_hosts
+from wherry.machine.shared.inherited_mirror import mirror_to_hand_over
 from wherry.machine.shared.own_settings import ENCRYPTION, NODE_PORTS, SERVICE_RANGE
 from wherry.pki.certificates import certificate_hosts
 
