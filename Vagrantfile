@@ -164,9 +164,14 @@ module Wherry
     text
   end
 
+  # `machine.state` also locks Vagrant's index, and Vagrant may have killed a thread that held that lock.
+  def running?(machine)
+    machine.provider.state.id == :running
+  end
+
   def running_master(node)
     master = node.env.machine(MASTER[:name].to_sym, node.provider_name)
-    master if master.state.id == :running
+    master if running?(master)
   end
 
   def require_master(node)
@@ -192,7 +197,7 @@ module Wherry
 
     def call(env)
       machine = env[:machine]
-      if env[:force_halt] && machine.provider_name == :docker && machine.state.id == :running
+      if env[:force_halt] && machine.provider_name == :docker && Wherry.running?(machine)
         machine.ui.info("Killing the container...")
         machine.provider.driver.execute("docker", "kill", machine.id)
       end
