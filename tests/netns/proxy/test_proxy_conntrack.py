@@ -11,7 +11,7 @@ from wherry.proxy.stale_conntrack import Flow
 
 PORTS = range(1000, 2000)
 MAX_CALLS_PER_ENTRY = 150
-"""pyroute2's parser makes more than 1,000."""
+"""pyroute2's parser makes about 1,000."""
 
 
 def send_datagrams():
