@@ -13,6 +13,7 @@ and files use that thread.
     subprocess_runner  runs other programs
     left_out           the addresses of silent peers, which Services avoid
     left_out_socket    carries them from the overlay to the proxy, DNS and the ingress
+    former_pods_socket tells the overlay that Services still list the pods of an earlier boot
     unix_listener      opens a Unix socket for the node's other processes
     policy_request     the message by which the agent asks the proxy to enforce NetworkPolicies
 """

@@ -28,10 +28,16 @@ class CheckpointData(msgspec.Struct):
 
 
 class Checkpoint:
-    """The last known Services on disk; `known` is None until it was read or updated."""
+    """The last known Services on disk; `known` is None until it was read or updated.
+
+    `former_pods_are_gone` is set once no Service has an endpoint on this node that it had in the
+    file. Endpoints with `hostNetwork` do not count, because they keep their address.
+    """
 
     def __init__(self, file: AtomicFile) -> None:
         self.known: CheckpointData | None = None
+        self.former_pods_are_gone = asyncio.Event()
+        self._former_pods: dict[tuple[str, str], set[str]] = {}  # by IP family and Service
         self._file = file
         self._failed = False
 
@@ -42,6 +48,11 @@ class Checkpoint:
                 self.known = msgspec.json.decode(raw, type=CheckpointData)
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 log.warning("the last known Services cannot be read: %s", error)
+        if known := self.known:
+            for family, services in known.portals.items():
+                for key, portals in services.items():
+                    if pods := _local_addresses(portals).difference(known.node_addresses):
+                        self._former_pods[family, key] = pods
 
     async def update(
         self,
@@ -58,6 +69,12 @@ class Checkpoint:
         for family, changed in changes.items():
             merged = {**before.portals.get(family, {}), **changed}
             self.known.portals[family] = {key: found for key, found in merged.items() if found}
+            for key, portals in changed.items():
+                former = self._former_pods.get((family, key))
+                if former and former.isdisjoint(_local_addresses(portals)):
+                    del self._former_pods[family, key]
+        if not self._former_pods:
+            self.former_pods_are_gone.set()
         if self._failed or self.known != before:
             await asyncio.to_thread(self._save, msgspec.json.encode(self.known))
 
@@ -72,3 +89,7 @@ class Checkpoint:
             # An outdated file would undo newer rules, and an empty one fits on a full disk.
             with suppress(HostError):
                 self._file.save(b"")
+
+
+def _local_addresses(portals: Sequence[ServicePortal]) -> set[str]:
+    return {backend.address for portal in portals for backend in portal.local}

@@ -14,6 +14,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_ENDPOINT, family_of, parse_ranges
 from wherry.client.grpc_channel import NODE_PING_S
 from wherry.host.file import DiskFile
+from wherry.host.former_pods_socket import report_former_pods
 from wherry.host.left_out_socket import OVERLAY_STATE_DIR, follow_left_out
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.netns_thread import HostError, HostThread
@@ -170,6 +171,8 @@ def command(process: ProcessOptions, flags: ProxyFlags) -> None:
                 tasks.create_task(proxy.run(), name="proxy")
                 peers = follow_left_out(flags.overlay_state_dir, proxy.leave_out)
                 tasks.create_task(peers, name="left-out")
+                former = report_former_pods(flags.overlay_state_dir, proxy.former_pods_are_gone)
+                tasks.create_task(former, name="former-pods")
                 if process.health_port == _HEALTH_PORT:
                     tasks.create_task(_serve_status(runtime.health), name="status")
                 if flags.network_policy:

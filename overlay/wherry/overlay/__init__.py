@@ -41,6 +41,7 @@ All the time, the node finds out which peers are dead, so that its Services can 
     watched_peers.py    chooses the peers, and names the addresses that belong to each
     liveness.py         decides from the pings whether a peer is left out
     peer_monitor.py     runs that for all peers, and remembers the result
+    boot_mark.py        keeps the peers from using this node too soon after its boot
     echo_socket.py      sends and receives the pings
 
 The underlay is the hosts' own network, which carries the overlay's packets. A VTEP is a host's end

@@ -20,6 +20,7 @@ from wherry.host.iptables import IptablesCommand
 from wherry.host.left_out_socket import OVERLAY_STATE_DIR, LeftOutPublisher
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.netns_thread import HostThread
+from wherry.overlay.boot_mark import BootMark
 from wherry.overlay.echo_socket import open_echo_socket
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.lease_cache import OverlayConfig
@@ -134,9 +135,10 @@ def command(process: ProcessOptions, flags: OverlayFlags) -> None:
 
         open_link = partial(open_echo_socket, host, runtime.clock)
         known_peers = DiskFile(flags.state_dir / "peers.json")
-        monitor = PeerMonitor(open_link, known_peers, report, runtime.clock)
         # Without the bridge, no pod of this node has a network: the machine has booted.
-        monitor.is_booting = all(name != BRIDGE for _, name in socket.if_nameindex())
+        has_booted = all(name != BRIDGE for _, name in socket.if_nameindex())
+        boot_mark = BootMark(flags.state_dir, has_booted=has_booted)
+        monitor = PeerMonitor(open_link, known_peers, report, boot_mark.is_set, runtime.clock)
         overlay.add_plan_listener(lambda plan: monitor.watch(peers_to_watch(plan)))
         runtime.health.add_check("subnet", overlay.not_ready_reason)
         runtime.health.add_problem("peers", monitor.problem)
@@ -145,8 +147,7 @@ def command(process: ProcessOptions, flags: OverlayFlags) -> None:
                 tasks.create_task(monitor.run(), name="peers")
                 tasks.create_task(publisher.run(), name="left-out")
                 tasks.create_task(overlay.run(), name="overlay")
-                await overlay.wait_for_master()
-                monitor.is_booting = False
+                tasks.create_task(boot_mark.run(overlay.wait_for_master), name="boot-mark")
         finally:
             events.close()
             await kernel.close()

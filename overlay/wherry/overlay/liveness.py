@@ -21,8 +21,8 @@ from counting as silent:
 * A queue that stays. The limit grows with the longest recent round trip, up to a bound.
 * A pause of this node. Time in which it did not run is nobody's silence.
 
-A peer that has rebooted answers, but the pods that the Services know of are gone. Until it has
-reached a master, which can publish its new ones, it marks its pings, and stays RETURNING.
+A peer that has rebooted answers, but the pods that the Services know of are gone. It marks its
+pings for as long as the Services list those (`boot_mark.py`), and stays RETURNING meanwhile.
 """
 
 import math
@@ -37,9 +37,7 @@ RETRY_S: Final = 0.1
 SILENCE_S: Final = 2.6
 MAX_SILENCE_S: Final = 20.0
 HOLD_S: Final = 8.0
-"""Long enough for a host that has rebooted to report that its former pods are gone."""
-BOOT_HOLD_S: Final = 14.0
-"""The same for one that had to wait for a master: this node may be as late in reaching that."""
+"""Long enough for this node to hear of the peer's new pods from a master that has just returned."""
 MAX_HOLD_S: Final = 64.0
 FLAP_S: Final = 30.0
 """A peer that falls silent this soon after its return is held out twice as long as before."""
@@ -63,7 +61,7 @@ class Echo:
     """A packet from the peer, with times on this node's monotonic clock.
 
     `sent_at` is when the ping was sent that it replies to, and None for the peer's own ping.
-    `is_booting` is the mark of a peer that has reached no master since its boot.
+    `is_booting` is the mark of a peer whose Services still list its pods of an earlier boot.
     """
 
     arrived_at: float
@@ -109,7 +107,6 @@ class PeerLiveness:
         has_replied = self._record_echoes(echoes, now, paused_s)
         self._stepped_at = now
         if self.is_left_out and any(echo.is_booting for echo in echoes):
-            self.hold_s = max(self.hold_s, BOOT_HOLD_S)
             self._returning_since = now
         heard_at = min(self._pinged_us_at, self._replied_at + _REPLY_GRACE_S)
         is_silent = now - max(heard_at, self._replied_at) >= self.silence_limit_s

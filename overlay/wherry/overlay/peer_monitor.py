@@ -69,12 +69,11 @@ class _Watch:
 class PeerMonitor:
     """Watches the peers that `watch` names.
 
-    While `is_booting` is set, the peers that have left this node out go on doing so.
-
     Args:
         open_link: Raises `HostError` if the peer cannot be pinged yet.
         checkpoint: Has the key of each peer that has ever answered, and whether it is left out.
         report: Called once the peers are known, and whenever others are left out.
+        is_booting: Tells whether the peers that have left this node out should go on doing so.
         clock: Measures silence.
     """
 
@@ -83,9 +82,10 @@ class PeerMonitor:
         open_link: Callable[[WatchedPeer], Awaitable[PeerLink]],
         checkpoint: AtomicFile,
         report: Callable[[LeftOutPeers], None],
+        is_booting: Callable[[], bool],
         clock: Clock,
     ) -> None:
-        self.is_booting = False
+        self._is_booting = is_booting
         self._open_link = open_link
         self._checkpoint = checkpoint
         self._report = report
@@ -174,7 +174,7 @@ class PeerMonitor:
                 if is_overdue := watch.liveness.is_overdue(now):
                     wake_at = now + RETRY_S
                 if is_round or is_overdue:
-                    watch.link.ping(is_booting=self.is_booting)
+                    watch.link.ping(is_booting=self._is_booting())
             await asyncio.sleep(wake_at - self._clock.monotonic())
 
     def _read_echoes(self, now: float, paused_s: float) -> None:

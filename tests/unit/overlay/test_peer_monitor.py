@@ -98,7 +98,9 @@ class Node:
     @asynccontextmanager
     async def running(self, watched=None, *, settle_s=5.0):
         self.reports.clear()
-        monitor = PeerMonitor(self._open, self.checkpoint, self.reports.append, VirtualClock())
+        monitor = PeerMonitor(
+            self._open, self.checkpoint, self.reports.append, lambda: False, VirtualClock()
+        )
         monitor.watch([watched or peer(2)])
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(monitor.run()), group.create_task(self.link.ping_us())]
@@ -260,7 +262,7 @@ def test_flapping_peer_is_held_out_longer_each_time_until_it_is_steady():
     run(main())
 
 
-def test_rebooted_peer_stays_out_until_it_has_reached_a_master():
+def test_rebooted_peer_stays_out_while_it_marks_its_pings():
     async def main():
         node = Node()
         async with node.running():
@@ -270,7 +272,7 @@ def test_rebooted_peer_stays_out_until_it_has_reached_a_master():
             node.link.is_dead = False
             assert await node.seconds_until(left_out=False, limit_s=60) == math.inf
             node.link.is_booting = False
-            assert 12 < await node.seconds_until(left_out=False) < 18
+            assert 7 < await node.seconds_until(left_out=False) < 12
 
     run(main())
 
