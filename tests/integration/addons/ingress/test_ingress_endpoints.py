@@ -205,8 +205,10 @@ def test_servers_at_a_silent_peer_get_no_requests_unless_they_are_the_last(serie
                 await rig.backend("new", "web", address="127.0.2.7")
                 await rig.backend("later", "web")
                 await eventually(lambda: served_by("near", "later"))
-                await rig.switch("a")  # a new process
-                await eventually(lambda: served_by("near", "later"))
+                async with asyncio.TaskGroup() as tasks:
+                    reloading = tasks.create_task(rig.switch("a"))
+                    while not reloading.done():  # also the new process's first requests
+                        assert await answering(rig, "web/") <= {"near", "later"}
                 file.write_text("1 127.0.2.0/24\n")  # expired
                 await eventually(lambda: served_by("near", "later", "far", "new"))
 

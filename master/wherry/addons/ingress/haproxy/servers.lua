@@ -122,9 +122,27 @@ local function answer_run_script()
   file:close()
 end
 
-local function follow_silent_peers()
+local function read_left_out()
   local expires, cidrs = (read_file("peers/left-out") or ""):match("^(%d+) (.*)")
-  if not expires or tonumber(expires) < os.time() then cidrs = "" end
+  return expires and tonumber(expires) >= os.time() and cidrs or ""
+end
+
+-- A new process must not send its first requests to a silent peer. The runtime API is not open yet.
+local function disable_before_start()
+  left_out = read_left_out()
+  local usable = usable_servers()
+  for name in pairs(configured) do
+    local backend, server = name:match("^([^/]*)/(.*)")
+    local proxy = not usable[name] and core.backends[backend] -- nil if run.sh has closed it
+    if proxy and proxy.servers[server] then
+      proxy.servers[server]:set_maint()
+      retired[name] = true
+    end
+  end
+end
+
+local function follow_silent_peers()
+  local cidrs = read_left_out()
   if cidrs == left_out then return end
   left_out = cidrs
   -- It fails in a process that was replaced, whose successor has taken the new requests.
@@ -132,11 +150,12 @@ local function follow_silent_peers()
 end
 
 if DIRECTORY then
+  core.register_init(disable_before_start)
   core.register_task(function()
     while true do
       for _ = 1, POLLS_BETWEEN_DELETIONS do
-        follow_silent_peers()
         core.msleep(POLL_MS)
+        follow_silent_peers()
         answer_run_script()
       end
       delete_retired_servers()
