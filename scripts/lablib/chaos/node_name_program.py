@@ -18,16 +18,22 @@ def answer_datagrams(node: bytes, port: int) -> None:
             server.sendto(data + b" " + node, client)
 
 
-def answer_request(node: bytes, connection: socket.socket) -> None:
-    """Answer one request, and close the connection."""
-    with connection, suppress(OSError):
-        connection.recv(4096)
-        connection.sendall(b"HTTP/1.0 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(node), node))
+def answer_requests(node: bytes, port: int) -> None:
+    """Answer one request on each connection.
+
+    On a busy machine, a thread for each would take more than the pod's share of the CPU. Instead,
+    the kernel hands a connection over only when its request has arrived.
+    """
+    answer = b"HTTP/1.0 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(node), node)
+    with socket.create_server(("", port), backlog=512) as server:
+        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 10)
+        while True:
+            with server.accept()[0] as connection, suppress(OSError):
+                connection.recv(4096, socket.MSG_DONTWAIT)
+                connection.sendall(answer)
 
 
 if __name__ == "__main__":
     name = sys.argv[1].encode()
     threading.Thread(target=answer_datagrams, args=(name, int(sys.argv[2])), daemon=True).start()
-    listener = socket.create_server(("", int(sys.argv[2])), backlog=512)
-    while True:
-        threading.Thread(target=answer_request, args=(name, listener.accept()[0])).start()
+    answer_requests(name, int(sys.argv[2]))
