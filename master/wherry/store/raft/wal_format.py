@@ -271,13 +271,10 @@ def _was_written_without_marks(data: bytes) -> bool:
 
 def _count_empty_sectors(records: bytes, start: int) -> int:
     """Count the sectors in which `records`, written at the offset `start`, have only zeros."""
-    return sum(_EMPTY_SECTOR.startswith(piece) for piece in _split_at_sectors(records, start))
-
-
-def _split_at_sectors(records: bytes, start: int) -> Iterator[bytes]:
-    begin = 0
-    end = SECTOR_BYTES - start % SECTOR_BYTES
-    while begin < len(records):
-        yield records[begin:end]
-        begin = end
-        end += SECTOR_BYTES
+    size = len(records)
+    edges = [0, *range(SECTOR_BYTES - start % SECTOR_BYTES, size, SECTOR_BYTES), size]
+    count = 0
+    for begin, end in pairwise(edges):  # without a call for each sector: every write comes here
+        if begin < end and records[begin:end] == _EMPTY_SECTOR[: end - begin]:
+            count += 1
+    return count
