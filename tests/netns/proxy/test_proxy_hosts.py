@@ -5,11 +5,11 @@ import socket
 from pathlib import Path
 
 import pytest
-from pyroute2.netlink.nfnetlink.nfctsocket import nfct_msg
 
 from support.network.netns_lab import Place
 from support.network.service_hosts import world
 from support.waiting import eventually
+from wherry.proxy import conntrack_dump
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import PROGRAMS
 
@@ -199,11 +199,11 @@ def test_established_tcp_connection_keeps_its_removed_endpoint(tmp_path: Path) -
 def test_conntrack_dump_for_tcp_excludes_unreplied_udp_entries(tmp_path: Path, monkeypatch) -> None:
     """VXLAN leaves such an entry for each connection; to decode them all held up the next rules."""
     decoded = []
-    decode = nfct_msg.decode
+    decode = conntrack_dump._parse_entry
 
-    def noting(message: nfct_msg) -> None:
-        decode(message)
-        decoded.append(message)
+    def noting(entry, protocol):
+        decoded.append(entry)
+        return decode(entry, protocol)
 
     async def main() -> None:
         async with world(tmp_path) as w:
@@ -217,7 +217,7 @@ def test_conntrack_dump_for_tcp_excludes_unreplied_udp_entries(tmp_path: Path, m
                 return len(await table.read("udp")) >= 100
 
             await eventually(tracked, what="an entry for each datagram")
-            monkeypatch.setattr(nfct_msg, "decode", noting)
+            monkeypatch.setattr(conntrack_dump, "_parse_entry", noting)
             assert await table.read("tcp") == []
             assert len(decoded) == 0
             assert len(await table.read("udp")) == len(decoded)
