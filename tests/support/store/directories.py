@@ -8,7 +8,7 @@ from support.store.memory import recovered
 from support.store.sim import SimDisk
 from wherry.store.members.membership import initial_configuration
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.core import COMMAND
+from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.data_directory_builder import (

@@ -6,8 +6,8 @@ from wherry.store.mvcc.log_commands import NOBODY, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import DirectoryDisk
+from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.wal import Wal
 
 

@@ -13,7 +13,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import msgspec
-from pysyncobj.syncobj import SyncObj
 
 from support.store import scenarios as scenarios
 from support.store import scenarios_disks as disks
@@ -24,12 +23,20 @@ from wherry.store.members import membership
 from wherry.store.mvcc.log_commands import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
-from wherry.store.raft import core, health, snapshot, wal, wal_format, wal_write
+from wherry.store.raft import follower, health, replication, snapshot, wal, wal_format, wal_write
 from wherry.store.raft import message as msg
 from wherry.store.raft.acks import AckQueue
-from wherry.store.raft.core import FollowerTerm, RaftCore
+from wherry.store.raft.core import RaftCore
+from wherry.store.raft.election import Election
+from wherry.store.raft.follower import Follower
+from wherry.store.raft.leader import FollowerTerm, Leader
 from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
+from wherry.store.raft.membership import Membership
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.progress import Progress
+from wherry.store.raft.reconfiguration import Reconfiguration
+from wherry.store.raft.replication import Replication
+from wherry.store.raft.rollback_guard import RollbackGuard
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
 from wherry.store.rpc.attempts import OverdueAttempts, abandon
@@ -110,13 +117,13 @@ def _vote_in_memory(patch: Patch) -> None:
 
 
 def _ack_before_sync(patch: Patch) -> None:
-    queue = RaftCore._queue_ack
+    queue = Follower._queue_ack
 
     def queue_ack(self: Any, *args: Any, **kwargs: Any) -> None:
         queue(self, *args, **kwargs)
-        self._flush_acks()
+        self.flush_acks()
 
-    patch.set(RaftCore, "_queue_ack", queue_ack)
+    patch.set(Follower, "_queue_ack", queue_ack)
     _ack_during_sync(patch)
 
 
@@ -125,7 +132,15 @@ def _ack_during_sync(patch: Patch) -> None:
 
 
 def _commit_during_sync(patch: Patch) -> None:
-    patch.set(RaftCore, "_limit_commit_to_durable", lambda _self: None)
+    advance = Replication.advance_commit
+
+    def with_unsynced(self: Any) -> None:
+        durable = self._wal.durable_index
+        self._wal.durable_index = self._wal.last_index
+        advance(self)
+        self._wal.durable_index = durable
+
+    patch.set(Replication, "advance_commit", with_unsynced)
 
 
 def _leader_counts_unsynced(patch: Patch) -> None:
@@ -139,7 +154,7 @@ def _leader_counts_unsynced(patch: Patch) -> None:
             sync(self)
 
     def lazy_tick(self: Any) -> None:
-        lazy[id(self._wal)] = lazy.get(id(self._wal), 0) + 1 if self.is_leader else 0
+        lazy[id(self._wal)] = lazy.get(id(self._wal), 0) + 1 if self.leading else 0
         tick(self)
 
     patch.set(Wal, "sync", lazy_sync)
@@ -174,101 +189,83 @@ def _missing_segment_unnoticed(patch: Patch) -> None:
 
 
 def _ack_without_term(patch: Patch) -> None:
-    on_ack = RaftCore._process_ack
+    on_ack = Replication.on_ack
 
-    def any_term(self: Any, node: Any, ack: msg.Ack) -> None:
-        on_ack(self, node, msgspec.structs.replace(ack, term=self.term))
+    def any_term(self: Any, name: str, ack: msg.Ack) -> bool:
+        return on_ack(self, name, msgspec.structs.replace(ack, term=self.term))
 
-    patch.set(RaftCore, "_process_ack", any_term)
+    patch.set(Replication, "on_ack", any_term)
 
 
 def _blind_truncation(patch: Patch) -> None:
-    match = vars(core)["match_entries"]
+    match = vars(follower)["match_entries"]
 
     def blind(log: Any, **sent: Any) -> RejectEntries | AlreadyMatched | AppendMissing:
         decision: RejectEntries | AlreadyMatched | AppendMissing = match(log, **sent)
         kept = isinstance(decision, AlreadyMatched) and decision.index < sent["last"]
         if kept and sent["prev_index"] >= sent["commit"]:
-            return AppendMissing(sent["prev_index"], sent["prev_term"], 0)
+            return AppendMissing(sent["prev_index"], 0)
         return decision
 
-    patch.set(core, "match_entries", blind)
+    patch.set(follower, "match_entries", blind)
 
 
 def _commit_unmatched(patch: Patch) -> None:
     """A follower believes the leader's commit index whatever it holds itself."""
-    heard = RaftCore._record_leader_contact
-    on_append = RaftCore._on_append
 
-    def believe(self: Any, node: Any, message: msg.Append) -> None:
-        self._believed = min(message.commit, self.last_index)
-        on_append(self, node, message)
+    def believe(self: Any, leader_commit: int) -> None:
+        self._wal.commit = max(self._wal.commit, min(leader_commit, self._wal.last_index))
 
-    def commit(self: Any, node: Any, term: int, read: int, _commit: int) -> None:
-        heard(self, node, term, read, getattr(self, "_believed", _commit))
-
-    patch.set(RaftCore, "_on_append", believe)
-    patch.set(RaftCore, "_record_leader_contact", commit)
+    patch.set(Follower, "_commit_matched", believe)
 
 
 def _commit_of_older_terms(patch: Patch) -> None:
     """Replicas are counted for any entry: figure 8 of the paper."""
-    get = SyncObj._SyncObj__getEntries
+    advance = Replication.advance_commit
 
-    def of_this_term(self: Any, start: int, count: Any = None, size: Any = None) -> Any:
-        got = get(self, start, count, size)
-        return [(command, index, self.term) for command, index, _ in got] if count == 1 else got
+    def of_any_term(self: Any) -> None:
+        first = self.first_index
+        self.first_index = 0
+        advance(self)
+        self.first_index = first
 
-    patch.set(SyncObj, "_SyncObj__getEntries", of_this_term)
+    patch.set(Replication, "advance_commit", of_any_term)
 
 
 def _no_pre_vote(patch: Patch) -> None:
     def campaign(self: Any) -> None:
-        self._unanimous = self._wal.fresh
-        self._won_pre_vote = True
-        self._election_deadline = float("-inf")
+        self._campaign(needs_all_votes=self._wal.fresh)
 
-    patch.set(RaftCore, "_start_pre_vote", campaign)
+    patch.set(Election, "_start_pre_vote", campaign)
 
 
 def _read_without_quorum(patch: Patch) -> None:
-    finish = RaftCore._finish_reads
+    def at_once(self: Any, applied: int) -> None:
+        self._reads.finish([], applied)
 
-    def at_once(self: Any) -> None:
-        self._reads.confirmed = dict.fromkeys(self._peers, self._reads.number)
-        finish(self)
-
-    patch.set(RaftCore, "_finish_reads", at_once)
+    patch.set(Leader, "finish_reads", at_once)
 
 
 def _vouch_of_any_size(patch: Patch) -> None:
     def suffices(self: Any, vouch: FollowerTerm) -> bool:
-        return bool(vouch.term == self.term)
+        return bool(vouch.term == self.replication.term)
 
-    patch.set(RaftCore, "_forms_quorum_with", suffices)
+    patch.set(Leader, "_forms_quorum_with", suffices)
 
 
 def _fresh_confirms(patch: Patch) -> None:
-    on_ack = RaftCore._process_ack
+    on_ack = Replication.on_ack
 
-    def confirming(self: Any, node: Any, ack: msg.Ack) -> None:
-        on_ack(self, node, msgspec.structs.replace(ack, fresh=False))
+    def confirming(self: Any, name: str, ack: msg.Ack) -> bool:
+        if ack.term == self.term and name in self._membership.peers:
+            self._membership.peers[name].confirmed_round = ack.read
+        return on_ack(self, name, ack)
 
-    patch.set(RaftCore, "_process_ack", confirming)
+    patch.set(Replication, "on_ack", confirming)
 
 
 def _read_before_noop(patch: Patch) -> None:
-    begin = RaftCore._begin_reads
-
-    def early(self: Any) -> bool:
-        noop = self._SyncObj__noopIDx
-        self._SyncObj__noopIDx = 0
-        try:
-            return begin(self)
-        finally:
-            self._SyncObj__noopIDx = noop
-
-    patch.set(RaftCore, "_begin_reads", early)
+    patch.set(Leader, "_begin_reads", lambda self: self._reads.begin(self._wal.commit))
 
 
 def _fresh_votes(patch: Patch) -> None:
@@ -283,59 +280,60 @@ def _fresh_votes(patch: Patch) -> None:
 
 def _learner_counted(patch: Patch) -> None:
     """Whoever is given everything counts."""
-    adopt = RaftCore._adopt_latest_configuration
+    track = Membership._track_peers
 
-    def adopted(self: Any) -> None:
-        adopt(self)
-        self._other_voters = set(self._peers.values())
+    def tracked(self: Any) -> None:
+        track(self)
+        self.voters = self.peers
 
-    patch.set(RaftCore, "_adopt_latest_configuration", adopted)
+    patch.set(Membership, "_track_peers", tracked)
 
 
 def _changes_at_once(patch: Patch) -> None:
     """A change may be made while the last one is not committed."""
 
     def checked(self: Any, asked: Any, new_id: int) -> Any:
-        return membership.apply_change(self.configuration, asked, new_id, self.progress)
+        members = self._membership
+        progress = members.replication_progress
+        return membership.apply_change(members.configuration, asked, new_id, progress)
 
-    patch.set(RaftCore, "check_change", checked)
+    patch.set(Reconfiguration, "check", checked)
 
 
 # ---- directories that go back
 
 
 def _match_index_never_lowered(patch: Patch) -> None:
-    take = RaftCore._process_ack
+    record = Progress.record_rejection
 
-    def keeping(self: Any, node: Any, ack: msg.Ack) -> None:
-        if not (ack.reset and ack.next_index <= self._match_index.get(node, 0)):
-            take(self, node, ack)
+    def keeping(self: Any, ack: msg.Ack, last_index: int) -> bool:
+        return ack.next_index > self.match_index and record(self, ack, last_index)
 
-    patch.set(RaftCore, "_process_ack", keeping)
+    patch.set(Progress, "record_rejection", keeping)
 
 
 def _shrunk_log_unnoticed(patch: Patch) -> None:
-    patch.set(RaftCore, "_highest_index_held", lambda _self, _node: 0)
+    patch.set(Progress, "highest_index_held", lambda _self, _commit: 0)
 
 
 def _votes_at_once(patch: Patch) -> None:
-    patch.set(RaftCore, "_awaits_rollback_check", property(lambda _self: False))
+    patch.set(RollbackGuard, "is_unchecked", lambda *_: False)
 
 
 def _committed_entries_not_compared(patch: Patch) -> None:
-    patch.set(core, "first_conflict_index", lambda *_: None)
+    patch.set(follower, "first_conflict_index", lambda *_: None)
 
 
 def _only_terms_compared(patch: Patch) -> None:
-    patch.set(core, "entry_checksum", lambda _entry: 0)
+    patch.set(replication, "entry_checksum", lambda _entry: 0)
 
 
 def _introductions_ignored(patch: Patch) -> None:
-    patch.set(RaftCore, "check_peer_membership", lambda *_: None)
+    patch.set(Membership, "check_peer_membership", lambda *_: None)
 
 
 def _uncommitted_members_claimed(patch: Patch) -> None:
-    patch.set(RaftCore, "committed_members", property(lambda self: self._latest_membership[1]))
+    patch.set(Membership, "committed_members", property(lambda self: self.latest[1]))
 
 
 # ---- what the state machine and its doors promise

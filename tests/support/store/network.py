@@ -142,6 +142,12 @@ class SimNetwork:
             its.on_disconnected(name)
             its.on_incoming_closed(name)
 
+    def reset_connections(self, name: str) -> None:
+        """Those that a member reaches learn that its connections have ended."""
+        for other, its in self.receivers.items():
+            if other != name and (name, other) not in self.cut:
+                asyncio.get_running_loop().call_soon(its.on_incoming_closed, name)
+
     def partition(self, *groups: set[str]) -> None:
         """Cut every link between members of different groups."""
         self.cut = {
@@ -172,6 +178,9 @@ class SimLink:
 
     def send(self, member: str, message: Message) -> bool:
         return self._network.send(self._name, member, message)
+
+    def reset_connections(self) -> None:
+        self._network.reset_connections(self._name)
 
     async def run(self, receiver: LinkReceiver) -> None:
         self._network.join(self._name, receiver)

@@ -76,7 +76,7 @@ class Probes:
             self._follow(name, core)
             self._look_at_campaigns(name, core)
         for name, core in cores:
-            if core.is_leader:
+            if core.terms.is_leader:
                 self._look_at_leader(name, core)
         self._turn += 1
         for place, (name, replica) in enumerate(running):
@@ -101,18 +101,21 @@ class Probes:
 
     def _look_at_leader(self, name: str, core: Any) -> None:
         wal = core._wal
-        commit = core.commit_index
+        commit = wal.commit
         pending = [index for index, _ in wal.configurations if index > commit]
-        if len(pending) > 1 and wal.term_at(pending[-1]) == core.term:
+        if len(pending) > 1 and wal.term_at(pending[-1]) == core.terms.term:
             self._complain(f"{name} changes the members twice at once: entries {pending}")
-        if (name, core.term) not in self._led:
-            self._led.add((name, core.term))
+        if (name, core.terms.term) not in self._led:
+            self._led.add((name, core.terms.term))
             self._has_all(name, core)
-        enough = [self._majority_has(commit, one) for one in (core.agreed, core.configuration)]
+        enough = [
+            self._majority_has(commit, one)
+            for one in (core.membership.agreed, core.membership.configuration)
+        ]
         if not any(enough):
             self._complain(
                 f"{name} committed entry {commit}, and disks have {sorted(self._durable.items())} "
-                f"of {[one.key for one in core.configuration.voters]}"
+                f"of {[one.key for one in core.membership.configuration.voters]}"
             )
 
     def _has_all(self, name: str, core: Any) -> None:
@@ -121,7 +124,7 @@ class Probes:
         if not last or core.applied >= last:
             return
         if core._wal.term_at(last) != self._terms[last]:
-            self._complain(f"{name} leads in term {core.term} without entry {last}")
+            self._complain(f"{name} leads in term {core.terms.term} without entry {last}")
 
     def _majority_has(self, index: int, configuration: MemberConfiguration) -> bool:
         voters = [one.key for one in configuration.voters]
@@ -131,12 +134,13 @@ class Probes:
         return have > len(voters) // 2
 
     def _look_at_campaigns(self, name: str, core: Any) -> None:
-        heard_s, term = self._heard.setdefault(name, (_now(), core.term))
-        alone = len(core.configuration.voters) == 1
-        if core.term > term and not alone and _now() > heard_s + _DEAF_S:
-            self._complain(f"{name} heard nobody since {heard_s:.3f}, and went to {core.term}")
+        heard_s, term = self._heard.setdefault(name, (_now(), core.terms.term))
+        alone = len(core.membership.configuration.voters) == 1
+        present = core.terms.term
+        if present > term and not alone and _now() > heard_s + _DEAF_S:
+            self._complain(f"{name} heard nobody since {heard_s:.3f}, and went to {present}")
         if _now() <= heard_s + _DEAF_S:
-            self._heard[name] = (heard_s, core.term)
+            self._heard[name] = (heard_s, present)
 
     def _read(self, name: str, replica: Replica) -> None:
         """Ask for a read: whoever answers must cover what had been applied anywhere."""

@@ -17,7 +17,7 @@ from wherry.store.members.membership import AddMember, RemoveMember
 from wherry.store.mvcc.log_commands import NOBODY, Expire, Grant, Revoke, encode_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import FollowerTerm
+from wherry.store.raft.leader import FollowerTerm
 from wherry.store.raft.state_machine import NoResult
 
 
@@ -28,7 +28,7 @@ def a_late_acknowledgement_of_an_older_term() -> None:
         got: list[int | NoResult] = []
         node(leader).propose(b"00000002", got.append)
         await asyncio.sleep(0.05)
-        stale = msg.Ack(node(leader).term - 1, 99, node(leader)._core.last_index + 1, True, False)
+        stale = msg.Ack(node(leader).term - 1, 99, node(leader)._wal.last_index + 1, True, False)
         node(leader).receive(one.name, stale)
         await asyncio.sleep(0.05)
         assert not got, "committed by the word of an older term"
@@ -47,7 +47,7 @@ def a_shorter_message_comes_again() -> None:
         held = list(wal.entries)
         prev = held[-4]
         world.network.partition({"a"}, {"b"}, {"c"})
-        node(one)._core._SyncObj__raftCommitIndex = prev[1]  # it has not heard of the rest yet
+        wal.commit = prev[1]  # it has not heard of the rest yet
         again = msg.Append(node(leader).term, 0, prev[1], prev[1], prev[2], held[-3:-2])
         node(one).receive(leader.name, again)
         assert wal.entries == held, "what was acknowledged was cut off"

@@ -187,6 +187,11 @@ class MemberLink:
         asyncio.get_running_loop().call_later(self._wires.delay_s(), deliver)
         return True
 
+    def reset_connections(self) -> None:
+        for name, _, receiver in self._others():
+            if self._wires.connected(self._host, name):
+                asyncio.get_running_loop().call_soon(receiver.on_incoming_closed, self._host)
+
     def _deliver(self, member: str, found: "tuple[Life, LinkReceiver]", message: Message) -> None:
         life, receiver = found
         same = self._members.get(member) is found

@@ -31,8 +31,8 @@ from wherry.machine.settings.flag_merging import Values
 from wherry.store.mvcc.log_commands import NOBODY, NOSPACE, Alarm, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import DirectoryDisk
+from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.inspection import inspect, replay_to_state
 from wherry.store.tools.read_only_directory import lock_directory

@@ -72,23 +72,23 @@ def test_leader_hands_over_when_its_disk_is_much_slower(leader_s, followers_s, o
 
 
 @pytest.mark.parametrize(
-    ("probes_s", "bytes_ahead", "trial_s", "seems_slow", "successor"),
+    ("probes_s", "bytes_ahead", "trial_s", "seems_slow", "resigns"),
     [
-        pytest.param([0.6, 0.6], 0, 0.003, True, "b", id="slow link or CPU"),
-        pytest.param([HANGS, HANGS], 0, 0.003, True, "b", id="no answer yet"),
-        pytest.param([0.3, 0.3], 0, 0.003, False, None, id="distant leader"),
-        pytest.param([0.001, 1.5], 0, 0.003, True, None, id="one pause"),
-        pytest.param([1, 0, 0, 1], 0, 0.003, True, "b", id="behind each large write"),
-        pytest.param([1, 1, 0, 0, 0, 0, 0], 0, 0.003, False, None, id="fast again"),
-        pytest.param([1, 1], 0, 1, True, None, id="all equally distant"),
-        pytest.param([7] * 4, 900_000, 0.003, True, "b", id="only its link is narrow"),
-        pytest.param([7] * 4, 900_000, 0.26, True, None, id="all equally narrow"),
-        pytest.param([2, 2], 0, None, True, None, id="no trial yet"),
-        pytest.param([], 0, 0.003, False, None, id="no probe yet"),
+        pytest.param([0.6, 0.6], 0, 0.003, True, True, id="slow link or CPU"),
+        pytest.param([HANGS, HANGS], 0, 0.003, True, True, id="no answer yet"),
+        pytest.param([0.3, 0.3], 0, 0.003, False, False, id="distant leader"),
+        pytest.param([0.001, 1.5], 0, 0.003, True, False, id="one pause"),
+        pytest.param([1, 0, 0, 1], 0, 0.003, True, True, id="behind each large write"),
+        pytest.param([1, 1, 0, 0, 0, 0, 0], 0, 0.003, False, False, id="fast again"),
+        pytest.param([1, 1], 0, 1, True, False, id="all equally distant"),
+        pytest.param([7] * 4, 900_000, 0.003, True, True, id="only its link is narrow"),
+        pytest.param([7] * 4, 900_000, 0.26, True, False, id="all equally narrow"),
+        pytest.param([2, 2], 0, None, True, False, id="no trial yet"),
+        pytest.param([], 0, 0.003, False, False, id="no probe yet"),
     ],
 )
-def test_leader_hands_over_when_its_link_is_much_slower(
-    probes_s, bytes_ahead, trial_s, seems_slow, successor
+def test_leader_resigns_when_its_link_is_much_slower(
+    probes_s, bytes_ahead, trial_s, seems_slow, resigns
 ):
     """The follower c never answers, which does not matter: b and the leader are a quorum."""
     health = LinkHealth(0.5)
@@ -99,19 +99,17 @@ def test_leader_hands_over_when_its_link_is_much_slower(
             health.record_answer("b", 2 * number, 2 * number + took_s)
     voters = [Voter("b", trials_s=[trial_s] if trial_s else []), Voter("c")]
     assert health.seems_slow(voters, 2, now) is seems_slow
-    handover = health.judge(voters, 2, now)
-    assert (handover and handover.to) == successor
-    assert health.judge(voters, 2, now) is None
+    assert bool(health.judge(voters, 2, now)) is resigns
 
 
-@pytest.mark.parametrize(("late_s", "successor"), [(2.7, "b"), (0.01, None), (-0.05, None)])
-def test_leader_hands_over_when_it_gets_the_cpu_in_rare_slices(late_s, successor):
+@pytest.mark.parametrize(("late_s", "resigns"), [(2.7, True), (0.01, False), (-0.05, False)])
+def test_leader_resigns_when_it_gets_the_cpu_in_rare_slices(late_s, resigns):
     health = LinkHealth(0.5)
     for now in (10, 13):
         health.record_probe(0, now, heartbeat_at=now - late_s)
         health.record_answer("b", now, now + 0.01)
-    handover = health.judge([Voter("b", trials_s=[0.003]), Voter("c")], 2, 13.1)
-    assert (handover and handover.to) == successor
+    why = health.judge([Voter("b", trials_s=[0.003]), Voter("c")], 2, 13.1)
+    assert bool(why) is resigns
 
 
 @pytest.mark.parametrize(

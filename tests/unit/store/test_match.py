@@ -39,7 +39,7 @@ class Row:
 
 
 ROWS = (
-    Row("new entries at the end", [1, 1], 1, (2, 1), [1], AppendMissing(2, 1, 0)),
+    Row("new entries at the end", [1, 1], 1, (2, 1), [1], AppendMissing(2, 0)),
     Row("a gap: go back to the end", [1, 1], 1, (4, 1), [1], RejectEntries(3)),
     Row("heartbeat that fits", [1, 1], 1, (2, 1), [], AlreadyMatched(2)),
     Row("heartbeat in the middle keeps the rest", [1, 1, 1], 1, (2, 1), [], AlreadyMatched(2)),
@@ -50,20 +50,20 @@ ROWS = (
         1,
         (1, 1),
         [1, 1, 1],
-        AppendMissing(3, 1, 2),
+        AppendMissing(3, 2),
     ),
-    Row("a real conflict is cut", [1, 1, 2, 2], 2, (2, 1), [3, 3], AppendMissing(2, 1, 0)),
-    Row("conflict behind a match", [1, 1, 2, 2], 2, (2, 1), [2, 3], AppendMissing(3, 2, 1)),
+    Row("a real conflict is cut", [1, 1, 2, 2], 2, (2, 1), [3, 3], AppendMissing(2, 0)),
+    Row("conflict behind a match", [1, 1, 2, 2], 2, (2, 1), [2, 3], AppendMissing(3, 1)),
     Row("prev conflicts: go on from the commit", [1, 1, 2, 2, 2], 2, (5, 3), [3], RejectEntries(3)),
     Row("all committed already", [1, 1, 1], 3, (1, 1), [1], AlreadyMatched(3)),
-    Row("partly committed", [1, 1, 1], 2, (1, 1), [1, 1, 4], AppendMissing(3, 1, 2)),
+    Row("partly committed", [1, 1, 1], 2, (1, 1), [1, 1, 4], AppendMissing(3, 2)),
     Row(
         "before what a snapshot holds",
         [1, 1, 1],
         3,
         (1, 1),
         [1, 1, 2],
-        AppendMissing(3, 1, 2),
+        AppendMissing(3, 2),
         first=3,
     ),
 )
@@ -108,7 +108,7 @@ def test_committed_entries_are_never_truncated_and_logs_converge(
         terms=terms,
     )
     match got:
-        case AppendMissing(index, _, skip):
+        case AppendMissing(index, skip):
             assert index >= commit
             result = mine[:index] + terms[skip:]
             assert result == leaders[: len(result)]

@@ -209,8 +209,7 @@ def test_a_new_leader_changes_nothing_before_its_own_term_is_committed() -> None
         leader = await settled(world)
         split(world, leader)
         new = await other_leader(world, leader)
-        raft = core(new)
-        raft._SyncObj__noopIDx = raft.commit_index + 1
+        core(new).leading.replication.first_index = node(new).commit_index + 1
         assert ask(new, RemoveMember(node(leader).member_id)) == [NoResult.BUSY]
         await world.stop()
 
@@ -232,7 +231,7 @@ def test_uncommitted_membership_change_is_reverted_by_a_new_leader() -> None:
         await eventually(lambda: old.machine.log == [1])
         assert node(old).configuration == before
         assert asked == [NoResult.UNKNOWN]
-        assert "d" not in core(old)._peers
+        assert "d" not in core(old).membership.peers
         await world.stop()
 
     run(main())
@@ -386,15 +385,17 @@ def test_wiped_member_takes_a_new_id_only_once_it_is_committed() -> None:
         await asyncio.sleep(0.01)
         term = node(leader).term
         raft = core(wiped)
-        before = raft.configuration
+        before = raft.membership.configuration
         active = ReplicationProgress({one.id for one in before.members}, {}, 1)
         own = number(before, wiped.name)
-        replaced = membership.apply_change(before, ReplaceMember(own), raft.member_id, active)
+        replaced = membership.apply_change(
+            before, ReplaceMember(own), node(wiped).member_id, active
+        )
         assert isinstance(replaced, MemberConfiguration)
         entry = (CONFIGURATION + membership.encode(replaced), 2, term)
         node(wiped).receive(leader.name, msg.Append(term, 0, 1, 1, 0, [entry]))
         await asyncio.sleep(0.1)
-        assert raft.configuration == replaced
+        assert raft.membership.configuration == replaced
         assert raft._wal.member_id == 0
         node(wiped).receive(leader.name, msg.Append(term, 0, 2, 2, term, []))
         await asyncio.sleep(0.1)

@@ -1,17 +1,14 @@
 """Raft, one danger at a time, in the simulated world."""
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 import pytest
-from pysyncobj.syncobj import SyncObj
 
 from support.store.members import Cluster, Member, cluster, node, others, propose
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.api.errors import ConfigError
-from wherry.store.raft import core, syncobj
 from wherry.store.raft import message as msg
 from wherry.store.raft.snapshot import list_snapshots, verify_snapshot
 from wherry.store.raft.state_machine import NoResult, RaftConfig
@@ -155,15 +152,14 @@ def test_acknowledgement_from_an_older_term_is_ignored() -> None:
         got: list[int | NoResult] = []
         node(leader).propose(b"00000002", got.append)
         await asyncio.sleep(0.05)
-        raft: Any = node(leader)._core
         term = node(leader).term
-        last = raft.last_index
-        before = raft.commit_index
+        last = node(leader)._wal.last_index
+        before = node(leader).commit_index
         for member in others(world, leader):
             stale = msg.Ack(term - 1, 99, last + 1, success=True, reset=False)
             node(leader).receive(member.name, stale)
         await asyncio.sleep(0.05)
-        assert raft.commit_index == before
+        assert node(leader).commit_index == before
         assert not got
         await world.stop()
 
@@ -338,9 +334,3 @@ def test_an_exception_in_apply_stops_the_member() -> None:
 def test_invalid_raft_configuration_is_rejected(config: RaftConfig, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         config.check()
-
-
-def test_installed_pysyncobj_is_the_audited_version() -> None:
-    check: Callable[[], None] = syncobj._check_audited_version
-    check()
-    assert SyncObj._SyncObj__applyLogEntries is not core.RaftCore._SyncObj__applyLogEntries

@@ -22,7 +22,7 @@ from support.store.members import (
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import FollowerTerm
+from wherry.store.raft.leader import FollowerTerm
 from wherry.store.raft.state_machine import NoResult
 
 
@@ -94,7 +94,7 @@ def test_read_waits_until_the_terms_first_entry_is_committed() -> None:
     async def main() -> None:
         world, leader, follower = await three()
         vouch = vouch_of(follower)
-        core(leader)._SyncObj__noopIDx = node(leader).commit_index + 1
+        core(leader).leading.replication.first_index = node(leader).commit_index + 1
         assert read(leader, vouch) == []
         await world.stop()
 

@@ -22,8 +22,8 @@ from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.members.membership import MemberInfo, decode
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError
+from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.wal import CONFIGURATION, NOOP, Wal
 
 
@@ -107,7 +107,7 @@ def test_wiped_founding_member_does_not_lead_by_its_old_configuration() -> None:
             ),
         )
         await asyncio.sleep(5)
-        assert core(first).last_index == entries[two - 1][1]
+        assert core(first)._wal.last_index == entries[two - 1][1]
         assert not node(first).is_leader
         world.network.heal()
         await eventually(lambda: not node(first).has_fresh_disk)

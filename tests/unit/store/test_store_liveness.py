@@ -131,18 +131,30 @@ def test_nothing_stalls_with_three_members(seed):
         pytest.param(
             405,
             "2.269 rate leader * 2028.04,990.643,483.902,236.373 3 for 27.502",
-            id="the successor still lacks entries when the time is up",
+            id="no follower has all entries",
         ),
         pytest.param(
             365,
             "2.357 rate leader * 1255.5,430.097,147.339 3 for 23.161",
-            id="the leader steps down while its entries are under way",
+            id="entries are under way",
         ),
     ],
 )
-def test_leadership_transfer_finishes_although_the_link_gets_narrower(seed, faults):
+def test_another_member_leads_although_the_link_gets_narrower(seed, faults):
     schedule = tuple(parse(faults, slow_faults.KINDS))
     assert fuzz(Plan(seed, members=5, faults=schedule, liveness=True)).in_time["write"] > 5
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(866, id="a transfer through the narrow link split the vote"),
+        pytest.param(908, id="the order to campaign waited for the narrow link"),
+        pytest.param(3272, id="the request for a trial waited for it"),
+    ],
+)
+def test_leader_gets_out_of_the_way_without_its_narrow_link(seed):
+    assert fuzz(Plan(seed, liveness=True)).in_time["write"] > 5
 
 
 def test_the_same_seed_is_the_same_run():

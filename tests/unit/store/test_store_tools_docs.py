@@ -41,6 +41,6 @@ def test_every_override_of_pysyncobj_is_in_the_table() -> None:
     found = set()
     for path in RAFT.glob("*.py"):
         found |= set(re.findall(r"def _SyncObj(__\w+)\(", path.read_text()))
-    assert len(found) > 5
+    assert len(found) == 4
     for name in found:
         assert f"`{name}`" in table, name

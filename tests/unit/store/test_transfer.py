@@ -10,10 +10,12 @@ from support.store.world import StoreWorld
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.kv import Put
+from wherry.store.members.membership import MemberInfo
 from wherry.store.raft.disk import CorruptError
-from wherry.store.raft.message import SnapshotAck, SnapshotChunk
+from wherry.store.raft.message import Ack, SnapshotAck, SnapshotChunk
+from wherry.store.raft.progress import Progress
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid_snapshot
-from wherry.store.raft.transfer import ASK_S, INSTALL_S, SnapshotTransfers
+from wherry.store.raft.transfer import ASK_S, INSTALL_S, SnapshotTransfer
 
 ROUNDS = count(1)
 
@@ -32,8 +34,8 @@ def add(disk: SimDisk, index: int, size: int) -> None:
     file.sync()
 
 
-def chunk(transfers: SnapshotTransfers, now: float) -> SnapshotChunk | None:
-    return transfers.next_chunk("b", 2, next(ROUNDS), now)
+def chunk(transfer: SnapshotTransfer, now: float) -> SnapshotChunk | None:
+    return transfer.next_chunk(2, next(ROUNDS), now)
 
 
 def ack(sent: SnapshotChunk | None, offset: int) -> SnapshotAck:
@@ -42,55 +44,54 @@ def ack(sent: SnapshotChunk | None, offset: int) -> SnapshotAck:
 
 
 def test_snapshot_chunks_are_sent_in_order_and_resent_only_when_lost() -> None:
-    transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
-    assert transfers.record_ack("b", ack(chunk(transfers, now=0), 0), now=0)
-    first = chunk(transfers, now=0)
+    transfer = SnapshotTransfer(disk_with((10, PIECE_BYTES + 7)))
+    assert transfer.record_ack(ack(chunk(transfer, now=0), 0), now=0)
+    first = chunk(transfer, now=0)
     assert (first.offset, len(first.data), first.size) == (0, PIECE_BYTES, PIECE_BYTES + 7)
-    assert chunk(transfers, now=0.1) is None, "it has yet to answer"
-    question = chunk(transfers, now=ASK_S)
+    assert chunk(transfer, now=0.1) is None, "it has yet to answer"
+    question = chunk(transfer, now=ASK_S)
     assert not question.data
-    assert transfers.record_ack("b", ack(first, PIECE_BYTES), now=1.1)
-    lost = chunk(transfers, now=1.1)
-    assert not transfers.record_ack("b", ack(question, PIECE_BYTES), now=1.2), "asked before it"
-    assert transfers.record_ack("b", ack(chunk(transfers, now=3), PIECE_BYTES), now=3)
-    second = chunk(transfers, now=3)
+    assert transfer.record_ack(ack(first, PIECE_BYTES), now=1.1)
+    lost = chunk(transfer, now=1.1)
+    assert not transfer.record_ack(ack(question, PIECE_BYTES), now=1.2), "asked before it"
+    assert transfer.record_ack(ack(chunk(transfer, now=3), PIECE_BYTES), now=3)
+    second = chunk(transfer, now=3)
     assert (second.offset, second.data) == (lost.offset, lost.data) == (PIECE_BYTES, bytes(7))
-    assert not transfers.record_ack("b", ack(second, second.size), now=3)
-    assert chunk(transfers, now=3 + INSTALL_S - 1) is None, "it installs"
-    assert chunk(transfers, now=3 + INSTALL_S).offset == 0
+    assert not transfer.record_ack(ack(second, second.size), now=3)
+    assert chunk(transfer, now=3 + INSTALL_S - 1) is None, "it installs"
+    assert chunk(transfer, now=3 + INSTALL_S).offset == 0
 
 
 def test_snapshot_transfer_resumes_on_a_new_connection() -> None:
-    transfers = SnapshotTransfers(disk_with((10, PIECE_BYTES + 7)))
-    question = chunk(transfers, now=0)
+    transfer = SnapshotTransfer(disk_with((10, PIECE_BYTES + 7)))
+    question = chunk(transfer, now=0)
     assert not question.data
-    assert transfers.record_ack("b", ack(question, PIECE_BYTES), now=0)
-    assert chunk(transfers, now=0).offset == PIECE_BYTES
+    assert transfer.record_ack(ack(question, PIECE_BYTES), now=0)
+    assert chunk(transfer, now=0).offset == PIECE_BYTES
 
 
 def test_outdated_snapshot_is_immediately_followed_by_the_newer_one() -> None:
     """The log began behind the snapshot by the time it was installed: seed 22458."""
     disk = disk_with((10, 5))
-    transfers = SnapshotTransfers(disk)
-    sent = chunk(transfers, now=0)
-    transfers.record_ack("b", ack(sent, 5), now=0)
+    transfer = SnapshotTransfer(disk)
+    progress = Progress(MemberInfo(2, "b", ""), snapshot=transfer)
+    transfer.record_ack(ack(chunk(transfer, now=0), 5), now=0)
     add(disk, 20, 6)
-    transfers.finish_if_caught_up("b", 9)
-    assert chunk(transfers, now=0.1) is None
-    transfers.finish_if_caught_up("b", 10)
-    newer = chunk(transfers, now=0.2)
-    assert newer is not None
-    assert newer.index == 20
+    progress.record_success(Ack(2, 0, 10, success=True, reset=False), last_index=30)
+    assert chunk(progress.snapshot, now=0.1) is None
+    progress.record_success(Ack(2, 0, 11, success=True, reset=False), last_index=30)
+    assert progress.snapshot is None
+    assert chunk(SnapshotTransfer(disk), now=0.2).index == 20
 
 
 def test_a_snapshot_that_was_deleted_meanwhile_is_replaced_by_the_newest() -> None:
     disk = disk_with((10, PIECE_BYTES + 1))
-    transfers = SnapshotTransfers(disk)
-    sent = chunk(transfers, now=0)
+    transfer = SnapshotTransfer(disk)
+    sent = chunk(transfer, now=0)
     add(disk, 20, 6)
     disk.delete(SnapshotId(10, 1).name)
-    transfers.record_ack("b", ack(sent, PIECE_BYTES), now=0.1)
-    newer = chunk(transfers, now=0.2)
+    transfer.record_ack(ack(sent, PIECE_BYTES), now=0.1)
+    newer = chunk(transfer, now=0.2)
     assert newer is not None
     assert (newer.index, newer.offset) == (20, 0)
 

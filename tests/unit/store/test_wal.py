@@ -55,18 +55,17 @@ def test_everything_synced_is_read_back(disk: Disk) -> None:
 
 def test_single_voter_syncs_its_commit_index_only_when_idle(disk: Disk) -> None:
     log = wal(disk)
-    log.commit_deferrals = 12
     before = log.syncs
     for index in range(1, 6):
         fill(log, index, index)
         log.sync()
         log.commit = index
         for _second in range(10):
-            log.save_commit()
+            log.save_commit(deferrals=12)
             log.sync()
     assert log.syncs - before == 5
     for _second in range(60):
-        log.save_commit()
+        log.save_commit(deferrals=12)
         log.sync()
     assert log.syncs - before == 6
     log.close()

@@ -26,8 +26,8 @@ from wherry.store.members.membership import (
     UpdateMember,
 )
 from wherry.store.mvcc.log_commands import Outcome
-from wherry.store.raft.core import MembersReply
 from wherry.store.raft.node import RaftNode
+from wherry.store.raft.reconfiguration import MembersReply
 from wherry.store.raft.state_machine import JoinResult, NoResult
 from wherry.store.rpc import messages
 

@@ -1,20 +1,37 @@
-"""Raft: elections and bookkeeping by PySyncObj 0.3.17; log, messages and reads of our own.
+"""Raft: terms and votes by PySyncObj 0.3.17; log, replication and reads of our own.
 
 Begin with `node.py`, the one class that other packages use, and go on to `core.py`.
 
-The protocol:
-
     node.py             runs one member in the event loop
-    core.py             elections, replication, membership changes, commands and reads
-    syncobj.py          adapts PySyncObj; the only module that imports it
+    core.py             passes ticks and messages to the parts below, and applies entries
+    member.py           the log, connections and clock that these parts share
     state_machine.py    the interface of what is replicated, `RaftConfig` and `NoResult`
     message.py          the messages between members
     link.py             the interface by which they are sent; the store's rpc package implements it
-    log_matching.py     decides what a follower does with the leader's entries
-    acks.py             the acknowledgements that a follower has yet to send
+
+Elections:
+
+    election.py         the election timer, pre-vote, and the rules for new disks
+    syncobj.py          term, vote and role; the only module that imports PySyncObj
+    rollback_guard.py   distrusts a member's vote right after its start
+    handover.py         how a leader transfers leadership, or resigns
+
+Replication:
+
+    leader.py           one term of leadership
+    replication.py      the leader sends entries, and commits
+    progress.py         what it knows about one follower
     proposals.py        the commands that wait for the log, and for their results
     read_rounds.py      the reads that wait for a round of heartbeats
-    divergence.py       detects that a member's history differs from the cluster's
+    follower.py         a follower appends entries, and acknowledges
+    log_matching.py     decides which of them it keeps, appends or cuts
+    acks.py             the acknowledgements that it has yet to send
+    divergence.py       detects that its history differs from the cluster's
+
+Membership:
+
+    membership.py       the configuration in force, and this member's id
+    reconfiguration.py  how a leader changes the configuration
 
 The disk:
 
@@ -34,9 +51,8 @@ Timing:
     latency.py          computes the election timeout from measured times
     latency_monitor.py  measures those times
     health.py           decides whether a leader hands over, and whether a member is ready
-    timers.py           pings, leadership transfers, and the guard against a rolled-back disk
 
-Why not PySyncObj as it is: docs/adr/0001. Every deviation is explained where it is made.
+Why not all of PySyncObj: docs/adr/0001.
 """
 
 import sys

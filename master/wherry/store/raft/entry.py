@@ -1,14 +1,15 @@
-"""A Raft log entry, the type bytes of no-op and membership entries, and sizes of entries. Pure."""
+"""A Raft log entry, the type bytes that begin one, and sizes of entries. Pure."""
 
 from typing import Final
 
 Entry = tuple[bytes, int, int]
-"""A log entry in PySyncObj's form: (command, index, term).
+"""A log entry: (command, index, term).
 
 So `entries[0][1]` is the index of a log's first entry, and `entries[-1][2]` the term of its last.
 """
 
 NOOP: Final = b"\x01"
+COMMAND: Final = b"\x10"  # for the state machine
 CONFIGURATION: Final = b"\x11"  # first byte of an entry that says who the members are
 
 

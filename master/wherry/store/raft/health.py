@@ -17,11 +17,11 @@ up the time that it is late, and hands over when that exceeds what an election w
 **A slow link or CPU** delays a probe that the leader sends behind its entries. But so do the
 entries themselves on a narrow link, and only the leader sends any. So a leader whose probe took
 over 0.5 s asks the followers for a *trial*: each sends the others 32 KB, and tells how long that
-took. The leader scales that to the bytes that were ahead of its probe. It hands over if two of its
-last five probes took three times as long, plus 0.5 s. A longer configured election timeout takes
-the place of these 0.5 s.
+took. They do so unasked if the leader leaves a probe of theirs unanswered. The leader scales that
+to the bytes that were ahead of its probe. It resigns if two of its last five probes took three
+times as long, plus 0.5 s. A longer configured election timeout takes the place of these 0.5 s.
 
-    the leader's probes   bytes ahead   trial    limit    hands over
+    the leader's probes   bytes ahead   trial    limit    resigns
     2 s                   0             3 ms     0.51 s   yes: its link or its CPU is slow
     7 s                   900 KB        3 ms     0.75 s   yes: only its link is narrow
     7 s                   900 KB        260 ms   22 s     no: all links are narrow
@@ -86,20 +86,6 @@ def describe_voters(
     return voters
 
 
-@dataclass(frozen=True, slots=True)
-class Handover:
-    """A leader's decision to transfer leadership.
-
-    Attributes:
-        to: The successor; None for the most up-to-date voter.
-        extra_s: How much longer than usual the successor may need to get the whole log.
-    """
-
-    to: str | None
-    why: str
-    extra_s: float = 0.0
-
-
 @dataclass(slots=True)
 class _Batch:
     """Entries up to `index`; `acknowledged_s` has the times of the followers, the fastest first."""
@@ -120,10 +106,11 @@ class DiskHealth:
 
     def judge(
         self, voters: Sequence[Voter], quorum: int, *, last: int, durable: int, now: float
-    ) -> Handover | None:
-        """Decide on the leader's disk, which has the entries up to `durable` of a log up to `last`.
+    ) -> str | None:
+        """Return why the leader's disk is too slow, or None.
 
-        Call it after each append, acknowledgement and fsync.
+        The disk has the entries up to `durable` of a log up to `last`. Call this after each append,
+        acknowledgement and fsync.
         """
         self._time_batches(voters, last, durable, now)
         elapsed_s = now - self._judged_at
@@ -144,10 +131,9 @@ class DiskHealth:
         if self._late_s <= patience_s:
             return None
         self._late_s = 0.0
-        return Handover(
-            None,
+        return (
             f"this member's disk is slow: an entry has waited {waited_s:.2f} s for its fdatasync, "
-            f"and the followers needed {followers_s:.2f} s",
+            f"and the followers needed {followers_s:.2f} s"
         )
 
     def _time_batches(self, voters: Sequence[Voter], last: int, durable: int, now: float) -> None:
@@ -224,18 +210,16 @@ class LinkHealth:
         """Whether the followers should make a trial."""
         return bool(self._slow_probes_s(voters, quorum, 0.0, now))
 
-    def judge(self, voters: Sequence[Voter], quorum: int, now: float) -> Handover | None:
+    def judge(self, voters: Sequence[Voter], quorum: int, now: float) -> str | None:
+        """Return why the leader's link or CPU is too slow, or None."""
         trials = [(_quorum_s(voter.trials_s, quorum), voter.name) for voter in voters]
         trial_s, best = min(trials, default=(math.inf, ""))
         slow_s = self._slow_probes_s(voters, quorum, trial_s, now)
         if len(slow_s) < _SLOW_PROBES:
             return None
-        self._probes.clear()
-        return Handover(
-            best,
+        return (
             f"this member's link or CPU is slow: a probe to a quorum took {max(slow_s):.2f} s, "
-            f"and {best} sent {TRIAL_BYTES >> 10} KB to a quorum in {trial_s:.2f} s",
-            extra_s=2 * max(slow_s),
+            f"and {best} sent {TRIAL_BYTES >> 10} KB to a quorum in {trial_s:.2f} s"
         )
 
     def _slow_probes_s(

@@ -105,6 +105,9 @@ class Latencies:
     def on_disconnected(self, member: str) -> None:
         self._peers.pop(member, None)
 
+    def is_connected(self, member: str) -> bool:
+        return member in self._peers
+
     def record_probe(
         self, member: str, fsync_s: float, election_s: float, round_trips_s: Mapping[str, float]
     ) -> None:
@@ -150,6 +153,10 @@ class Latencies:
             return 0.0
         # The oldest unanswered probe left one interval after the last answered one.
         return max(0.0, now - peer.answered_up_to - PROBE_S)
+
+    def is_overdue(self, member: str, now: float) -> bool:
+        """Whether `member` is connected, and has not answered the last probe before the next."""
+        return member in self._peers and self.unanswered_s(member, now) > PROBE_S / 2
 
     def round_trips_of(self, member: str) -> Mapping[str, float]:
         """Return the round trips that `member` has told of."""

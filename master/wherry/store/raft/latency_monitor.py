@@ -57,7 +57,7 @@ class LatencyMonitor:
         reaches = {
             name: seconds
             for name, seconds in latencies.round_trips_s.items()
-            if latencies.unanswered_s(name, now) < PROBE_S / 2
+            if not latencies.is_overdue(name, now)
         }
         trials_s = dict(self._trials_s) if now - self._trial_at < _TRIAL_VALID_S else {}
         probe = msg.Probe(
@@ -90,10 +90,15 @@ class LatencyMonitor:
             return
         self.latencies.record_probe(member, probe.fsync_s, probe.election_s, probe.round_trips_s)
         self.latencies.record_told_trials(member, probe.trials_s)
-        if probe.wants_trial and now - self._trial_at > _TRIAL_PAUSE_S:
+        if probe.wants_trial:
+            self.start_trial(member, now)
+
+    def start_trial(self, leader: str, now: float) -> None:
+        """Show a leader that seems slow how fast the links to the other followers are."""
+        if now - self._trial_at > _TRIAL_PAUSE_S:
             self._trial_at = now
             self._trials_s = {}
-            others = [name for name in self._members if name != member]
+            others = [name for name in self._members if name != leader]
             self.send_queued_probes(others, now, TRIAL_BYTES)
 
     def _record_round_trip(self, member: str, sent_at: float, now: float) -> None:

@@ -76,6 +76,10 @@ class PeerLink(Protocol):
         """Queue a message for `member`; return False if it had to be dropped. Never blocks."""
         ...
 
+    def reset_connections(self) -> None:
+        """End the outgoing connections, drop what is queued on them, and dial again."""
+        ...
+
     async def run(self, receiver: LinkReceiver) -> None:
         """Keep connections to all members, until cancelled."""
         ...

@@ -4,8 +4,8 @@
     leader     1  1  2  3  3      Entry 3 has the same term in both logs and is skipped.
     follower   1  1  2  2         Entry 4 conflicts: the follower cuts it, and appends 4 and 5.
 
-PySyncObj deletes everything behind `prev_index`, so a re-sent, shorter message would lose
-acknowledged entries. Here the log is cut only at a conflict, and never at or below the commit
+If a follower deleted everything behind `prev_index`, a re-sent, shorter message would lose
+acknowledged entries. So the log is cut only at a conflict, and never at or below the commit
 index, up to which every leader's log is the same. If `prev_index` itself conflicts, the leader is
 told to go on from the commit index, instead of walking back one entry per heartbeat.
 """
@@ -42,7 +42,6 @@ class AppendMissing:
     """The follower must append the sent entries from `skip` on, truncating after `prev_index`."""
 
     prev_index: int
-    prev_term: int
     skip: int
 
 
@@ -73,9 +72,4 @@ def match_entries(
     while skip < len(terms) and log.term_at(prev_index + skip + 1) == terms[skip]:
         skip += 1
     matched = prev_index + skip
-    if skip == len(terms):
-        return AlreadyMatched(matched)
-    before = log.term_at(matched)
-    if before is None:
-        raise AssertionError(f"entry {matched} is committed or matched, and not in the log")
-    return AppendMissing(matched, before, skip)
+    return AlreadyMatched(matched) if skip == len(terms) else AppendMissing(matched, skip)

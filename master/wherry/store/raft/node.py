@@ -20,19 +20,23 @@ from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, Change, MemberConfiguration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import FollowerTerm, MembersReply, RaftCore, initial_membership
+from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
+from wherry.store.raft.entry import NOOP
 from wherry.store.raft.health import NotReady
 from wherry.store.raft.latency import Latencies
 from wherry.store.raft.latency_monitor import LatencyMonitor
+from wherry.store.raft.leader import FollowerTerm, Leader
 from wherry.store.raft.link import PeerLink
+from wherry.store.raft.member import Member
+from wherry.store.raft.membership import initial_membership
 from wherry.store.raft.proposals import Reply
 from wherry.store.raft.read_rounds import ReadReply
+from wherry.store.raft.reconfiguration import MembersReply
 from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
-from wherry.store.raft.syncobj import loop_time
-from wherry.store.raft.transfer import SnapshotTransfers
+from wherry.store.raft.syncobj import Terms
 from wherry.store.raft.wal import Wal
 from wherry.store.raft.wal_syncer import WalSyncer
 
@@ -116,7 +120,7 @@ class RaftNode(Generic[R]):
     @property
     def leader(self) -> str | None:
         """Return the leader's name, as far as this member knows."""
-        return self._core.leader if self._core else None
+        return self._core.terms.leader if self._core else None
 
     @property
     def active_leader(self) -> str | None:
@@ -126,12 +130,16 @@ class RaftNode(Generic[R]):
     @property
     def is_leader(self) -> bool:
         """Whether this member believes that it leads."""
-        return self._core is not None and self._core.is_leader
+        return self._core is not None and self._core.terms.is_leader
+
+    @property
+    def _leading(self) -> Leader[R] | None:
+        return self._core.leading if self._core else None
 
     @property
     def term(self) -> int:
         """Return the current term."""
-        return self._core.term if self._core else 0
+        return self._core.terms.term if self._core else 0
 
     @property
     def applied_index(self) -> int:
@@ -141,7 +149,7 @@ class RaftNode(Generic[R]):
     @property
     def commit_index(self) -> int:
         """Return the index of the last entry known to be committed."""
-        return self._core.commit_index if self._core else 0
+        return self._wal.commit if self._core and self._wal else 0
 
     @property
     def durable_index(self) -> int:
@@ -186,26 +194,26 @@ class RaftNode(Generic[R]):
 
         It may be called at once, and may never be called if this member is stopped.
         """
-        if self._core is None:
+        if leading := self._leading:
+            leading.proposals.add(command, reply)
+            self.schedule_tick()
+        else:
             reply(NoResult.NOT_LEADER)
-            return
-        self._core.propose(command, reply)
-        self.schedule_tick()
 
     @property
     def forwarded_read_term(self) -> int:
         """Return the term to send with a forwarded read; 0 while this member's disk is new."""
-        return 0 if self._core is None or self.has_fresh_disk else self._core.term
+        return 0 if self.has_fresh_disk else self.term
 
     def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> None:
         """Give `reply` an index at which a read is linearizable; only on the leader.
 
         Pass `follower` only for reads that began before that member sent its term.
         """
-        if self._core is None:
+        if leading := self._leading:
+            leading.read_index(reply, follower)
+        else:
             reply(NoResult.NOT_LEADER)
-        elif self._core.read_index(reply, follower):
-            self.schedule_tick()
 
     def when_applied(self, index: int, reply: ReadReply) -> None:
         """Call `reply` when this replica has applied `index`."""
@@ -220,40 +228,41 @@ class RaftNode(Generic[R]):
 
     def transfer_leadership(self, to: str | None = None) -> bool:
         """Ask another member to lead; False if none can, or this member does not lead."""
-        return self._core is not None and self._core.transfer_leadership(to)
+        return self._leading is not None and self._leading.handover.start_transfer(to)
 
     @property
     def members(self) -> MemberConfiguration:
         """Return the membership that this member has applied; `configuration` may be newer."""
-        return self._core.agreed if self._core else MemberConfiguration(())
+        return self._core.membership.agreed if self._core else MemberConfiguration(())
 
     @property
     def configuration(self) -> MemberConfiguration:
         """Return the configuration in force on this member, committed or not."""
-        return self._core.configuration if self._core else MemberConfiguration(())
+        return self._core.membership.configuration if self._core else MemberConfiguration(())
 
     @property
     def member_id(self) -> int:
         """Return this member's id; 0 before it has one."""
-        return self._core.member_id if self._core else 0
+        return self._core.membership.member_id if self._core else 0
 
     @property
     def has_quorum_without_self(self) -> bool:
         """Whether the reachable voters would be a majority without this member."""
-        return self._core is not None and self._core.has_quorum_without_self
+        return self._core is not None and self._core.membership.has_quorum_without_self
 
     def report_disk_space(self, room: msg.DiskSpaceLevel) -> None:
         """Set the free disk space that this member reports in its acknowledgements."""
         if self._core is not None:
-            self._core.room = room
+            self._core.follower.room = room
 
     def full_disk_voters_needed(self, level: msg.DiskSpaceLevel) -> tuple[str, ...]:
         """Return the voters whose disks are at least as full as `level`, if a quorum needs one."""
-        return self._core.full_disk_voters_needed(level) if self._core else ()
+        core = self._core
+        return core.membership.full_disk_voters_needed(level, core.follower.room) if core else ()
 
     @property
     def members_catching_up(self) -> tuple[str, ...]:
-        return self._core.members_catching_up if self._core else ()
+        return self._core.membership.members_catching_up if self._core else ()
 
     @property
     def is_sole_voter_caught_up(self) -> bool:
@@ -261,8 +270,9 @@ class RaftNode(Generic[R]):
         core = self._core
         return (
             core is not None
-            and core.is_leader
-            and len(core.configuration.voters) == len(core.agreed.voters) == 1
+            and core.terms.is_leader
+            and not core.membership.voters
+            and len(core.membership.agreed.voters) == 1
             and core.is_settled
         )
 
@@ -270,14 +280,15 @@ class RaftNode(Generic[R]):
         self, change: Change, new_id: int
     ) -> MemberConfiguration | MemberError | NoResult:
         """Return the configuration after a change of members, or why it cannot be made now."""
-        return self._core.check_change(change, new_id) if self._core else NoResult.NOT_LEADER
+        leading = self._leading
+        return leading.reconfiguration.check(change, new_id) if leading else NoResult.NOT_LEADER
 
     def change_members(self, change: Change, new_id: int, reply: MembersReply) -> None:
         """Change the members; `reply` gets them when that is applied. Only on the leader."""
-        if self._core is None:
-            reply(NoResult.NOT_LEADER)
+        if leading := self._leading:
+            leading.reconfiguration.propose(change, new_id, reply)
         else:
-            self._core.change_members(change, new_id, reply)
+            reply(NoResult.NOT_LEADER)
 
     # ---- life
 
@@ -325,10 +336,25 @@ class RaftNode(Generic[R]):
             now=self._now,
         )
         header = self._snapshotter.restore(wal)
+        if not wal.entries:
+            wal.append(NOOP, 1, 0)
+        wal.commit = min(wal.commit, wal.last_index)
+        loop_time = asyncio.get_running_loop().time  # /metrics calls it in another thread
         wal.on_fsync = lambda seconds: self.monitor.record_fsync(seconds, loop_time())
         syncer = self._syncer = WalSyncer(wal, self._disk, self.latencies)
-        transfers = SnapshotTransfers(self._disk)
-        core: RaftCore[R] = RaftCore(config, wal, transfers, self, self._rng, syncer, self.monitor)
+        member = Member(
+            config,
+            Terms(config.name, wal),
+            wal,
+            syncer,
+            self._disk,
+            self._link,
+            self.latencies,
+            self,
+            self._rng,
+            loop_time,
+        )
+        core = RaftCore[R](member, self.monitor)
         wal.on_blocked = core.on_blocked
         if header is not None:
             core.resume_from_snapshot(header)
@@ -377,8 +403,8 @@ class RaftNode(Generic[R]):
                 self._applied = core.applied
                 self._on_applied()
                 self._serve_applied_waiters()
-            if core.leader != self._led_by:
-                self._led_by = core.leader
+            if core.terms.leader != self._led_by:
+                self._led_by = core.terms.leader
                 self._on_leader()
         except Exception as error:  # noqa: BLE001  # ends run(): see the module
             self._fail(error)
@@ -402,19 +428,19 @@ class RaftNode(Generic[R]):
     # ---- LinkReceiver
 
     def on_connected(self, member: str) -> None:
-        if self._core is not None:
-            self._core.on_connected(member)
-            self.schedule_tick()
+        self.monitor.on_connected(member, asyncio.get_running_loop().time())
+        self.schedule_tick()
 
     def on_disconnected(self, member: str) -> None:
         self.lost_connections[member] += 1
+        self.latencies.on_disconnected(member)
         if self._core is not None:
             self._core.on_disconnected(member)
 
     def on_incoming_closed(self, member: str) -> None:
         self.lost_connections[member] += 1
-        if self._core is not None:
-            self._core.on_incoming_closed(member)
+        if self._core is not None and member == self.leader:
+            self._core.election.on_leader_closed()
             self.schedule_tick()
 
     def on_partial_message(self, member: str) -> None:
@@ -441,9 +467,6 @@ class RaftNode(Generic[R]):
         self._snapshotter.applied_bytes += len(command)
         return self._machine.apply(command)
 
-    def send_message(self, member: str, message: msg.Message) -> bool:
-        return self._link.send(member, message)
-
     def members_changed(self, configuration: MemberConfiguration) -> None:
         self._on_members()
         self._link.set_peers(configuration)
@@ -458,12 +481,12 @@ class RaftNode(Generic[R]):
 
     @property
     def committed_members(self) -> bytes:
-        return self._core.committed_members if self._core else b""
+        return self._core.membership.committed_members if self._core else b""
 
     def check_peer_membership(self, member: str, committed_members: bytes) -> bool:
         try:
             if self._core is not None:
-                self._core.check_peer_membership(member, committed_members)
+                self._core.membership.check_peer_membership(member, committed_members)
         except DivergedError as error:
             self._fail(error)
         return self._core is not None

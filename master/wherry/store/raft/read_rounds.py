@@ -26,13 +26,11 @@ class ReadRounds:
     """The reads that wait at a leader.
 
     Attributes:
-        number: Of the newest round. The leader also raises it to tell new answers from old ones.
-        confirmed: The highest round that each follower has returned in this term.
+        number: Of the newest round.
     """
 
     def __init__(self) -> None:
         self.number = 0
-        self.confirmed: dict[str, int] = {}
         self._queued: list[ReadReply] = []
         self._rounds: deque[_Round] = deque()
 
@@ -43,24 +41,26 @@ class ReadRounds:
         """Begin a round for the queued reads; return False if there are none."""
         if not self._queued:
             return False
-        self.number += 1
-        self._rounds.append(_Round(self.number, commit, self._queued))
+        self._rounds.append(_Round(self.next_number(), commit, self._queued))
         self._queued = []
         return True
 
-    def confirm(self, member: str, number: int) -> None:
-        if number > self.confirmed.get(member, 0):
-            self.confirmed[member] = number
+    def next_number(self) -> int:
+        """Raise the number. The leader also does so to tell new answers from old ones."""
+        self.number += 1
+        return self.number
 
-    def finish(self, other_voters: Iterable[str], applied: int) -> None:
-        """Answer the reads that a majority has confirmed, and whose index is applied."""
+    def finish(self, confirmed: Iterable[int], applied: int) -> None:
+        """Answer the reads that a majority has confirmed, and whose index is applied.
+
+        `confirmed` has the newest round that each other voter has returned.
+        """
         rounds = self._rounds
         if not rounds:
             return
-        numbers = [self.confirmed.get(member, 0) for member in other_voters]
         # `self.number` is the leader's own confirmation. With rounds 9, 7, 5, 2 of four voters,
         # the item at index 4 // 2 is 5: the highest round that three of them have confirmed.
-        descending = sorted([*numbers, self.number], reverse=True)
+        descending = sorted([*confirmed, self.number], reverse=True)
         confirmed_by_majority = descending[len(descending) // 2]
         while rounds and rounds[0].number <= confirmed_by_majority and rounds[0].index <= applied:
             finished = rounds.popleft()
@@ -69,10 +69,7 @@ class ReadRounds:
 
     def refuse_all(self) -> None:
         """Refuse the waiting reads, so that their clients send them to the new leader."""
-        if not (self._rounds or self._queued):
-            return
-        replies = [reply for each in self._rounds for reply in each.replies] + self._queued
-        self._rounds.clear()
-        self._queued = []
-        for reply in replies:
+        for reply in [reply for each in self._rounds for reply in each.replies] + self._queued:
             reply(NoResult.NOT_LEADER)
+        self._rounds.clear()
+        self._queued.clear()

@@ -117,7 +117,7 @@ class Snapshotter(Generic[R]):
             return
         identity = SnapshotId(chunk.index, chunk.snapshot_term)
         if identity.index <= core.applied:
-            core.acknowledge_snapshot(member, core.commit_index + 1)
+            core.acknowledge_snapshot(member, core.applied + 1)
             return
         receiving = self._receiving
         if self._received is not None:  # being installed: one at a time
@@ -169,7 +169,7 @@ class Snapshotter(Generic[R]):
         term = wal.term_at(core.applied) if core is not None and wal is not None else None
         if core is None or term is None:
             return None
-        index, members = core.configuration_at(core.applied)
+        index, members = core.membership.configuration_at(core.applied)
         return snapshot.SnapshotHeader(core.applied, term, self._config.cluster, members, index)
 
     def schedule_recheck(self, identity: SnapshotId) -> None:
@@ -219,7 +219,7 @@ class Snapshotter(Generic[R]):
         core = self._core()
         if core is not None:
             ack = msg.SnapshotAck(
-                core.term, 0, damaged.index, damaged.term, msg.DAMAGED, fresh=True
+                core.terms.term, 0, damaged.index, damaged.term, msg.DAMAGED, fresh=True
             )
             self._link.send(member, ack)
 

@@ -16,7 +16,7 @@ does not start, because what was acknowledged may be gone:
 
 `fresh` means that the disk is new or an older copy, so the member may have forgotten votes and
 acknowledgements. Until a leader has sent it everything, its vote counts only if all members vote
-(`core.py`).
+(`election.py`).
 """
 
 import logging
@@ -95,9 +95,8 @@ class Wal:
         self.entries: list[Entry] = []
         self.term = 0
         self.vote: str | None = None
-        self.commit = 1  # a hint: everything up to here was committed when it was written
+        self.commit = 1  # Raft's commit index; the disk may have an older one (`save_commit`)
         self._written_commit = self._commit_waits = 0
-        self.commit_deferrals = 0  # see `save_commit`
         self.election_s = 0.0
         self._first = 0  # of the entries that the files hold; memory may begin later
         self.fresh = fresh
@@ -477,14 +476,14 @@ class Wal:
         self._buffer_hard_state()
         self.sync()
 
-    def save_commit(self) -> None:
+    def save_commit(self, deferrals: int = 0) -> None:
         """Record the commit index if it has advanced; called once a second.
 
-        For `commit_deferrals` calls, the record waits for another write to go with.
+        For `deferrals` calls, the record waits for another write to go with.
         """
         if self.commit > self._written_commit:
             self._commit_waits += 1
-            if self._commit_waits > self.commit_deferrals:
+            if self._commit_waits > deferrals:
                 self._buffer_hard_state()
 
     def become_voter(self) -> None:
@@ -513,6 +512,14 @@ class Wal:
         """Record the longest election timeout for the next start, with the next sync."""
         self.election_s = seconds
         self._buffer_meta_record()
+
+    @property
+    def last_index(self) -> int:
+        return self.entries[-1][1]
+
+    @property
+    def last_term(self) -> int:
+        return self.entries[-1][2]
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if it is not in memory."""

@@ -175,6 +175,10 @@ class NetworkLink:
         connection.send(encode(message))
         return True
 
+    def reset_connections(self) -> None:
+        for connection in [*self._outgoing.values(), *self._control.values()]:
+            connection.abort()
+
     async def run(self, receiver: LinkReceiver) -> None:
         self.receiver = receiver
         listener: Listener | None = None

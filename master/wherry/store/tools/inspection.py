@@ -17,8 +17,8 @@ import msgspec
 from wherry.api.errors import ConfigError
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
+from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.snapshot import SnapshotHeader, SnapshotId
 from wherry.store.raft.snapshotter import check_log_continuity
 from wherry.store.raft.wal import Wal

@@ -13,9 +13,8 @@ from pathlib import Path
 
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError, DiskReader
-from wherry.store.raft.entry import Entry
+from wherry.store.raft.entry import COMMAND, Entry
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotEncoder, SnapshotHeader
 from wherry.store.raft.snapshotter import check_log_continuity
 from wherry.store.raft.wal import Wal

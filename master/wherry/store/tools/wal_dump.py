@@ -34,8 +34,7 @@ from wherry.store.mvcc.operation import (
     UpdateOp,
 )
 from wherry.store.mvcc.state_machine import MvccState
-from wherry.store.raft.core import COMMAND
-from wherry.store.raft.entry import CONFIGURATION, NOOP
+from wherry.store.raft.entry import COMMAND, CONFIGURATION, NOOP
 from wherry.store.raft.wal_format import (
     CUT,
     ENTRY,

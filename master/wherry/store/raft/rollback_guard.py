@@ -1,62 +1,12 @@
-"""When a member pings, repeats a leadership transfer, and trusts its own vote after a start. Pure.
+"""Decides when a member trusts its own vote after a start. Pure.
 
 `now` is the event loop's time in seconds.
 """
 
 import math
-from dataclasses import dataclass
 from typing import Final
 
 _MEASURING_S: Final = 30.0  # after a start, until the round trips are sure to be known
-
-
-class PingTimer:
-    """Decides when the leader sends one follower a `Ping`, which overtakes entries.
-
-    A follower needs one when its heartbeats wait behind entries or behind a lost packet. It may
-    then be silent. Or it acknowledges one old message after another, and cannot tell that they are
-    old.
-    """
-
-    def __init__(self, heartbeat_s: float, now: float) -> None:
-        self._heartbeat_s = heartbeat_s
-        self.acknowledged_at = now  # the last answer to anything but a `Ping`
-        self._checked_at = -math.inf
-        self._checked_commit = 0
-
-    def is_due(self, *, matched: int, commit: int, now: float) -> bool:
-        """Tell whether to ping now, and record the check: one counts in each heartbeat interval."""
-        if now - self._checked_at < self._heartbeat_s:
-            return False
-        is_behind = matched < self._checked_commit
-        is_silent = now - self.acknowledged_at > 1.5 * self._heartbeat_s
-        self._checked_at = now
-        self._checked_commit = commit
-        return is_behind or is_silent
-
-
-@dataclass(slots=True)
-class LeadershipTransfer:
-    """A transfer under way.
-
-    The leader appends nothing until `successor` leads, or until `ends_at`.
-
-    Attributes:
-        is_link_slow: The leader hands over because its link or CPU is slow. Such a transfer is not
-            given up if the successor lacks entries at the end: another voter campaigns anyway.
-    """
-
-    successor: str
-    ends_at: float
-    is_link_slow: bool = False
-    timeout_now_sent_at: float = -math.inf
-
-    def take_timeout_now_turn(self, heartbeat_s: float, now: float) -> bool:
-        """Tell whether to send `TimeoutNow` now, and if so, record that it is sent."""
-        if now - self.timeout_now_sent_at <= heartbeat_s:
-            return False
-        self.timeout_now_sent_at = now
-        return True
 
 
 class RollbackGuard:
