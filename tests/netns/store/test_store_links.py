@@ -6,8 +6,9 @@ import pytest
 
 from support.pauses import attempts
 from support.store.real.hosts import Hosts, left_behind, members
-from support.store.real.process import Processes
+from support.store.real.process import PATIENT, Processes
 from support.store.real.recorder import ELECTION_PAUSE_S, Record, leader, recording
+from support.waiting import eventually
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
 
@@ -130,3 +131,26 @@ def test_store_stays_consistent_under_packet_loss_and_slow_links() -> None:
 
     asyncio.run(main())
     assert not left_behind()
+
+
+def test_leader_with_a_narrow_link_resigns_and_drops_what_it_had_queued() -> None:
+    """Bytes that still trickled out of its kernel would keep the followers from electing."""
+
+    async def main() -> None:
+        async with members(3, flags=PATIENT) as (processes, hosts):
+            first = await leader(processes)
+            client = processes.pinned(first, timeout_s=120)
+            large = [Put(b"/large", bytes(1_000_000))]
+            await client.txn([], large)  # the kernel's send buffers grow
+            hosts.narrow("800kbit", first)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(client.txn([], large))
+                await eventually(lambda: hosts.unsent_bytes(first) > 100_000)
+                await eventually(lambda: "no longer the leader" in processes.log(first))
+                assert "resigning: this member's link or CPU is slow" in processes.log(first)
+                assert hosts.unsent_bytes(first, "fin-wait-1") == 0
+                await leader(processes, without=first)
+                hosts.heal()
+            await client.close()
+
+    asyncio.run(main())

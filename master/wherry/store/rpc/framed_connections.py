@@ -13,6 +13,7 @@ import logging
 import os
 import socket
 import ssl
+import struct
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -301,8 +302,13 @@ class _Stream(asyncio.Protocol):
             self._transport.close()
 
     def abort(self) -> None:
-        if self._transport is not None:
-            self._transport.abort()
+        if self._transport is None:
+            return
+        if self._tcp is not None:
+            # Otherwise the kernel goes on sending its buffer, which takes minutes on a narrow link.
+            with contextlib.suppress(OSError):
+                self._tcp.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._transport.abort()
 
 
 def _parse_identity(certificate: dict[str, Any] | None) -> PeerIdentity | None:

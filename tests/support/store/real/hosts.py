@@ -84,14 +84,19 @@ class Hosts:
                 if other != name:
                     self._rule(name, other, f"numgen random mod 100 < {percent} drop")
 
-    def narrow(self, rate: str) -> None:
-        """Make what each member sends wait in a queue: `rate` as tc has it."""
-        for name in self.names:
+    def narrow(self, rate: str, *names: str) -> None:
+        """Make what these members, or all, send wait in a queue: `rate` as tc has it."""
+        for name in names or self.names:
             self._in(
                 name,
                 *("tc", "qdisc", "replace", "dev", "eth0", "root"),
                 *("tbf", "rate", rate, "burst", "16kb", "latency", "300ms"),
             )
+
+    def unsent_bytes(self, name: str, state: str = "established") -> int:
+        """Return how much the kernel of a host has queued on its TCP sockets in a state."""
+        sockets = self._in(name, "ss", "-Htn", "state", state).splitlines()
+        return sum(int(line.split()[1]) for line in sockets)
 
     def heal(self) -> None:
         """Undo all of the above."""

@@ -1,7 +1,7 @@
 """The list of masters, and the steps that make this machine one of them. Pure.
 
     not a member --AddMember--> learner --PromoteMember--> voter
-                                   ^ new disk: the leader does both (`store/raft/reconfiguration.py`)
+                                   ^ new disk: the leader does both (in the store)
 
 The store's members are the truth. Flags of `wherry up` say with whom a cluster began; what
 `cluster.yaml` remembers wins over them once it knows of others.
