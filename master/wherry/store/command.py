@@ -39,6 +39,7 @@ from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.diverged_directory import move_diverged_aside
+from wherry.store.tools.revision_jump import jump_if_sole_voter
 from wherry.system.memory import trim_heap
 
 DEFAULT_SOCKET: Final = Path("/run/wherry/store.sock")
@@ -148,6 +149,10 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
             snapshot_count=flags.snapshot_count,
         )
         config.check()
+        jumped = None
+        if read_wal_meta(disk) is not None:
+            now_s = runtime.clock.now()
+            jumped = await asyncio.to_thread(jump_if_sole_voter, disk, config, now_s, runtime.rng)
         link = NetworkLink(
             name, config.cluster, others, peer_network, flags.listen_peer, runtime.rng, address
         )
@@ -163,6 +168,7 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
             CompactionPolicy(flags.compaction_interval, flags.compaction_retain),
             free_bytes=disk.free_bytes,
             publish=page.publish,
+            state=jumped,
         )
         upkeep = MemberUpkeep(replica, disk, flags.quota_backend_bytes, memory_limit_bytes())
         local = f"unix://{flags.socket}"
@@ -184,7 +190,7 @@ def command(process: ProcessOptions, flags: StoreFlags) -> None:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(server.run())
                 tasks.create_task(upkeep.run())
-                tasks.create_task(_freeze_gc_when_ready(replica))
+                tasks.create_task(_finish_start(replica, has_jumped=jumped is not None))
                 tasks.create_task(_release_memory_periodically(replica))
                 tasks.create_task(saving.run())
                 if tls is not None:
@@ -254,12 +260,17 @@ def _read_stored_identity(disk: DirectoryDisk) -> tuple[str, JoinResult | None]:
     return meta.cluster, JoinResult(meta.id, meta.base) if meta.base else None
 
 
-async def _freeze_gc_when_ready(replica: Replica) -> None:
-    """Once the replica is ready, `gc.freeze()` its state, so Python's collector skips it."""
+async def _finish_start(replica: Replica, *, has_jumped: bool) -> None:
+    """Once the replica is ready, `gc.freeze()` its state, so Python's collector skips it.
+
+    A jump of the revision leaves a single snapshot. A second one makes damage to it harmless again.
+    """
     while not replica.ready:  # noqa: ASYNC110  # it may cease and begin to be
         await asyncio.sleep(0.1)
     gc.collect()
     gc.freeze()
+    if has_jumped and not replica.shortage.low_disk:
+        await replica.node.take_snapshot()
 
 
 async def _release_memory_periodically(replica: Replica) -> None:

@@ -344,40 +344,27 @@ def test_get_with_future_or_invalid_resource_version_fails() -> None:
     in_world(run)
 
 
-def test_watch_from_a_future_resource_version_waits_for_it() -> None:
-    """It tells what comes after that revision, and nothing of what comes before."""
+def test_watch_from_a_revision_that_the_store_has_not_reached_gets_410() -> None:
+    """The client saw that revision before the store was rolled back."""
 
     async def run(w: World) -> None:
-        now = (await page(w)).revision
-        options = WatchOptions(revision=str(now + 2), timeout_s=60.0)
-        told: list[str] = []
-
-        async def listen() -> None:
-            async for batch in w.registry.watch(
-                ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options
-            ):
-                told.extend(orjson.loads(event.object)["metadata"]["name"] for event in batch)
-
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(listen())
-            for name in "abcd":
-                await asyncio.sleep(1)
-                await w.create(kinds.CONFIG_MAP, "default", name=name)
-        assert told == ["c", "d"]
+        options = WatchOptions(revision=str((await page(w)).revision + 1), timeout_s=30.0)
+        events = w.registry.watch(ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options)
+        with pytest.raises(ExpiredError, match="ahead of the store"):
+            await anext(events, None)
 
     in_world(run)
 
 
-@pytest.mark.parametrize("bookmarks", [True, False])
-def test_watch_from_an_unreached_resource_version_ends_at_its_timeout(bookmarks: bool) -> None:
+def test_watch_from_a_revision_that_only_the_cache_has_not_reached_waits_for_it() -> None:
     async def run(w: World) -> None:
-        options = WatchOptions(revision=str(FUTURE), timeout_s=30.0, bookmarks=bookmarks)
-        began = w.clock.monotonic()
+        written = await w.store.txn([], [Put(b"/by-another-server", b"")])
+        assert w.registry.feed.revision < written.revision
+        options = WatchOptions(revision=str(written.revision), timeout_s=30.0)
         events = w.registry.watch(ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options)
         assert [batch async for batch in events] == []
-        assert w.clock.monotonic() - began == pytest.approx(30)
 
-    in_world(run)
+    in_world(run, slow=True)
 
 
 def test_initial_events_at_a_future_resource_version_time_out() -> None:

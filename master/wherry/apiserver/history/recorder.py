@@ -86,6 +86,9 @@ _DOUBT_S: Final = 3600.0
 """For this long after a start or a clock jump, the clock may be wrong, so nothing is deleted by
 age."""
 _MAX_GAPS: Final = 100
+_JUMP: Final = 100_000
+"""A store's revision jumps by this much or more at its start. The file must follow at once: the
+store's next start drops the revisions from before this one."""
 _ALL: Final = b"\0"
 _COMPACTED: Final = "this master did not record, and the store has since been compacted or restored"
 _CLOCK: Final = "this master's clock was set back"
@@ -400,7 +403,10 @@ class HistoryRecorder:
                     await asyncio.sleep(0)
         last = packer.last = max(packer.last, now)
         state = replace(state, until=last, last=last, revision=revision, author=author)
-        if packer.size_bytes or on_demand or last > self._in_file.until + _MINUTE_US:
+        is_due = (
+            last > self._in_file.until + _MINUTE_US or revision >= self._in_file.revision + _JUMP
+        )
+        if packer.size_bytes or on_demand or is_due:
             await self._append_batch(packer, state)
         else:  # only Leases were renewed, which is not worth a sync of an SD card
             self._reached = state

@@ -13,8 +13,8 @@ The revision that a list is served at follows Kubernetes' rules for `resourceVer
 A past state comes from the cache as far as its history reaches, and from the store beyond that.
 
 A get knows no match: "" is the object as it is now, "0" and "N" are served from the cache as above.
-A watch from "N" sends what changed after N, however late that is; only one that begins with the
-state at N is refused where N is not reached.
+A watch from "N" sends what changed after N. If the store has not reached N, it was rolled back
+since the client saw N, and the watch gets 410. kube-apiserver waits instead, and misses changes.
 """
 
 import asyncio
@@ -291,6 +291,13 @@ class RegistryReader:
         loop = asyncio.get_running_loop()
         end = None if options.timeout_s is None else loop.time() + options.timeout_s
         if since and not options.send_initial_events:
+            if not self._feed.has_reached(since) and since > (
+                now := await self._current_revision()
+            ):
+                raise ExpiredError(
+                    f"resource version {since} is ahead of the store ({now}), which may have been "
+                    "rolled back: list again"
+                )
             if not await self._feed.wait_for_revision(since, options.timeout_s):
                 return  # what is to be told has not happened in the time
         else:

@@ -7,6 +7,10 @@
     leases       id -> the keys that end with it
 
 A revision is open while `_put` and `_delete` collect what it changes, and closed by `_commit`.
+
+A jump of the revision (`jump_to`) is a compaction in the replicated state. The member that made it
+keeps the history from before it in memory, and serves reads and watches there until the next
+compaction. Only the revisions that were jumped over count as compacted.
 """
 
 from bisect import bisect_right
@@ -65,6 +69,7 @@ class Keyspace:
         self.pins = 0  # readers of snapshots; nothing is freed while there are any
         self.revision = 1
         self.compact_revision = 0
+        self._before_jump: tuple[int, int] | None = None  # the first and last revision still served
         self.leases: dict[int, GrantedLease] = {}
         self._histories: dict[bytes, KeyHistory] = {}
         self._keys: SortedList[bytes] = SortedList()
@@ -127,9 +132,31 @@ class Keyspace:
 
     # ---- compaction
 
+    def jump_to(self, revision: int) -> None:
+        """Continue at the later `revision`; see the module."""
+        self._before_jump = None
+        while self.sweep_compacted():
+            pass
+        self._before_jump = (self.compact_revision, self.revision)
+        self._swept_revision += revision - self.revision  # `_log` now ends at `revision`
+        self.revision = self.compact_revision = revision
+
+    def _position_before_jump(self, revision: int) -> int:
+        """Return the number that `_log` has for a revision below `compact_revision`.
+
+        Raises:
+            CompactedError: it is not one from before a jump that is still served.
+        """
+        if self._before_jump is None or revision > self._before_jump[1]:
+            raise CompactedError(self.compact_revision)
+        first, last = self._before_jump
+        if revision < first:
+            raise CompactedError(first)
+        return max(revision, 1) + self.compact_revision - last
+
     def sweep_compacted(self, limit: int = 256) -> bool:
         """Free up to `limit` compacted revisions; return whether there is more to free now."""
-        if self.pins:
+        if self.pins or self._before_jump:
             return False
         count = min(limit, self.compact_revision - self._swept_revision)
         if count <= 0:
@@ -145,7 +172,7 @@ class Keyspace:
     @property
     def swept(self) -> bool:
         """Whether the memory of all compacted revisions is freed."""
-        return self._swept_revision >= self.compact_revision
+        return self._swept_revision >= self.compact_revision or self._before_jump is not None
 
     def _prune_history(self, key: bytes) -> None:
         history = self._histories.get(key)
@@ -209,7 +236,7 @@ class Keyspace:
         if request.revision > self.revision:
             raise FutureRevisionError("etcdserver: mvcc: required revision is a future revision")
         if 0 < request.revision < self.compact_revision:
-            raise CompactedError(self.compact_revision)
+            self._position_before_jump(request.revision)
         return self._range(request, self.revision, most_bytes)
 
     def _range(self, request: Range | RangeOp, current: int, most_bytes: int = 0) -> RangeResult:
@@ -251,7 +278,7 @@ class Keyspace:
         """
         first, last = self._index_bounds(self._live, key, end)
         count = last - first
-        if self.revision - revision > count:
+        if self.revision - revision > count or revision < self.compact_revision:
             return sum(kv is not None for kv in self._versions_at(key, end, revision))
         for events in chain(self.retained_events(revision, self.revision), (self._pending,)):
             for event in events:
@@ -268,7 +295,7 @@ class Keyspace:
             CompactedError: revisions after `after` are no longer kept.
         """
         if after < self.compact_revision:
-            raise CompactedError(self.compact_revision)
+            after = self._position_before_jump(after)
         return self.retained_events(after, upto)
 
     def events_of_compact_revision(self) -> list[Event] | None:
@@ -277,6 +304,8 @@ class Keyspace:
         The events have no previous versions, because those are compacted. Return None if the state
         was restored from a snapshot that lacked the events.
         """
+        if self._before_jump:
+            return []
         revision = self.compact_revision
         if revision > self._swept_revision:
             events = self._log[revision - self._swept_revision - 1]

@@ -197,12 +197,17 @@ def key_chunk(kvs: Sequence[KeyValue]) -> bytes:
 
 
 class Restorer:
-    """Builds a state from a snapshot's chunks, and then replaces the current state with it."""
+    """Builds a state from a snapshot's chunks, and then replaces the current state with it.
+
+    A state that has the snapshot's very header is left as it is. After a jump of the revision, it
+    has the history that its snapshot lacks.
+    """
 
     def __init__(self, target: Replayable, empty: Replayable) -> None:
         self._target = target
         self._state = empty
         self._header: MvccSnapshotHeader | None = None
+        self._is_current = False
 
     def feed(self, chunk: bytes) -> None:
         """Take the next chunk of a snapshot; the first is its header."""
@@ -212,12 +217,15 @@ class Restorer:
                 raise ValueError(
                     f"snapshot format {self._header.format}, this version reads {FORMAT}"
                 )
+            self._is_current = self._header == self._target.header()
             self._state.begin_replay(self._header)
-        else:
+        elif not self._is_current:
             self._state.replay(*_decode_chunk(chunk))
 
     def finish(self) -> None:
         """Replace the target state with the restored one; `ValueError` if chunks are missing."""
+        if self._is_current:
+            return
         if self._header is None or self._state.revision != self._header.revision:
             raise ValueError(f"the snapshot is incomplete: it ends at {self._state.revision}")
         self._state.end_replay()

@@ -330,10 +330,12 @@ class MvccState(Keyspace):
         return Done(self.revision)
 
     def _compact(self, revision: int) -> Outcome:
-        if revision <= self.compact_revision:
-            return Refused(COMPACTED, self.compact_revision)
         if revision > self.revision:
             return Refused(FUTURE_REVISION)
+        if self._before_jump and revision > self._before_jump[0]:
+            self._before_jump = None
+        if revision <= self.compact_revision:
+            return Refused(COMPACTED, self.compact_revision)
         self.compact_revision = revision
         return Done(self.revision)
 
@@ -341,7 +343,7 @@ class MvccState(Keyspace):
         """Return the bytes that a compaction up to `revision` would free."""
         return sum(
             len(event.prev.key) + len(event.prev.value)
-            for events in self.retained_events(self.compact_revision, revision)
+            for events in self.retained_events(self._swept_revision, revision)
             for event in events
             if event.prev is not None
         )

@@ -54,7 +54,9 @@ class Watcher:
         if self.position >= state.revision:
             return None
         if state.revision - self.position > self._hub.max_lag:
-            raise CompactedError(max(state.compact_revision, state.revision - self._hub.max_lag))
+            oldest = state.revision - self._hub.max_lag
+            if oldest > state.compact_revision:  # else a compaction or a jump is in between
+                raise CompactedError(oldest)
         if state.revision - self.position > _SHARED_REVISIONS:
             self.position, batch = self._read_next_batch(state)
             return batch
@@ -69,15 +71,14 @@ class Watcher:
         """Return the revision read up to, and the next batch of matching events or None."""
         found: list[Event] = []
         size = 0
-        position = max(self.position, 1)  # revision 1 is the empty store, and has no events
         for events in state.events_between(self.position, state.revision):
-            position += 1
             matched = self.matching_events(events)
             if matched:
                 found += matched
                 for event in matched:
                     size += len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
                 if len(found) >= MAX_BATCH_EVENTS or size >= MAX_BATCH_BYTES:
+                    position = events[0].kv.mod_revision
                     break
         else:
             position = max(self.position, state.revision)
