@@ -1,11 +1,12 @@
 r"""`WritePlan`: a write as a value. Pure.
 
-A plan is computed from the current object, and performed as one transaction.
+A verb computes the new object from the current one, `registry/side_effects.py` makes a plan of the
+two, and the plan is performed as one transaction.
 
-    CurrentObject --(transform)--> WritePlan --(compares hold)--> one revision of the store
-                                       \+-(not)--> read again, transform again
+    CurrentObject --(transform)--> new value --> WritePlan --(guards hold)--> one revision
+                                                     \+-(not)--> read again, transform again
 
-A transform may run several times; it must have no effect besides its plan.
+A transform may run several times; it must have no effect besides its result and its guards.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,7 +16,7 @@ import msgspec
 
 from wherry.api.errors import StatusError
 from wherry.apiserver.cache.entry_codec import decode
-from wherry.store.kv import Compare, KeyValue, Op, Put
+from wherry.store.kv import Compare, KeyValue, Put
 
 
 class StaleEncryptedValue(KeyValue, frozen=True, gc=False):
@@ -66,12 +67,18 @@ class TxnGuard(msgspec.Struct, frozen=True):
 class WritePlan(msgspec.Struct, frozen=True):
     """One write of an object as a store transaction: put `value`, or delete if it is None.
 
-    The transaction requires all `guards` to hold, and also performs the operations in `also`.
+    The transaction requires all `guards` to hold, and also deletes the keys in `freed`. If the
+    object `expires`, it is put with a lease.
     """
 
     value: bytes | None
     guards: Sequence[TxnGuard] = ()
-    also: Sequence[Op] = ()
+    freed: Sequence[bytes] = ()
+    expires: bool = False
 
 
-Transform = Callable[[CurrentObject], Awaitable[WritePlan]]
+Make = Callable[[int, list[TxnGuard]], Awaitable[bytes]]
+"""Returns a new object's value, given the number of failed attempts. It appends to the list the
+guards that its decision rests on."""
+Transform = Callable[[CurrentObject, list[TxnGuard]], Awaitable[bytes | None]]
+"""Returns an object's next value, or None to remove it; it appends guards as `Make` does."""

@@ -8,7 +8,7 @@ Begin with `registry.py`, which implements the verbs. Then follow one of them fr
     request_options, prepare            the first steps: options, metadata and validation
     field_management, sent_fields       field managers
     graceful_deletion                   grace periods and finalizers
-    namespace_default_objects           what a new namespace gets
+    side_effects                        what goes with a write: leases, addresses, default objects
     allocator                           cluster IPs and node ports
     subresources/                       binding, eviction, scale, token and others
     write, write_author                 runs a plan as one transaction

@@ -22,7 +22,6 @@ unchanged, so none gives out an address after its deletion has begun.
 import ipaddress
 import random
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, zip_longest
 
@@ -45,7 +44,7 @@ from wherry.kinds.service import (
     node_port_numbers,
 )
 from wherry.kinds.service_address import fit_ip_families
-from wherry.store.kv import Compare, CompareTarget, DeleteRange, Event, KeyValue, Op, Put
+from wherry.store.kv import Compare, CompareTarget, Event, KeyValue, Put
 
 IP_PREFIX = b"/registry/ranges/serviceips/"
 PORT_PREFIX = b"/registry/ranges/servicenodeports/"
@@ -91,14 +90,6 @@ class AllocatedSet:
                 self._names.add(name)
 
 
-@dataclass(slots=True)
-class ServiceAllocation:
-    """The guards and writes that claim or release a Service's IPs and ports in its transaction."""
-
-    guards: list[TxnGuard] = field(default_factory=list)
-    ops: list[Op] = field(default_factory=list)
-
-
 class _NeedsServiceCIDRsError(Exception):
     """`--service-cluster-ip-range` cannot supply the IP; the caller must read the ServiceCIDRs."""
 
@@ -135,34 +126,40 @@ class ServiceAllocator:
         self.ips = AllocatedSet(IP_PREFIX)
         self.ports = AllocatedSet(PORT_PREFIX)
 
-    def allocate(
-        self, new: Object, old: Object | None, further: Sequence[ServiceCIDR] | None = None
-    ) -> ServiceAllocation:
+    async def allocate(
+        self, new: Object, old: Object | None, reader: RegistryReader
+    ) -> list[TxnGuard]:
         """Fill in the Service `new`'s missing cluster IPs and node ports.
 
-        Return the guards and writes that claim its new values, and release those that only `old`
-        had.
+        Return the guards that claim the values which `old` did not have.
 
         Raises:
             InvalidError: a requested address or port is taken or out of range.
             InternalError: nothing is free, or the port of a health check is taken.
-            _NeedsServiceCIDRsError: call again with the usable ServiceCIDRs in `further`.
         """
-        allocation = ServiceAllocation()
+        try:
+            return self._allocate(new, old, None)
+        except _NeedsServiceCIDRsError:
+            page = await reader.list(BUILT_IN[kinds.SERVICE_CIDR], "", ListOptions())
+        cidrs = (msgspec.json.decode(raw, type=ServiceCIDR) for raw in page.items)
+        return self._allocate(new, old, [one for one in cidrs if one.usable and not one.is_default])
+
+    def _allocate(
+        self, new: Object, old: Object | None, further: Sequence[ServiceCIDR] | None
+    ) -> list[TxnGuard]:
+        claims: list[TxnGuard] = []
         had_ips, _ = allocated_ips_and_ports(old)
         was = old["spec"] if old is not None else {}
         spec = new["spec"]
         if spec.get("type") != "ExternalName":
-            self._allocate_cluster_ips(new, had_ips, further, allocation)
+            self._allocate_cluster_ips(new, had_ips, further, claims)
         if spec.get("type") in ("NodePort", "LoadBalancer"):
-            self._allocate_node_ports(new, old, allocation)
+            self._allocate_node_ports(new, old, claims)
         if needs_health_check_node_port(spec) and not (
             needs_health_check_node_port(was) and was.get("healthCheckNodePort")
         ):
-            self._allocate_health_check_port(new, allocation)
-        kept = allocation_keys(new)
-        allocation.ops += [DeleteRange(key) for key in allocation_keys(old) if key not in kept]
-        return allocation
+            self._allocate_health_check_port(new, claims)
+        return claims
 
     # -- addresses --------------------------------------------------------------------------
 
@@ -171,7 +168,7 @@ class ServiceAllocator:
         new: Object,
         had: set[str],
         further: Sequence[ServiceCIDR] | None,
-        allocation: ServiceAllocation,
+        claims: list[TxnGuard],
     ) -> None:
         spec = new["spec"]
         if causes := fit_ip_families(spec, self._networks):
@@ -185,7 +182,7 @@ class ServiceAllocator:
                 continue
             address = self._pick_ip(
                 self._networks[family], asked
-            ) or self._pick_ip_from_service_cidrs(further, family, asked, allocation)
+            ) or self._pick_ip_from_service_cidrs(further, family, asked, claims)
             if not address and asked:
                 raise self._ip_allocation_error(
                     new, asked, "the provided network does not match the current range"
@@ -196,7 +193,7 @@ class ServiceAllocator:
             taken = partial(
                 self._ip_allocation_error, new, asked, "provided IP is already allocated"
             )
-            self._claim_key(new, IP_PREFIX + address.encode(), taken if asked else None, allocation)
+            self._claim_key(new, IP_PREFIX + address.encode(), taken if asked else None, claims)
         spec["clusterIP"] = addresses[0]
         spec["clusterIPs"] = addresses
 
@@ -211,7 +208,7 @@ class ServiceAllocator:
         further: Sequence[ServiceCIDR] | None,
         family: str,
         requested_ip: str | None,
-        allocation: ServiceAllocation,
+        claims: list[TxnGuard],
     ) -> str:
         """Return a cluster IP from the first ServiceCIDR in `further` that has one, else ""."""
         if further is None:
@@ -223,9 +220,7 @@ class ServiceAllocator:
                 ):
                     key = BUILT_IN[kinds.SERVICE_CIDR].storage_key("", cidr.metadata.name)
                     revision = int(cidr.metadata.resource_version)
-                    allocation.guards.append(
-                        TxnGuard(Compare(key, CompareTarget.MOD, "=", revision))
-                    )
+                    claims.append(TxnGuard(Compare(key, CompareTarget.MOD, "=", revision)))
                     return address
         return ""
 
@@ -258,9 +253,7 @@ class ServiceAllocator:
 
     # -- node ports -------------------------------------------------------------------------
 
-    def _allocate_node_ports(
-        self, new: Object, old: Object | None, allocation: ServiceAllocation
-    ) -> None:
+    def _allocate_node_ports(self, new: Object, old: Object | None, claims: list[TxnGuard]) -> None:
         """Allocate the `nodePort`s of a Service; in a new one, equal `port`s share a node port.
 
         Source: service REST storage, `initNodePorts` and `updateNodePorts`.
@@ -290,7 +283,7 @@ class ServiceAllocator:
             if old is None:
                 shared.setdefault(port["port"], asked)
             claimed.add(asked)
-            self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
+            self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, claims)
         if causes := check_duplicate_node_ports(spec):
             raise status_errors.invalid(self._resource, new["metadata"]["name"], causes)
 
@@ -313,7 +306,7 @@ class ServiceAllocator:
             new, fields.invalid(f"spec.ports[{index}].nodePort", requested_port, _TAKEN)
         )
 
-    def _allocate_health_check_port(self, new: Object, allocation: ServiceAllocation) -> None:
+    def _allocate_health_check_port(self, new: Object, claims: list[TxnGuard]) -> None:
         """Allocate the `healthCheckNodePort`, where nodes tell whether they have an endpoint.
 
         The port must differ from the Service's own node ports, including those that this write
@@ -334,7 +327,7 @@ class ServiceAllocator:
         else:
             asked = self._pick_free_port(node_port_numbers(spec), "HealthCheck NodePort 0")
             spec["healthCheckNodePort"] = asked
-        self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, allocation)
+        self._claim_key(new, b"%b%d" % (PORT_PREFIX, asked), lost, claims)
 
     def _pick_free_port(self, mine: set[int], what: str) -> int:
         first, last = self._node_ports
@@ -347,14 +340,13 @@ class ServiceAllocator:
     # -- both -------------------------------------------------------------------------------
 
     def _claim_key(
-        self, new: Object, key: bytes, lost: MakeRaceError | None, allocation: ServiceAllocation
+        self, new: Object, key: bytes, lost: MakeRaceError | None, claims: list[TxnGuard]
     ) -> None:
         meta = new["metadata"]
         owner = f"{meta.get('namespace', '')}/{meta['name']}".encode()
         is_free = Compare(key, CompareTarget.CREATE, "=", 0)
         # Kubernetes' dry run refuses a node port that is taken, but not a cluster IP.
-        allocation.guards.append(TxnGuard(is_free, lost, in_dry_run=self.ports.owns(key)))
-        allocation.ops.append(Put(key, owner))
+        claims.append(TxnGuard(is_free, lost, Put(key, owner), in_dry_run=self.ports.owns(key)))
 
     def _invalid_service_error(self, new: Object, cause: Cause) -> StatusError:
         return status_errors.invalid(self._resource, new["metadata"]["name"], [cause])
@@ -394,33 +386,6 @@ def _health_check_port_error(port: int, why: str) -> StatusError:
 
 def _range_full_error(what: str) -> StatusError:
     return status_errors.internal_error(f"failed to allocate a {what}: range is full")
-
-
-class ServiceAddresses:
-    """Allocates cluster IPs and node ports for Services; does nothing for other kinds."""
-
-    def __init__(self, allocator: ServiceAllocator, reader: RegistryReader) -> None:
-        self._allocator = allocator
-        self._reader = reader
-
-    async def allocate(
-        self, resource: Resource, new: Object, old: Object | None, *, again: bool
-    ) -> ServiceAllocation:
-        """Allocate the cluster IPs and node ports of `new` in place, if it is a Service.
-
-        With `again`, after a failed transaction, the caches catch up with the store first.
-        """
-        if resource.kind != kinds.SERVICE:
-            return ServiceAllocation()
-        if again:
-            await self._reader.catch_up_to_now()
-        try:
-            return self._allocator.allocate(new, old)
-        except _NeedsServiceCIDRsError:
-            page = await self._reader.list(BUILT_IN[kinds.SERVICE_CIDR], "", ListOptions())
-        cidrs = (msgspec.json.decode(raw, type=ServiceCIDR) for raw in page.items)
-        further = [cidr for cidr in cidrs if cidr.usable and not cidr.is_default]
-        return self._allocator.allocate(new, old, further)
 
 
 def kubernetes_service_ip(cidr: str) -> str:

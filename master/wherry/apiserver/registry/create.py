@@ -1,10 +1,10 @@
 """Creates an object: the steps between a decoded body and one transaction of the store.
 
     schema -> name -> uid and defaults -> field managers -> mutating admission -> validation
-    -> validating admission -> addresses -> "put the object, if its key does not exist"
+    -> validating admission -> side effects -> "put the object, if its key does not exist"
 
-If another writer makes the transaction fail, `_plan_create` repeats the built-in mutating plugins
-and the steps from validating admission on.
+If another writer makes the transaction fail, `_admit_new_object` repeats the built-in mutating
+plugins and the steps from validating admission on.
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,6 @@ from wherry.apiserver import status_errors
 from wherry.apiserver.admission.builtin.namespace_fence import is_summed_by_fence
 from wherry.apiserver.admission.builtin.quota import is_tracked_by_quota
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
-from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.cpu_offload import is_large, offload_if_long, validate_in_steps
 from wherry.apiserver.registry import field_management, prepare, sent_fields
@@ -28,9 +27,8 @@ from wherry.apiserver.registry.dependencies import (
     normalize_mutated,
     to_write_result,
 )
-from wherry.apiserver.registry.namespace_default_objects import default_object_writes
 from wherry.apiserver.verbs import ApiRequest, WriteResult
-from wherry.apiserver.write_plan import WritePlan
+from wherry.apiserver.write_plan import TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.system.name import generate_name, new_uid
 
@@ -101,9 +99,9 @@ async def create_schema_checked(
         await parts.admission.validate(replace(attempt, guards=[]), parts)
         raise BadRequestError("resourceVersion should not be set on objects to be created")
 
-    plan = partial(_plan_create, parts, attempt, with_final_name.name)
+    make = partial(_admit_new_object, parts, attempt)
     if not (is_tracked_by_quota(request, parts) or is_summed_by_fence(request, parts)):
-        return to_write_result(await parts.writer.create(with_final_name, plan), created=True)
+        return to_write_result(await parts.writer.create(with_final_name, make), created=True)
     # A ResourceQuota, or a fence (the limits of a tenant's namespace), counts this object. Such
     # creations run one at a time in a namespace, or all but one would conflict and be retried.
     if parts.list_cached(_WEBHOOKS):
@@ -111,28 +109,18 @@ async def create_schema_checked(
         # Their answers are remembered; the guards of this run are thrown away with the copy.
         await parts.admission.validate(replace(attempt, guards=[]), parts)
     async with parts.turns.lock_namespace(request.namespace, parts):
-        return to_write_result(await parts.writer.create(with_final_name, plan), created=True)
+        return to_write_result(await parts.writer.create(with_final_name, make), created=True)
 
 
-async def _plan_create(
-    parts: RegistryDependencies, attempt: AdmissionAttempt, name: str, failures: int
-) -> WritePlan:
-    """Run validating admission on a new object, and return the `WritePlan` that creates it.
+async def _admit_new_object(
+    parts: RegistryDependencies, attempt: AdmissionAttempt, failures: int, guards: list[TxnGuard]
+) -> bytes:
+    """Run validating admission on a new object, and return its value.
 
     `failures` is the number of transactions that have already failed for the request.
     """
-    again = failures > 0
-    if again:
+    if failures:
         await parts.admission.mutate_again(attempt, parts)
     await parts.admission.validate(attempt, parts)
-    resource = attempt.request.resource
-    obj = attempt.object
-    if resource.kind == kinds.SERVICE:
-        # A copy, because the next attempt must not see an address that was taken meanwhile.
-        new = copy_json(obj)
-        allocation = await parts.addresses.allocate(resource, new, None, again=again)
-        return WritePlan(encode(new), [*attempt.guards, *allocation.guards], allocation.ops)
-    if resource.kind == kinds.NAMESPACE and parts.namespace_content:
-        absence_guards, default_object_puts = await default_object_writes(parts, name, again=again)
-        return WritePlan(encode(obj), [*attempt.guards, *absence_guards], default_object_puts)
-    return WritePlan(encode(obj), attempt.guards)
+    guards += attempt.guards
+    return encode(attempt.object)

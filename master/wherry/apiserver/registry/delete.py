@@ -15,9 +15,9 @@ from wherry.apiserver.cache.entry_codec import encode
 from wherry.apiserver.registry import graceful_deletion
 from wherry.apiserver.registry.dependencies import RegistryDependencies, to_write_result
 from wherry.apiserver.registry.request_options import check_delete_preconditions
-from wherry.apiserver.registry.update import plan_update
+from wherry.apiserver.registry.update import next_value
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, ListPage, WriteResult
-from wherry.apiserver.write_plan import CurrentObject, WritePlan
+from wherry.apiserver.write_plan import CurrentObject, TxnGuard
 
 _DELETES_AT_ONCE = 64
 """How many objects of a collection are deleted concurrently, so that the store syncs once for
@@ -38,7 +38,7 @@ async def delete(
     # first stored with that mark, and then removed, as in Kubernetes. This is such a pod's uid.
     forced: str | None = None
 
-    async def transform(current: CurrentObject) -> WritePlan:
+    async def transform(current: CurrentObject, _guards: list[TxnGuard]) -> bytes | None:
         nonlocal forced
         old = current.decode()
         if listed and old["metadata"].get("uid") != listed:
@@ -47,23 +47,22 @@ async def delete(
             AdmissionOperation.DELETE, request, old=old, fresh=current.fresh, deletion=options
         )
         await parts.admission.admit(attempt, parts)
-        plan = plan_deletion(parts, request, old, old, current, options)
+        new = value_after_deletion(parts, request, old, old, current, options)
         forced = None
         if (
-            plan.value is None
+            new is None
             and not request.dry_run
             and graceful_deletion.pod_may_be_running(request.resource.kind, old)
         ):
             forced, meta = old["metadata"].get("uid", ""), dict(old["metadata"])
             graceful_deletion.set_deletion_timestamp(meta, 0, parts.clock.now())
-            return WritePlan(encode({**old, "metadata": meta}))
-        return plan
+            return encode({**old, "metadata": meta})
+        return new
 
-    async def remove(current: CurrentObject) -> WritePlan:
+    async def remove(current: CurrentObject, _guards: list[TxnGuard]) -> None:
         old = current.decode()
         if old["metadata"].get("uid", "") != forced:
             raise status_errors.not_found(request.resource, request.name)
-        return WritePlan(None)
 
     done = to_write_result(await parts.writer.update_or_delete(request, transform))
     if forced is not None:
@@ -79,15 +78,15 @@ async def delete(
     return WriteResult(orjson.dumps(pod), deleted=True)
 
 
-def plan_deletion(
+def value_after_deletion(
     parts: RegistryDependencies,
     request: ApiRequest,
     last: Object,
     old: Object,
     current: CurrentObject,
     options: DeleteOptions,
-) -> WritePlan:
-    """Return the `WritePlan` that removes the object `old`, or marks it for deletion.
+) -> bytes | None:
+    """Return None to remove the object `old`, or the value that marks it for deletion.
 
     If the object is only marked, the mark is set on `last`: `old` with any last changes.
     """
@@ -97,8 +96,8 @@ def plan_deletion(
         resource.kind, last, options, now=parts.clock.now()
     )
     if isinstance(decision, graceful_deletion.MarkForDeletion):
-        return plan_update(resource, decision.object, old, current)
-    return WritePlan(None)
+        return next_value(resource, decision.object, old, current)
+    return None
 
 
 async def delete_collection(

@@ -1,4 +1,4 @@
-"""The dependencies that the registry's verbs share: reader, writer, admission, addresses."""
+"""The dependencies that the registry's verbs share: reader, writer, admission."""
 
 import random
 from collections.abc import Callable, Mapping, Sequence
@@ -14,7 +14,6 @@ from wherry.apiserver.admission.builtin.quota import QuotaLocks
 from wherry.apiserver.admission.chain import AdmissionChain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.entry_codec import CacheEntry, with_revision
-from wherry.apiserver.registry.allocator import ServiceAddresses
 from wherry.apiserver.registry.custom.conversion import CustomResourceConverter
 from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.read import RegistryReader
@@ -41,14 +40,10 @@ class RegistryDependencies:
     reader: RegistryReader
     writer: StoreWriter
     admission: AdmissionChain
-    addresses: ServiceAddresses
     tokens: TokenRequestHandler
-    root_ca: str
     catalogue: Catalogue
     authorizer: Authorizer
     converter: CustomResourceConverter
-    namespace_content: bool = True
-    """Whether a namespace is created together with its default ServiceAccount and CA ConfigMap."""
     turns: QuotaLocks = field(default_factory=QuotaLocks)
     _parsed: dict[object, tuple[int, list[Any]]] = field(default_factory=dict)
 

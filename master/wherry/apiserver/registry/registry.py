@@ -20,11 +20,7 @@ from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.cache.store_feed import CacheSubscriber, FeedSubscriber, StoreFeed
 from wherry.apiserver.registry import delete, update
-from wherry.apiserver.registry.allocator import (
-    ServiceAddresses,
-    ServiceAllocator,
-    kubernetes_service_ip,
-)
+from wherry.apiserver.registry.allocator import ServiceAllocator, kubernetes_service_ip
 from wherry.apiserver.registry.compaction import CompactedRevision, Compactor
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
@@ -36,6 +32,7 @@ from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.registry.event_lease import EventLease
 from wherry.apiserver.registry.leak_sweep import LeakSweep
 from wherry.apiserver.registry.request_options import VIEWS, not_served_error
+from wherry.apiserver.registry.side_effects import SideEffects
 from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.registry.subresources.action_dispatch import perform_action
 from wherry.apiserver.registry.subresources.token_request import TokenRequestHandler
@@ -122,14 +119,12 @@ class Registry:
                 store,
                 self._reader,
                 self.caches,
+                SideEffects(self._reader, services, self.config, clock, rng),
                 event_lease,
                 clock if self.config.authors else None,
             ),
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
-            addresses=ServiceAddresses(services, self._reader),
             tokens=TokenRequestHandler(self.config.tokens, clock=token_clock or clock, rng=rng),
-            root_ca=self.config.root_ca,
-            namespace_content=self.config.namespace_content,
             catalogue=self.catalogue,
             authorizer=self.authorizer,
             converter=converter,

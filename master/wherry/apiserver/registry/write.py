@@ -5,11 +5,10 @@ overwrite each other unseen. The first attempt builds on the cache, so a write w
 needs no read. If that attempt would refuse the request, the decision is repeated on a fresh read,
 because the cached object may have been stale.
 
-What must go with every write of a kind is added here, so that no verb or subresource can forget it:
-an Event gets a lease, and the removal of a Service frees its addresses.
+Verbs give only the new object. What must go with it, such as a lease, comes from `side_effects.py`.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 import msgspec
@@ -23,18 +22,18 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
-from wherry.api.kinds import LEASE, SERVICE
+from wherry.api.kinds import LEASE
 from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.cache.entry_codec import decode
-from wherry.apiserver.registry.allocator import allocation_keys
-from wherry.apiserver.registry.event_lease import EVENT_PREFIX, EventLease
+from wherry.apiserver.registry.event_lease import EventLease
 from wherry.apiserver.registry.full_store_writes import is_allowed_when_store_full
 from wherry.apiserver.registry.read import RegistryReader
+from wherry.apiserver.registry.side_effects import SideEffects
 from wherry.apiserver.registry.write_author import author_put_op
 from wherry.apiserver.verbs import ApiRequest
 from wherry.apiserver.write_plan import (
     CurrentObject,
+    Make,
     StaleEncryptedValue,
     Transform,
     TxnGuard,
@@ -81,19 +80,19 @@ class StoreWriter:
         store: Store,
         reader: RegistryReader,
         caches: dict[Resource, WatchCache],
+        effects: SideEffects,
         event_lease: EventLease,
         author_clock: Clock | None = None,
     ) -> None:
+        self._effects = effects
         self._event_lease = event_lease
         self._author_clock = author_clock
         self._store = store
         self._reader = reader
         self._caches = caches
 
-    async def create(
-        self, request: ApiRequest, make: Callable[[int], Awaitable[WritePlan]]
-    ) -> WriteOutcome:
-        """Store a new object by the `WritePlan` that `make(attempt)` returns, retrying lost races.
+    async def create(self, request: ApiRequest, make: Make) -> WriteOutcome:
+        """Store the new object that `make` returns, retrying lost races.
 
         Raises:
             AlreadyExistsError: an object of this name exists.
@@ -104,7 +103,9 @@ class StoreWriter:
         taken = partial(status_errors.already_exists, resource, name)
         absent = TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
-            plan = await make(attempt)
+            guards: list[TxnGuard] = []
+            new = await make(attempt, guards)
+            plan = await self._effects.plan_write(request, b"", new, guards, again=attempt > 0)
             if request.dry_run:
                 if await self._reader.find(key) is not None:
                     raise status_errors.already_exists(resource, name)
@@ -123,7 +124,7 @@ class StoreWriter:
         raise InternalError(f"creation of {name!r} failed after {_ATTEMPTS} conflicts")
 
     async def update_or_delete(self, request: ApiRequest, transform: Transform) -> WriteOutcome:
-        """Update or delete an object by the `WritePlan` from `transform`, retrying on conflicts.
+        """Update or delete an object as `transform` says, retrying on conflicts.
 
         Raises:
             NotFoundError: there is no such object.
@@ -136,8 +137,12 @@ class StoreWriter:
         cached = None if request.dry_run else self._current_from_cache(resource, key)
         current = cached or await self._current_from_store(resource, key, name)
         for _ in range(_ATTEMPTS):
+            guards: list[TxnGuard] = []
             try:
-                plan = await transform(current)
+                new = await transform(current, guards)
+                plan = await self._effects.plan_write(
+                    request, current.value, new, guards, again=current.fresh
+                )
             except StatusError:
                 if current.fresh:
                     raise
@@ -210,13 +215,13 @@ class StoreWriter:
         lease = 0
         writes: list[Op]
         if plan.value is None:
-            writes = [DeleteRange(key), *plan.also]
-            if request.resource.kind == SERVICE:
-                writes += map(DeleteRange, allocation_keys(decode(last)))
+            writes = [DeleteRange(key)]
         else:
-            if key.startswith(EVENT_PREFIX):
+            if plan.expires:
                 lease = await self._lease_for_event(is_essential=is_essential)
-            writes = [Put(key, plan.value, lease), *plan.also]
+            writes = [Put(key, plan.value, lease)]
+        if plan.freed:
+            writes += map(DeleteRange, plan.freed)
         reads: dict[bytes, Op] = {key: Range(key)}  # run if a guard does not hold
         for guard in guards:
             compares.append(guard.compare)

@@ -11,18 +11,16 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from msgspec.structs import replace
-
 from wherry.api import Object
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
 from wherry.apiserver.cache.entry_codec import CacheEntry
 from wherry.apiserver.registry import update
 from wherry.apiserver.registry.custom.converting_storage import DEFINITIONS
 from wherry.apiserver.registry.custom.crd_tracker import RETRY_S, CrdTracker, TrackedCrd
-from wherry.apiserver.registry.delete import plan_deletion
+from wherry.apiserver.registry.delete import value_after_deletion
 from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
-from wherry.apiserver.write_plan import CurrentObject, TxnGuard, WritePlan
+from wherry.apiserver.write_plan import CurrentObject, TxnGuard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
@@ -122,10 +120,10 @@ class CrdController:
         request = ApiRequest("delete", stored, meta.namespace, meta.name)
         options = DeleteOptions(uid=meta.uid)
 
-        async def transform(current: CurrentObject) -> WritePlan:
+        async def transform(current: CurrentObject, guards: list[TxnGuard]) -> bytes | None:
             old = current.decode()
-            plan = plan_deletion(self._parts, request, old, old, current, options)
-            return replace(plan, guards=[*plan.guards, unchanged])
+            guards.append(unchanged)
+            return value_after_deletion(self._parts, request, old, old, current, options)
 
         with suppress(NotFoundError):
             await self._parts.writer.update_or_delete(request, transform)

@@ -4,7 +4,7 @@ Their callers (patches, apply, admission, validation) see objects in the version
 Built-in kinds pass through.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any, cast
@@ -24,7 +24,7 @@ from wherry.apiserver.registry.custom.selection import (
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.registry.write import StoreWriter, WriteOutcome
 from wherry.apiserver.verbs import ApiRequest, ListOptions, ListPage, Push, WatchOptions
-from wherry.apiserver.write_plan import CurrentObject, Transform, TxnGuard, WritePlan
+from wherry.apiserver.write_plan import CurrentObject, Make, Transform, TxnGuard
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.custom.validation import json_equal
@@ -129,22 +129,20 @@ class ConvertingWriter(StoreWriter):
         super().__init__(*args)
         self._converter = converter
 
-    async def create(
-        self, request: ApiRequest, make: Callable[[int], Awaitable[WritePlan]]
-    ) -> WriteOutcome:
+    async def create(self, request: ApiRequest, make: Make) -> WriteOutcome:
         version = request.resource.custom
         if version is None:
             return await super().create(request, make)
 
-        async def plan_with_conversion(attempt: int) -> WritePlan:
+        async def make_with_conversion(attempt: int, guards: list[TxnGuard]) -> bytes:
             if attempt:
                 await self._reader.catch_up_to_now()
             defined = self._crd_unchanged_guard(request, version)
-            plan = await make(attempt)
-            value = plan.value and await self._converter.to_storage_version(version, plan.value)
-            return structs.replace(plan, value=value, guards=[*plan.guards, defined])
+            value = await make(attempt, guards)
+            guards.append(defined)
+            return await self._converter.to_storage_version(version, value)
 
-        done = await super().create(request, plan_with_conversion)
+        done = await super().create(request, make_with_conversion)
         return WriteOutcome(await self._to_served_version(version, done), done.revision)
 
     async def update_or_delete(self, request: ApiRequest, transform: Transform) -> WriteOutcome:
@@ -156,16 +154,16 @@ class ConvertingWriter(StoreWriter):
         if version is None:
             return await super().update_or_delete(request, transform)
 
-        async def transform_with_conversion(current: CurrentObject) -> WritePlan:
-            plan = await transform(
-                structs.replace(current, value=await self._to_served_version(version, current))
-            )
-            if plan.value is None:
-                return plan
-            value = await self._converter.to_storage_version(version, plan.value)
+        async def transform_with_conversion(
+            current: CurrentObject, guards: list[TxnGuard]
+        ) -> bytes | None:
+            served = structs.replace(current, value=await self._to_served_version(version, current))
+            new = await transform(served, guards)
+            if new is None:
+                return None
+            value = await self._converter.to_storage_version(version, new)
             # A webhook may reorder fields.
-            unchanged = json_equal(decode(value), decode(current.value))
-            return structs.replace(plan, value=current.value if unchanged else value)
+            return current.value if json_equal(decode(value), decode(current.value)) else value
 
         done = await super().update_or_delete(request, transform_with_conversion)
         return WriteOutcome(

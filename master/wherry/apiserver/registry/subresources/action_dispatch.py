@@ -1,23 +1,21 @@
 """The subresources `binding`, `eviction` and `token`, which perform an action."""
 
-from collections.abc import Sequence
-
 import orjson
 from msgspec.structs import replace
 
 from wherry.api import Object, kinds
 from wherry.apiserver.admission.chain import AdmissionAttempt, AdmissionOperation
 from wherry.apiserver.cache.entry_codec import encode
-from wherry.apiserver.registry.delete import plan_deletion
+from wherry.apiserver.registry.delete import value_after_deletion
 from wherry.apiserver.registry.dependencies import RegistryDependencies
 from wherry.apiserver.registry.request_options import eviction_options, not_served_error
 from wherry.apiserver.registry.subresources import eviction
 from wherry.apiserver.registry.subresources.binding import bind_pod_to_node
 from wherry.apiserver.verbs import ApiRequest, WriteResult
-from wherry.apiserver.write_plan import CurrentObject, TxnGuard, WritePlan
+from wherry.apiserver.write_plan import CurrentObject, TxnGuard
 from wherry.kinds.catalogue import normalize
 from wherry.kinds.schema import GVK
-from wherry.store.kv import Compare, CompareTarget, Op, Put
+from wherry.store.kv import Compare, CompareTarget, Put
 
 _SUCCESS = {"metadata": {}, "kind": "Status", "apiVersion": "v1", "status": "Success", "code": 201}
 
@@ -72,10 +70,8 @@ async def _admit_body(
 
 
 async def _bind_pod(parts: RegistryDependencies, request: ApiRequest, body: Object) -> WriteResult:
-    async def transform(current: CurrentObject) -> WritePlan:
-        return WritePlan(
-            encode(bind_pod_to_node(request, current.decode(), body, now=parts.clock.now()))
-        )
+    async def transform(current: CurrentObject, _guards: list[TxnGuard]) -> bytes:
+        return encode(bind_pod_to_node(request, current.decode(), body, now=parts.clock.now()))
 
     await parts.writer.update_or_delete(request, transform)
     return WriteResult(orjson.dumps(_SUCCESS), created=True)
@@ -85,15 +81,14 @@ async def _evict_pod(parts: RegistryDependencies, request: ApiRequest, body: Obj
     """Delete a pod if its PodDisruptionBudget allows it, and charge the budget atomically."""
     options, dry_run = eviction_options(request, body)
 
-    async def transform(current: CurrentObject) -> WritePlan:
+    async def transform(current: CurrentObject, guards: list[TxnGuard]) -> bytes | None:
         pod = current.decode()
         now = parts.clock.now()
         last = eviction.with_disruption_target(pod, now=now)
-        plan = plan_deletion(parts, request, last, pod, current, options)
-        if eviction.can_ignore_pdb(pod):
-            return plan
-        guards, also = await _charge_budget(parts, request, pod, fresh=current.fresh, now=now)
-        return replace(plan, guards=[*plan.guards, *guards], also=[*plan.also, *also])
+        new = value_after_deletion(parts, request, last, pod, current, options)
+        if not eviction.can_ignore_pdb(pod):
+            guards += await _charge_budget(parts, request, pod, fresh=current.fresh, now=now)
+        return new
 
     await parts.writer.update_or_delete(
         replace(request, dry_run=dry_run or request.dry_run), transform
@@ -103,14 +98,14 @@ async def _evict_pod(parts: RegistryDependencies, request: ApiRequest, body: Obj
 
 async def _charge_budget(
     parts: RegistryDependencies, request: ApiRequest, pod: Object, *, fresh: bool, now: float
-) -> tuple[Sequence[TxnGuard], Sequence[Op]]:
-    """Return the guards and writes that charge a pod's eviction to its PodDisruptionBudget."""
+) -> list[TxnGuard]:
+    """Return the guard that charges a pod's eviction to its PodDisruptionBudget."""
     if fresh:
         await parts.reader.catch_up_to_now()
     entry = eviction.find_matching_pdb(parts.caches[eviction.BUDGETS].scan(request.namespace), pod)
     if entry is None:
-        return (), ()
+        return []
     budget = orjson.loads(entry.object)
     new = eviction.charge_eviction_to_pdb(budget, pod, now=now)
-    mine = TxnGuard(Compare(entry.key, CompareTarget.MOD, "=", entry.revision))
-    return [mine], [] if new is budget else [Put(entry.key, encode(new))]
+    charge = None if new is budget else Put(entry.key, encode(new))
+    return [TxnGuard(Compare(entry.key, CompareTarget.MOD, "=", entry.revision), put=charge)]

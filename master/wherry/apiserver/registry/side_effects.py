@@ -1,0 +1,120 @@
+"""Derives what must go with a write from the old and the new object.
+
+    kind        write     side effect
+    ----------  --------  --------------------------------------------------------------
+    Service     any       claims the cluster IPs and node ports that only the new one has,
+                          and frees those that only the old one has
+    Namespace   creation  creates the ServiceAccount `default` and the CA's ConfigMap
+    Event       any put   expires by a lease
+
+Verbs and subresources only return the new object, and the writer passes each through here. So none
+of them can forget a side effect.
+"""
+
+import random
+from collections.abc import Sequence
+from typing import Final
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.namespace_content import default_account, root_ca
+from wherry.apiserver.cache.entry_codec import decode, encode
+from wherry.apiserver.registry import prepare
+from wherry.apiserver.registry.allocator import ServiceAllocator, allocation_keys
+from wherry.apiserver.registry.config import RegistryConfig
+from wherry.apiserver.registry.field_management import only_times_differ, set_initial_managed_fields
+from wherry.apiserver.registry.read import RegistryReader
+from wherry.apiserver.verbs import ApiRequest
+from wherry.apiserver.write_plan import TxnGuard, WritePlan
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.kv import Compare, CompareTarget, Put
+from wherry.system.name import new_uid
+
+_SERVICES: Final = BUILT_IN[kinds.SERVICE].storage_prefix
+_NAMESPACES: Final = BUILT_IN[kinds.NAMESPACE].storage_prefix
+_EVENTS: Final = BUILT_IN[kinds.EVENT].storage_prefix
+
+
+class SideEffects:
+    """Turns a verb's new object into a `WritePlan`; see the module."""
+
+    def __init__(
+        self,
+        reader: RegistryReader,
+        services: ServiceAllocator,
+        config: RegistryConfig,
+        clock: Clock,
+        rng: random.Random,
+    ) -> None:
+        self._reader = reader
+        self._services = services
+        self._config = config
+        self._clock = clock
+        self._rng = rng
+
+    async def plan_write(
+        self,
+        request: ApiRequest,
+        old: bytes,
+        new: bytes | None,
+        guards: Sequence[TxnGuard],
+        *,
+        again: bool,
+    ) -> WritePlan:
+        """Return the plan that replaces the stored value `old` by `new`.
+
+        Args:
+            request: Names the kind and the object.
+            old: Empty for a creation.
+            new: None for a removal.
+            guards: What the verb's own decision rests on.
+            again: An earlier attempt has failed, so the caches may be behind.
+        """
+        prefix = request.resource.storage_prefix  # compares faster than the kind
+        if prefix == _SERVICES:
+            return await self._plan_service(old, new, guards, again=again)
+        if prefix == _NAMESPACES and not old and self._config.namespace_content:
+            guards = [*guards, *await self._default_objects(request.name, again=again)]
+        return WritePlan(new, guards, expires=prefix == _EVENTS)
+
+    async def _plan_service(
+        self, old: bytes, new: bytes | None, guards: Sequence[TxnGuard], *, again: bool
+    ) -> WritePlan:
+        before = decode(old) if old else None
+        if new is None:
+            return WritePlan(None, guards, allocation_keys(before))
+        service = decode(new)
+        if before is not None and service.get("spec") == before.get("spec"):
+            return WritePlan(new, guards)
+        if again:
+            await self._reader.catch_up_to_now()
+        claims = await self._services.allocate(service, before, self._reader)
+        if before is not None and only_times_differ(service, before):
+            return WritePlan(old, guards)  # the allocator has filled in what the request left out
+        kept = allocation_keys(service)
+        freed = [key for key in allocation_keys(before) if key not in kept]
+        return WritePlan(encode(service), [*guards, *claims], freed)
+
+    async def _default_objects(self, namespace: str, *, again: bool) -> list[TxnGuard]:
+        """Return the guards that create a new namespace's default objects, which must be absent.
+
+        So a pod can follow its namespace at once. Upstream's controllers create them a moment
+        later, and until then pods are refused or wait for a volume. With `again`, objects that an
+        earlier namespace left behind are skipped.
+        """
+        objects = [(kinds.SERVICE_ACCOUNT, default_account(namespace))]
+        if self._config.root_ca:
+            objects.append((kinds.CONFIG_MAP, root_ca(namespace, self._config.root_ca)))
+        guards: list[TxnGuard] = []
+        for kind, obj in objects:
+            request = ApiRequest("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
+            key = request.store_key
+            if again and await self._reader.find(key):
+                continue
+            obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
+            prepare.prepare_for_create(request, obj, now=self._clock.now(), uid=new_uid(self._rng))
+            request.field_manager = "kube-controller-manager"  # which creates them upstream
+            set_initial_managed_fields(request, obj, None, None)
+            is_absent = Compare(key, CompareTarget.CREATE, "=", 0)
+            guards.append(TxnGuard(is_absent, put=Put(key, encode(obj))))
+        return guards
