@@ -11,7 +11,7 @@ from support.store.world import StoreWorld
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.kv import DeleteRange, NestedTxn, NoSpaceError, Op, Put, Range
-from wherry.store.mvcc.compaction import CompactionPolicy
+from wherry.store.mvcc.compaction import CompactionPolicy, EarlyCompaction
 from wherry.store.mvcc.log_commands import (
     NOBODY,
     NOSPACE,
@@ -33,6 +33,7 @@ from wherry.store.quota.space import (
     SpaceUsage,
     assess_shortage,
     default_quota,
+    is_too_fast,
     member_disk_problem,
 )
 from wherry.store.raft.state_machine import NoResult, RaftConfig
@@ -383,3 +384,34 @@ def test_snapshots_that_follow_each_other_leave_time_to_free_old_revisions() -> 
         await world.stop()
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    ("lacking", "size", "history", "put", "recent", "want"),
+    [
+        (NONE, 70 * MB, 60 * MB, MB, 60 * MB, False),
+        (NEAR, 89 * MB, 4 * MB, MB, 4 * MB, False),
+        (NEAR, 90 * MB, 5 * MB, MB, 5 * MB, True),
+        (NEAR, 90 * MB, 5 * MB, 600, MB, True),
+        (NEAR, 90 * MB, 5 * MB, MB, 0, False),
+        (NEAR, 97 * MB, 12 * MB, MB, 0, True),
+        (OVER, 120 * MB, 30 * MB, 20_000, 40_000, False),
+        (OVER, 120 * MB, 2 * MB, MB, 2 * MB, False),
+        (DISK, MB, 0, MB, MB, True),
+        (DISK, MB, 0, MB, 0, False),
+    ],
+)
+def test_busy_key_waits_first_then_a_large_put_and_a_small_one_never(
+    lacking: SpaceShortage, size: int, history: int, put: int, recent: int, want: bool
+) -> None:
+    got = is_too_fast(lacking, QUOTA, size, lambda: history, put_bytes=put, recent_bytes=recent)
+    assert got is want
+
+
+def test_early_compaction_waits_for_a_slow_watcher_but_not_for_ever() -> None:
+    early = EarlyCompaction()
+    allowed = []
+    for second in range(60):
+        early.sample(second, current=100 + second, watched=100 + min(second, 10))
+        allowed.append(early.revision)
+    assert [allowed[second] for second in (6, 7, 17, 39, 40)] == [0, 100, 110, 110, 111]

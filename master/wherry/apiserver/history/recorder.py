@@ -252,8 +252,10 @@ class HistoryRecorder:
                 done.set()
                 if fits:
                     pause_s = ROUND_S
+                    # A store near its quota keeps its history only a little longer than `ROUND_S`.
+                    took_s = self._clock.monotonic() - began_s
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(ROUND_S):
+                        async with asyncio.timeout(max(ROUND_S - took_s, 1.0)):
                             await self._wanted.wait()
                 else:  # each attempt reads the whole store
                     self._next_round.set()

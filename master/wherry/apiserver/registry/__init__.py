@@ -12,7 +12,7 @@ Begin with `registry.py`, which implements the verbs. Then follow one of them fr
     allocator                           cluster IPs and node ports
     subresources/                       binding, eviction, scale, token and others
     write, write_author                 runs a plan as one transaction
-    full_store_writes                   the writes that a full store allows
+    full_store_writes, pacing           the writes that a full store allows, and how fast
     read, current_revision, compaction  get, list and watch with resourceVersion semantics
     versions, custom/                   kinds with several versions; custom resources
     local_api                           the client's `Api` over a registry in the same process

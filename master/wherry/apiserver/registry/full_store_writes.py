@@ -1,7 +1,8 @@
 """Decides which writes are allowed while the store is out of space. Pure.
 
 Allowed are the writes that free space, and those without which running workloads would suffer. None
-of them creates an object, except Leases. The limit itself is in `store/quota/space.py`.
+of them creates an object, except Leases. The limit itself is in `store/quota/space.py`, and
+`pacing.py` bounds how fast any of them is repeated.
 """
 
 from typing import Final

@@ -27,6 +27,7 @@ from wherry.apiserver import status_errors
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.registry.event_lease import EventLease
 from wherry.apiserver.registry.full_store_writes import is_allowed_when_store_full
+from wherry.apiserver.registry.pacing import MARKED_EVERY_BYTES, WritePacer
 from wherry.apiserver.registry.read import RegistryReader
 from wherry.apiserver.registry.side_effects import SideEffects
 from wherry.apiserver.registry.write_author import author_put_op
@@ -53,7 +54,7 @@ from wherry.store.kv import (
     Store,
     TxnResult,
 )
-from wherry.store.quota.space import ESSENTIAL
+from wherry.store.quota.space import ESSENTIAL, PACED
 
 _ATTEMPTS = 100
 """The most attempts of a write that keeps losing races; each loss means that another write
@@ -85,6 +86,7 @@ class StoreWriter:
         author_clock: Clock | None = None,
     ) -> None:
         self._effects = effects
+        self._pacer = WritePacer()
         self._event_lease = event_lease
         self._author_clock = author_clock
         self._store = store
@@ -209,9 +211,11 @@ class StoreWriter:
             StatusError: the `lost` of the first guard that does not hold and has one.
             TimeoutStatusError: the store's answer was lost, and the outcome is unknown.
             InsufficientStorageError: the store is out of space.
+            TooManyRequestsError: it nearly is, and this object is written too fast.
         """
         compares = []
         is_essential = is_allowed_when_store_full(request, last, plan.value)
+        is_paced = False
         lease = 0
         writes: list[Op]
         if plan.value is None:
@@ -220,6 +224,8 @@ class StoreWriter:
             if plan.expires:
                 lease = await self._lease_for_event(is_essential=is_essential)
             writes = [Put(key, plan.value, lease)]
+            self._pacer.unmarked_bytes += len(plan.value)
+            is_paced = self._pacer.unmarked_bytes > MARKED_EVERY_BYTES
         if plan.freed:
             writes += map(DeleteRange, plan.freed)
         reads: dict[bytes, Op] = {key: Range(key)}  # run if a guard does not hold
@@ -231,8 +237,13 @@ class StoreWriter:
                 reads[guard.compare.key] = Range(guard.compare.key)
         if is_essential:
             compares.append(ESSENTIAL)  # always true: a marker that the store's quota recognises
+        failure = list(reads.values())
         try:
-            answer = await self._transact(request, compares, writes, list(reads.values()))
+            if is_paced:
+                send = partial(self._transact, request, [*compares, PACED], writes, failure)
+                answer = await self._pacer.send_marked(send)
+            else:
+                answer = await self._transact(request, compares, writes, failure)
         except LeaseNotFoundError as error:  # revoked, or the store is an older copy
             self._event_lease.forget(lease)
             if may_repeat:

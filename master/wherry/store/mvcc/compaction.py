@@ -1,5 +1,6 @@
 """Decides when the leader compacts old revisions. Pure."""
 
+from collections import deque
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -69,3 +70,27 @@ class Compactor:
             return None
         self._last = now
         return state.revision - policy.retain
+
+
+class EarlyCompaction:
+    """Tracks how far a store near its quota may compact without passing a watcher.
+
+    That is the revision which all watchers had reached seven seconds ago: the history's recorder
+    closes its watch for five seconds between rounds. A watcher holds it back for 30 s at most.
+    """
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self._sampled_at = float("-inf")
+        self._current = deque([0], maxlen=30)  # one sample a second
+        self._watched = deque([0], maxlen=8)
+
+    def sample(self, now: float, current: int, watched: int) -> bool:
+        """Note the store's and its slowest watcher's revision; False if it is too early for one."""
+        if now - self._sampled_at < 1.0:
+            return False
+        self._sampled_at = now
+        self._current.append(current)
+        self._watched.append(watched)
+        self.revision = max(self._current[0], min(self._watched))
+        return True

@@ -211,6 +211,12 @@ class Keyspace:
         history = self._histories.get(key)
         return history.version_at(revision) if history else None
 
+    def bytes_written_after(self, key: bytes, revision: int) -> int:
+        """Return the size of the versions of `key` that are newer than `revision`."""
+        history = self._histories.get(key) or KeyHistory()
+        first = bisect_right(history.revisions, revision)
+        return sum(map(_key_value_size, history.versions[first:]))
+
     def all_keys(self) -> list[bytes]:
         """Every key that has a history, sorted."""
         return list(self._keys)

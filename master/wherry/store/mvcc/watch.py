@@ -157,6 +157,10 @@ class WatchHub:
         self._watchers[watcher] = None
         return watcher
 
+    def slowest_position(self) -> int:
+        """Return the revision up to which every watcher has taken its changes."""
+        return min([self.state.revision, *(watcher.position for watcher in self._watchers)])
+
     def shared_batch_cache(self) -> dict["_Where", tuple[int, WatchBatch | None]]:
         """Return the cache of batches by (key, end, position), valid for the current revision."""
         if self._shared_at != self.state.revision:

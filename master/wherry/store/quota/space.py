@@ -16,10 +16,13 @@ The store cannot tell what is essential, for values may be encrypted: the deleti
 with a put. The client says so by the comparison `ESSENTIAL`, which always holds. Older members
 forward it, and etcd accepts it, as they do any other.
 
+Essential writes need a bound too, because each leaves a replaced version behind. A client that can
+wait says so by the comparison `PACED`, and `is_too_fast` decides whether it has to.
+
 etcd's alarm NOSPACE, which is replicated and refuses every put, is raised only by hand.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -30,7 +33,10 @@ from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
 from wherry.store.raft.message import DiskSpaceLevel
 
 ESSENTIAL: Final = Compare(b"wherry:essential", CompareTarget.VERSION, ">", -1)
+PACED: Final = Compare(b"wherry:paced", CompareTarget.VERSION, ">", -1)
 _MIB: Final = 1 << 20
+_LARGE_BYTES: Final = 64 << 10
+_BUSY_BYTES: Final = 128 << 10
 _MEMORY_PER_BYTE: Final = 5
 """The default quota is the memory divided by this: store and API server take 2.5 to 3 times the
 data, and the rest is for other processes."""
@@ -202,6 +208,31 @@ def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
         size_bytes - history_bytes, already=True
     )
     return ends_refusal or history_bytes > quota.backend_bytes // 50
+
+
+def is_too_fast(
+    lacking: SpaceShortage,
+    quota: Quota,
+    size_bytes: int,
+    history_bytes: Callable[[], int],
+    *,
+    put_bytes: int,
+    recent_bytes: int,
+) -> bool:
+    """Tell whether a put must wait for a compaction, given its key's bytes of the last seconds.
+
+    With a quota of 100 MiB and 85 MiB of objects, a key that is rewritten in a loop waits when the
+    history has 5 MiB and 10 are free. Any other large put waits only at 12 and 3, so the loop does
+    not hold it up. Small ones never wait, and none waits for a history that `worth_compacting`
+    would leave. Compaction frees no room on a full disk; there a busy key waits until it is not.
+    """
+    is_busy = recent_bytes > _BUSY_BYTES
+    if is_busy and lacking.refuses_for_disk:
+        return True
+    if not (lacking.near_quota and (is_busy or put_bytes > _LARGE_BYTES)):
+        return False
+    room = quota.backend_bytes - size_bytes - put_bytes
+    return history_bytes() > max(room // 2 if is_busy else room * 4, quota.backend_bytes // 50)
 
 
 def quota_problem(lacking: SpaceShortage, quota: Quota) -> str | None:
