@@ -1,9 +1,10 @@
 """One writer in a loop harms no other: registry, history and a store with a quota."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import pairwise
 from random import Random
 from typing import Any
 
@@ -29,6 +30,7 @@ from wherry.store.replica import Replica
 
 QUOTA_BYTES = 4_000_000
 LARGE = {"annotations": {"note": "x" * 70_000}}
+Start = Callable[[Coroutine[Any, Any, None]], None]
 
 
 @dataclass
@@ -60,11 +62,8 @@ class Master:
             await asyncio.sleep(0.05)
 
 
-def on_master(test: Callable[[Master, asyncio.TaskGroup], Awaitable[None]], used: float) -> None:
+def on_master(test: Callable[[Master, Start], Awaitable[None]], used: float) -> None:
     """Run `test` on a lone master whose objects take the part `used` of the quota."""
-
-    class DoneError(Exception):
-        pass
 
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1), snapshot_count=10_000)
@@ -80,16 +79,15 @@ def on_master(test: Callable[[Master, asyncio.TaskGroup], Awaitable[None]], used
         flags = HistoryFlags(history_max_age=3600, history_max_bytes=1 << 30)
         recorder = HistoryRecorder(client, database, EncryptionPolicy(), flags, clock)
         master = Master(replica, registry, recorder)
+        tasks = [asyncio.create_task(registry.run()), asyncio.create_task(recorder.run())]
         try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(registry.run())
-                tasks.create_task(recorder.run())
-                await master.create(kinds.NAMESPACE, "default")
-                await test(master, tasks)
-                raise DoneError
-        except* DoneError:
-            pass
+            await master.create(kinds.NAMESPACE, "default")
+            await test(master, lambda work: tasks.append(asyncio.create_task(work)))
+            assert not any(task.done() for task in tasks)
         finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
             await world.stop()
 
     virtual_loop.run(main())
@@ -101,10 +99,10 @@ def on_master(test: Callable[[Master, asyncio.TaskGroup], Awaitable[None]], used
 def test_writer_in_a_loop_costs_others_no_write_and_the_history_no_gap(
     kind: kinds.Kind, used: float
 ) -> None:
-    async def test(master: Master, tasks: asyncio.TaskGroup) -> None:
+    async def test(master: Master, start: Start) -> None:
         await master.create(kind, "busy", **LARGE)
         sizes: list[int] = []
-        tasks.create_task(master.rewrite_forever(kind, "busy", sizes))
+        start(master.rewrite_forever(kind, "busy", sizes))
         refused = 0
         for number in range(40):
             await asyncio.sleep(1)
@@ -117,20 +115,20 @@ def test_writer_in_a_loop_costs_others_no_write_and_the_history_no_gap(
         assert (refused, state.gaps) == (0, ())
         assert state.since
         assert max(sizes) < QUOTA_BYTES
-        assert len(sizes) * 70_000 > 1.5 * QUOTA_BYTES * (1 - used) / 2, "it never went on"
+        assert sum(after < before for before, after in pairwise(sizes)) >= 2, "it never went on"
 
     on_master(test, used)
 
 
 def test_full_store_bounds_many_writers_and_keeps_leases_and_node_status_prompt() -> None:
-    async def test(master: Master, tasks: asyncio.TaskGroup) -> None:
+    async def test(master: Master, start: Start) -> None:
         await master.create(kinds.NODE, "small")
         await master.create(kinds.LEASE, "small")
         await master.create(kinds.LEASE, "busy", **LARGE)
         master.replica.quota = Quota(master.replica.state.size_bytes - 1)
         sizes: list[int] = []
         for _ in range(10):
-            tasks.create_task(master.rewrite_forever(kinds.LEASE, "busy", sizes))
+            start(master.rewrite_forever(kinds.LEASE, "busy", sizes))
         loop = asyncio.get_running_loop()
         for number in range(3):
             await asyncio.sleep(1)

@@ -17,5 +17,5 @@ The tools only read a member's directory, except `recover` and `rejoin`, which p
 place and keep the old one beside it.
 
 A member's own process uses `diverged_directory.py`, which sets aside a directory whose history is
-not its cluster's.
+not its cluster's, and `revision_jump.py`, with which a sole voter starts.
 """
