@@ -63,6 +63,24 @@ def test_one_snapshot_is_saved_per_interval_and_five_are_kept(tmp_path: Path) ->
     run(main())
 
 
+def test_store_that_began_empty_saves_a_snapshot_before_one_is_due(tmp_path: Path) -> None:
+    """Its low revision protects the earlier snapshots, and its next start would hide that."""
+
+    async def main() -> None:
+        world = StoreWorld(("m1",), Random(1))
+        world.start_all()
+        directory = tmp_path / "snapshots"
+        directory.mkdir()
+        (directory / format_name(SavedSnapshot("m1", int(EPOCH_S), 900))).write_text("old")
+        task = asyncio.ensure_future(snapshots(world, "m1", directory).run())
+        await asyncio.sleep(300)
+        assert [one.revision for one in saved(directory)] == [900, 1]
+        task.cancel()
+        await world.stop()
+
+    run(main())
+
+
 def test_snapshot_name_has_its_revision_despite_concurrent_writes(tmp_path: Path) -> None:
     async def main() -> None:
         world = StoreWorld(("m1",), Random(1))

@@ -108,7 +108,12 @@ class ScheduledSnapshots:
         interval_s = self._schedule.interval_s
         members = [one.name for one in self._replica.members() if one.name]
         offset = stagger_offset_s(self._member, members, interval_s)
-        return is_due(self._list_saved_snapshots(), interval_s, offset, self._clock.now())
+        saved = self._list_saved_snapshots()
+        now_s = self._clock.now()
+        # A store that began empty must show its low revision before a restart makes that jump.
+        _, newest = max(((s.at_s, s.revision) for s in saved if s.at_s <= now_s), default=(0, 0))
+        has_dropped = self._replica.ready and self._replica.state.revision < newest
+        return has_dropped or is_due(saved, interval_s, offset, now_s)
 
     def _list_saved_snapshots(self) -> list[SavedSnapshot]:
         """Return this member's snapshot files in the directory, parsed from their names."""
