@@ -15,6 +15,7 @@ import pytest
 
 from support.apiserver.encryption_files import IDENTITY, key, write_config
 from support.search import sized
+from support.waiting import eventually
 from wherry.api.errors import (
     BadRequestError,
     ExpiredError,
@@ -85,6 +86,7 @@ class Master:
         age_s: int = 7 * DAY_S,
         most_bytes: int = 1 << 30,
         keys: Path | None = None,
+        asked: bool = True,
     ) -> AsyncIterator[None]:
         flags = HistoryFlags(history_max_age=age_s, history_max_bytes=most_bytes)
         self.recorder = HistoryRecorder(
@@ -94,7 +96,8 @@ class Master:
         async with asyncio.TaskGroup() as tasks:
             task = tasks.create_task(self.recorder.run())
             try:
-                await self.round()
+                if asked:
+                    await self.round()
                 yield
             finally:
                 task.cancel()
@@ -207,6 +210,24 @@ def test_storage_key_decides_whether_an_object_is_recorded(
 ) -> None:
     place = locate_key(path.encode())
     assert (place and place[1:]) == expected
+
+
+@in_a_loop
+async def test_restarts_of_a_lone_store_leave_no_gap(tmp_path: Path) -> None:
+    """The revision jumps at each start; later starts follow a life without a change."""
+    async with master() as m:
+        async with m.recording(tmp_path):
+            await m.put("a", "recorded")
+            await m.round()
+        await m.put("a", "not yet")
+        for revision in (10**9, 10**10, 10**11):
+            m.store.state.jump_to(revision)
+            async with m.recording(tmp_path, asked=False):
+                await eventually(lambda: m.recorder._reached.revision == m.store.state.revision)
+        async with m.recording(tmp_path, asked=False):
+            await m.recorder.catch_up(120)
+            assert not (await m.past.recorded_span()).gaps
+            assert len(await m.changes("a")) == 2
 
 
 @pytest.mark.parametrize("seed", range(sized(1, release=20)))
