@@ -13,6 +13,7 @@ of them can forget a side effect.
 
 import random
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from wherry.api import kinds
@@ -35,22 +36,15 @@ _NAMESPACES: Final = BUILT_IN[kinds.NAMESPACE].storage_prefix
 _EVENTS: Final = BUILT_IN[kinds.EVENT].storage_prefix
 
 
+@dataclass(frozen=True, slots=True)
 class SideEffects:
     """Turns a verb's new object into a `WritePlan`; see the module."""
 
-    def __init__(
-        self,
-        reader: RegistryReader,
-        services: ServiceAllocator,
-        config: RegistryConfig,
-        clock: Clock,
-        rng: random.Random,
-    ) -> None:
-        self._reader = reader
-        self._services = services
-        self._config = config
-        self._clock = clock
-        self._rng = rng
+    reader: RegistryReader
+    services: ServiceAllocator
+    config: RegistryConfig
+    clock: Clock
+    rng: random.Random
 
     async def plan_write(
         self,
@@ -73,7 +67,7 @@ class SideEffects:
         prefix = request.resource.storage_prefix  # compares faster than the kind
         if prefix == _SERVICES:
             return await self._plan_service(old, new, guards, again=again)
-        if prefix == _NAMESPACES and not old and self._config.namespace_content:
+        if prefix == _NAMESPACES and not old and self.config.namespace_content:
             guards = [*guards, *await self._default_objects(request.name, again=again)]
         return WritePlan(new, guards, expires=prefix == _EVENTS)
 
@@ -87,8 +81,8 @@ class SideEffects:
         if before is not None and service.get("spec") == before.get("spec"):
             return WritePlan(new, guards)
         if again:
-            await self._reader.catch_up_to_now()
-        claims = await self._services.allocate(service, before, self._reader)
+            await self.reader.catch_up_to_now()
+        claims = await self.services.allocate(service, before, self.reader)
         if before is not None and only_times_differ(service, before):
             return WritePlan(old, guards)  # the allocator has filled in what the request left out
         kept = allocation_keys(service)
@@ -103,16 +97,16 @@ class SideEffects:
         earlier namespace left behind are skipped.
         """
         objects = [(kinds.SERVICE_ACCOUNT, default_account(namespace))]
-        if self._config.root_ca:
-            objects.append((kinds.CONFIG_MAP, root_ca(namespace, self._config.root_ca)))
+        if self.config.root_ca:
+            objects.append((kinds.CONFIG_MAP, root_ca(namespace, self.config.root_ca)))
         guards: list[TxnGuard] = []
         for kind, obj in objects:
             request = ApiRequest("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
             key = request.store_key
-            if again and await self._reader.find(key):
+            if again and await self.reader.find(key):
                 continue
             obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
-            prepare.prepare_for_create(request, obj, now=self._clock.now(), uid=new_uid(self._rng))
+            prepare.prepare_for_create(request, obj, now=self.clock.now(), uid=new_uid(self.rng))
             request.field_manager = "kube-controller-manager"  # which creates them upstream
             set_initial_managed_fields(request, obj, None, None)
             is_absent = Compare(key, CompareTarget.CREATE, "=", 0)

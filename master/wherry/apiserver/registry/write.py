@@ -99,10 +99,9 @@ class StoreWriter:
         Raises:
             AlreadyExistsError: an object of this name exists.
         """
-        resource = request.resource
         name = request.name
         key = request.store_key
-        taken = partial(status_errors.already_exists, resource, name)
+        taken = partial(status_errors.already_exists, request.resource, name)
         absent = TxnGuard(Compare(key, CompareTarget.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
             guards: list[TxnGuard] = []
@@ -110,9 +109,9 @@ class StoreWriter:
             plan = await self._effects.plan_write(request, b"", new, guards, again=attempt > 0)
             if request.dry_run:
                 if await self._reader.find(key) is not None:
-                    raise status_errors.already_exists(resource, name)
+                    raise taken()
                 await self._check_dry_run_guards(plan)
-                return WriteOutcome(plan.value or b"", 0)
+                return WriteOutcome(plan.value or new, 0)
             try:
                 outcome = await self._execute_plan(request, key, plan, [absent, *plan.guards])
             except InsufficientStorageError as error:
@@ -157,7 +156,7 @@ class StoreWriter:
                     current = await self._current_from_store(resource, key, name)
                     continue
                 await self._check_dry_run_guards(plan)
-                value = current.value if plan.value is None else plan.value
+                value = plan.value or current.value
                 return WriteOutcome(value, current.revision, deleted=plan.value is None)
             mine = TxnGuard(Compare(key, CompareTarget.MOD, "=", current.revision))
             outcome = await self._execute_plan(
@@ -179,11 +178,9 @@ class StoreWriter:
 
     def _current_from_cache(self, resource: Resource, key: bytes) -> CurrentObject | None:
         entry = self._caches[resource].get(key)
-        return (
-            None
-            if entry is None
-            else CurrentObject(key, entry.stored_value, entry.revision, fresh=False)
-        )
+        if entry is None:
+            return None
+        return CurrentObject(key, entry.stored_value, entry.revision, fresh=False)
 
     async def _current_from_store(self, resource: Resource, key: bytes, name: str) -> CurrentObject:
         kv = await self._reader.find(key)
@@ -259,10 +256,7 @@ class StoreWriter:
                 ) from error
             return settled
         if answer.succeeded:
-            deleted = plan.value is None
-            return WriteOutcome(
-                last if plan.value is None else plan.value, answer.revision, deleted
-            )
+            return WriteOutcome(plan.value or last, answer.revision, deleted=plan.value is None)
         states = dict(zip(reads, map(_first_key_value, answer.results), strict=True))
         for guard in guards:
             if guard.lost is not None and not _compare_holds(
