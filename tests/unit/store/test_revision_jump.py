@@ -12,9 +12,8 @@ from wherry.store.mvcc.log_commands import NOBODY, Compact, encode_command, tran
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import MAX_BATCH_EVENTS, WatchHub
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import DirectoryDisk
-from wherry.store.raft.entry import NOOP
+from wherry.store.raft.entry import COMMAND, NOOP
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.inspection import inspect, replay_to_state
