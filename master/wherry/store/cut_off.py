@@ -2,6 +2,7 @@
 
 An election takes a second or two, and moving a watch to another member costs more than waiting
 for that. A member without a quorum, or far behind its leader, would let its watchers wait for ever.
+A `StoreClient` takes the end of its watch as a report, and chooses again (`rpc/selector.py`).
 """
 
 import asyncio

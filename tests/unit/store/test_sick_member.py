@@ -222,7 +222,7 @@ def test_only_the_first_request_waits_for_a_frozen_store_and_requests_return_to_
         await write_times_s(client, 1)
         freeze_for_its_clients(world, follower, 30)
         first_s, *later_s = await write_times_s(client, 20)
-        assert first_s > 3
+        assert 2 < first_s < 3
         assert max(later_s) < 0.1
         assert (await client.status()).name != follower
         world.streams.lag_s.clear()

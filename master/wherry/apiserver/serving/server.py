@@ -57,6 +57,7 @@ log = logging.getLogger(__name__)
 _PROBE_S: Final = 2.0
 _FORGET_S: Final = 2.0
 _PROBE_TIMEOUT_S: Final = 3.0
+"""The store's client leaves a frozen store sooner, so that alone makes no API server unready."""
 _STALE_WATCH_S: Final = 10.0
 """How long the store may fail before watches end: with the probe's own delay, about 15 s."""
 _MEASURED_S: Final = 4.0
@@ -354,7 +355,10 @@ class ApiServer:
             )
 
     async def _probe_store(self, rpc: "GrpcServer | None") -> None:
-        """Probe the store regularly; report readiness through gRPC health, and a lost store."""
+        """Probe the store regularly; report readiness through gRPC health, and a lost store.
+
+        The probe is a read like any other, so it judges the store that the client has chosen.
+        """
         serving: bool | None = None
         loop = asyncio.get_running_loop()
         end_watches_at: float | None = None

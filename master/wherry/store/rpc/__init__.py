@@ -4,9 +4,10 @@ Begin with `messages.py`, which defines the protocol, and go on to `client.py` a
 
 The client:
 
-    client                implements `Store`, and retries what fails
-    channel               chooses a store, and matches answers to requests
-    attempts              keeps listening for the answers of attempts that are overdue
+    client                implements `Store`
+    choice, selector      choose the store that requests and watches use, from the stores' reports
+    attempts              sends a request again, and keeps listening for the earlier answers
+    channel               connects to stores, and matches answers to requests
     cluster_pin           keeps the client from using a store of another cluster
     probe, member_status  ask one store, or all members, for their status
 

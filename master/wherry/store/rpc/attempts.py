@@ -1,83 +1,107 @@
-"""The attempts of one request that are overdue, and whose answers still count.
+"""Finishes a request that was not answered at once.
 
-A store that needs 4 s for an fsync answers a write after 4 s, and a copy of it after 4 s more. So a
-client that asks elsewhere goes on listening, and takes the first answer that comes.
+The request stays at the chosen store, and is sent again if that refuses it or loses the connection.
+When the choice changes, the new store gets a copy, and the first answer of either counts. A store
+that is merely slow causes no copy: if an fsync takes 4 s, the copy would need 4 s more.
+
+A large command is not copied while the store that has it answers and has a leader. On a slow link,
+the copy would only queue behind it.
 """
 
 import asyncio
-from collections.abc import Collection, Coroutine
+from collections.abc import Callable
+from random import Random
 from typing import Any, Final
 
+from wherry.api.errors import UnavailableError
+from wherry.client.backoff import Backoff
 from wherry.store.rpc import messages
+from wherry.store.rpc.channel import OverdueError, StoreEndpoints
+from wherry.store.rpc.selector import ASK_S, StoreSelector
 
-_PATIENCE_S: Final = 3.0
-_PATIENCE_AFTER_REFUSAL_S: Final = 0.5
-
-Attempted = tuple[messages.Answer | None, str]
-"""An answer and "", or None and the reason why there is none."""
+DOUBT_S: Final = 0.5
+"""After a request has waited for so long, its client asks the store how it is."""
 
 
-class OverdueAttempts:
-    """Holds the pending answer of each endpoint that has a request, and needs no copy of it.
+class Attempts:
+    """The attempts of one request; `sent` has the answer that each endpoint still owes.
 
     Attributes:
-        patience_s: After so long without an answer, an attempt is overdue.
+        count: How often the request was sent.
     """
 
-    def __init__(self) -> None:
-        self.patience_s = _PATIENCE_S
-        self._pending: dict[str, asyncio.Future[messages.Answer]] = {}
+    def __init__(
+        self,
+        endpoints: StoreEndpoints,
+        selector: StoreSelector,
+        rng: Random,
+        sent: dict[str, asyncio.Future[messages.Answer]],
+    ) -> None:
+        self._endpoints = endpoints
+        self._selector = selector
+        self._sent = sent
+        self._backoff = Backoff(rng, first_s=0.005, most_s=ASK_S)  # a handover takes 10 ms
+        self._resend_at = 0.0
+        self._failure = f"{selector.chosen}: no answer"
+        self.count = len(sent)
 
-    @property
-    def endpoints(self) -> Collection[str]:
-        return self._pending.keys()
+    async def finish(
+        self, make_request: Callable[[int], messages.Request], deadline: float, allowance_s: float
+    ) -> messages.Answer:
+        """Return the first answer that is no refusal.
 
-    def add(self, endpoint: str, answer: asyncio.Future[messages.Answer]) -> None:
-        self._pending[endpoint] = answer
+        A store that has a leader may take `allowance_s` longer than the loop time `deadline`.
 
-    def record_refusal(self) -> None:
-        """Note that a store has refused the request, and shorten the wait for later attempts.
-
-        A store refuses during an election, and the next store may be the one that has failed. The
-        client should then return soon to the store that refused.
+        Raises:
+            UnavailableError: there was none in time.
         """
-        self.patience_s = _PATIENCE_AFTER_REFUSAL_S
+        clock = asyncio.get_running_loop().time
+        selector = self._selector
+        try:
+            while (answer := self._take_answer(clock())) is None:
+                if self._endpoints.is_closed:
+                    raise UnavailableError("the store client is closed")
+                now = clock()
+                is_under_way = any(map(selector.is_led, self._sent))
+                if now >= deadline and not is_under_way:
+                    why = selector.problems or self._failure
+                    raise UnavailableError(
+                        f"the store does not answer: {why} ({self.count} attempts)"
+                    )
+                must_wait = (
+                    selector.chosen in self._sent
+                    or (allowance_s > 0 and is_under_way)
+                    or selector.awaits_own_store
+                )
+                channel = self._endpoints.ready_channel(selector.chosen)
+                if not must_wait and channel is not None and self._resend_at <= now < deadline:
+                    self.count += 1
+                    future = channel.send_request(make_request, deadline + allowance_s)
+                    self._sent[selector.chosen] = future
+                wake_at = min(at for at in (self._resend_at, deadline, now + ASK_S) if at > now)
+                events: list[asyncio.Future[Any]] = [selector.news(), *self._sent.values()]
+                await asyncio.wait(
+                    events, timeout=wake_at - now, return_when=asyncio.FIRST_COMPLETED
+                )
+            return answer
+        finally:
+            for future in self._sent.values():
+                if not future.cancel():
+                    future.exception()  # or asyncio would report it
 
-    async def race(self, attempt: Coroutine[Any, Any, Attempted]) -> Attempted:
-        """Run another attempt, until it ends or an overdue one is answered."""
-        async with asyncio.TaskGroup() as tasks:
-            task = tasks.create_task(attempt)
-            while not task.done():
-                either: list[asyncio.Future[Any]] = [task, *self._pending.values()]
-                await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-                answer, _ = self._take_finished()
-                if answer is not None:
-                    task.cancel()
-                    return answer, ""
-        return task.result()
-
-    async def wait(self, timeout_s: float) -> Attempted:
-        """Wait until an overdue attempt ends, for `timeout_s` at most."""
-        await asyncio.wait(
-            self._pending.values(), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
-        )
-        return self._take_finished()
-
-    def _take_finished(self) -> Attempted:
-        why = ""
-        for endpoint in [each for each, future in self._pending.items() if future.done()]:
-            future = self._pending.pop(endpoint)
-            if (error := future.exception()) is not None:
-                why = f"{endpoint}: {str(error) or 'no answer'}"
-            elif refusal := retry_reason(future.result()):
-                why = f"{endpoint}: {refusal}"
-            else:
-                return future.result(), ""
-        return None, why
-
-    def abandon(self) -> None:
-        for future in self._pending.values():
-            abandon(future)
+    def _take_answer(self, now: float) -> messages.Answer | None:
+        for endpoint in [each for each, future in self._sent.items() if future.done()]:
+            future = self._sent.pop(endpoint)
+            error = future.exception()
+            if isinstance(error, OverdueError):
+                self._sent[endpoint] = error.answer
+                continue
+            why = (str(error) or "no answer") if error else retry_reason(future.result())
+            if not why:
+                return future.result()
+            self._failure = f"{endpoint}: {why}"
+            self._resend_at = now + self._backoff.next_s()
+        return None
 
 
 def retry_reason(answer: messages.Answer) -> str:
@@ -85,9 +109,3 @@ def retry_reason(answer: messages.Answer) -> str:
     if isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
         return answer.message or answer.code
     return ""
-
-
-def abandon(future: asyncio.Future[messages.Answer]) -> None:
-    """Stop waiting for an answer, so that asyncio reports no failure of it."""
-    if not future.cancel() and not future.cancelled():
-        future.exception()

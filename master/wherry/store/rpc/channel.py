@@ -1,9 +1,4 @@
-"""The client's connections to stores: chooses one, and matches answers to requests.
-
-The endpoints are in order of preference. The client avoids an endpoint that failed for a second, so
-that it returns to the local store soon after that is back. A frozen store keeps its connections
-open, and every new attempt would wait for it again. So a store that leaves a request unanswered
-gets a ping, and comes last until it answers that.
+"""The client's connections to stores, which match answers to requests.
 
 With a `ClusterPin`, each connection begins with `Status`. No request is sent, and no event is
 delivered, before the answer has shown the id of the client's cluster.
@@ -12,7 +7,7 @@ delivered, before the answer has shown the id of the client's cluster.
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -31,8 +26,6 @@ from wherry.store.rpc.framed_connections import (
 _DIAL_S: Final = 2.0  # twice as long after each round in which no endpoint was fast enough
 _TRANSFER_PAUSE_S: Final = 2.0  # a large frame that has not moved for so long has stalled
 _MAX_TRANSFER_S: Final = 60.0  # by so much large frames can put off a request's deadline
-_PENALTY_S: Final = 1.0  # an endpoint that did not answer is passed over for so long
-_FROZEN_S: Final = 1.0  # the local store loses its watches if it ignores a ping for so long
 _MAX_QUEUED: Final = 64  # frames of a watch that wait for the consumer
 _LOOK_S: Final = 0.1  # by so much a request's timeout may be late
 _NOBODY: Final = (None, 0.0, 0.0)  # who asked has given up
@@ -49,8 +42,8 @@ class ConnectionLostError(UnavailableError):
 class OverdueError(TimeoutError):
     """The answer has not come in the usual time; `answer` gets it if it still comes."""
 
-    def __init__(self, answer: asyncio.Future[messages.Answer], why: str = "") -> None:
-        super().__init__(why)
+    def __init__(self, answer: asyncio.Future[messages.Answer]) -> None:
+        super().__init__()
         self.answer = answer
 
 
@@ -197,7 +190,6 @@ class WatchStream:
 
     Attributes:
         cluster: The store's cluster id, once `check` has accepted it.
-        has_ended: Whether the connection has ended.
     """
 
     def __init__(self, check: Check | None = None) -> None:
@@ -209,7 +201,7 @@ class WatchStream:
         self._due = 0.0  # when it has waited for too long
         self._timer: asyncio.TimerHandle | None = None
         self._paused = False
-        self.has_ended = False
+        self._has_ended = False
 
     def begin(self, connection: Connection, request: messages.Watch | messages.SnapshotGet) -> None:
         """Send the watch or snapshot `request` on `connection`, after any cluster id query."""
@@ -226,7 +218,7 @@ class WatchStream:
             self._connection.pause()
 
     def on_closed(self) -> None:
-        self.has_ended = True
+        self._has_ended = True
         self._wake()
         if self._timer is not None:
             self._timer.cancel()
@@ -247,7 +239,7 @@ class WatchStream:
 
     async def _next(self, timeout_s: float) -> messages.Answer:
         while not self._answers:
-            if self.has_ended:
+            if self._has_ended:
                 raise ConnectionLostError(_ENDED)
             await self._wait(timeout_s)
         answer = self._answers.popleft()
@@ -284,11 +276,6 @@ class WatchStream:
             self._waiter.set_exception(TimeoutError())
 
     def close(self) -> None:
-        """Close the connection of the watch or snapshot stream."""
-        if self._connection is not None:
-            self._connection.close()
-
-    def abort(self) -> None:
         """End the connection at once, without waiting for what is under way on a slow link."""
         if self._connection is not None:
             self._connection.abort()
@@ -299,6 +286,10 @@ class StoreEndpoints:
 
     A Unix socket in the first place is this machine's own store. Without a `pin`, stores of any
     cluster are used.
+
+    Attributes:
+        listed: The endpoints, with those that the files listed when they were last read.
+        own_store: The endpoint of this machine's own store; None if the client has none.
     """
 
     def __init__(
@@ -307,64 +298,18 @@ class StoreEndpoints:
         if not endpoints:
             raise ValueError("no store to connect to")
         self._given = tuple(endpoints)  # with files, which may name other stores later
-        self._endpoints = tuple(expand(endpoints))
+        self.listed = tuple(expand(endpoints))
+        self.own_store = endpoints[0] if unix_path(endpoints[0]) is not None else None
         self._network = network
         self._pin = pin
-        self._barred: dict[str, float] = {}  # until when it is passed over
         self._channels: dict[str, Channel] = {}
         self._dialling: dict[str, asyncio.Lock] = {}
         self._dial_timeouts = 0  # in a row
-        self._silent: set[str] = set()  # the endpoints that have not answered their ping yet
-        self._own_store_watches: list[WatchStream] = []
+        self.is_closed = False
 
-    @property
-    def own_store(self) -> str | None:
-        """The endpoint of this machine's own store; None if the client has none."""
-        return self._given[0] if unix_path(self._given[0]) is not None else None
-
-    def pick(self, now: float) -> str:
-        """Return the first endpoint that is not being skipped, or the one that is usable soonest.
-
-        `now` is the event loop's time.
-        """
-        for endpoint in self._by_preference():
-            if self._barred.get(endpoint, 0.0) <= now:
-                return endpoint
-        return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
-
-    def pick_other(self, now: float, besides: Collection[str]) -> str | None:
-        """Return the first endpoint that is neither being skipped nor in `besides`, or None."""
-        others = (endpoint for endpoint in self._by_preference() if endpoint not in besides)
-        return next((one for one in others if self._barred.get(one, 0.0) <= now), None)
-
-    def _by_preference(self) -> Sequence[str]:
-        if not self._silent:
-            return self._endpoints
-        return sorted(self._endpoints, key=lambda endpoint: endpoint in self._silent)
-
-    def mark_failed(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
-        """Avoid a failed `endpoint` for `seconds`, and re-read the files that list endpoints."""
-        if self._given != self._endpoints:
-            self._endpoints = tuple(expand(self._given)) or self._endpoints
-        self._barred[endpoint] = asyncio.get_running_loop().time() + seconds
-
-    def mark_silent(self, endpoint: str) -> None:
-        """Ping `endpoint`, and prefer all others until it answers or its connection ends."""
-        channel = self.ready_channel(endpoint)
-        if channel is None or endpoint in self._silent:
-            return
-        self._silent.add(endpoint)
-        ping = channel.send_request(messages.Status, deadline=math.inf)
-        ping.add_done_callback(lambda _: self._silent.discard(endpoint))
-        # Another master's store keeps its watches: the ping may merely wait on a slow link.
-        if endpoint == self.own_store:
-            asyncio.get_running_loop().call_later(_FROZEN_S, self._move_watches_if_frozen, ping)
-
-    def _move_watches_if_frozen(self, ping: asyncio.Future[messages.Answer]) -> None:
-        """Abort the watches at the own store if it ignores `ping`; they continue elsewhere."""
-        if not ping.done() and len(self._endpoints) > 1:
-            for stream in self._own_store_watches:
-                stream.abort()
+    def reload(self) -> None:
+        """Read the files that list endpoints again."""
+        self.listed = tuple(expand(self._given)) or self.listed
 
     async def channel(self, endpoint: str) -> Channel:
         """Return the request connection to `endpoint`, dialling it if there is none.
@@ -397,7 +342,7 @@ class StoreEndpoints:
     def _why_refused(self, pin: ClusterPin, endpoint: str, status: messages.Answer) -> str:
         own = endpoint == self.own_store
         cluster = _cluster_id_from_status(status)
-        if not pin.admits(endpoint, cluster, self._endpoints, own=own):
+        if not pin.admits(endpoint, cluster, self.listed, own=own):
             return pin.mismatch_message(cluster)
         lone = isinstance(status, messages.Member) and len(status.members) == 1
         if lone and pin.of_member and not own:
@@ -406,7 +351,7 @@ class StoreEndpoints:
 
     def published_revision(self) -> int:
         """Return the revision that the preferred store publishes in shared memory, or 0."""
-        channel = self._channels.get(self._endpoints[0])
+        channel = self._channels.get(self.listed[0])
         return channel.published_revision() if channel is not None else 0
 
     async def open_stream(
@@ -419,13 +364,10 @@ class StoreEndpoints:
         """
         stream = WatchStream(self._cluster_check_for(endpoint))
         stream.begin(await self._dial(endpoint, stream), request)
-        if endpoint == self.own_store and isinstance(request, messages.Watch):
-            still_open = [watch for watch in self._own_store_watches if not watch.has_ended]
-            self._own_store_watches = [*still_open, stream]
         return stream
 
     async def _dial(self, endpoint: str, handler: ConnectionHandler) -> Connection:
-        rounds = min(self._dial_timeouts // len(self._endpoints), 3)
+        rounds = min(self._dial_timeouts // len(self.listed), 3)
         try:
             async with asyncio.timeout(min(HANDSHAKE_S, _DIAL_S * 2**rounds)):
                 connection = await self._network.dial(endpoint, handler)
@@ -437,6 +379,7 @@ class StoreEndpoints:
 
     def close(self) -> None:
         """Close the request connections to all endpoints."""
+        self.is_closed = True
         for channel in self._channels.values():
             channel.close()
         self._channels.clear()

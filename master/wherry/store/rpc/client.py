@@ -1,15 +1,12 @@
 """`Store` over the sockets of Wherry's stores.
 
-Requests are pipelined on one connection to the first endpoint that answers (the local one
-comes first in the list). What fails is tried again, there or elsewhere, with a growing pause,
-until it succeeds or `timeout_s` is over. A command keeps its (session, seq) while it is
-tried again, so that it is applied once however often it arrives. The answer to an earlier attempt
-still counts (`attempts.py`). A large command is not sent again while its store answers and has a
-leader: on a slow link, the copy would only queue behind it.
+Requests and watches go to the one store that the client has chosen (`selector.py`). Requests are
+pipelined on one connection. One that fails or waits is sent again (`attempts.py`), until it
+succeeds or `timeout_s` is over. A command keeps its (session, seq) meanwhile, so that it is applied
+once however often it arrives.
 
-Each watch has a connection of its own, so that a slow consumer delays no other client. When its
-store fails, the watch continues at another endpoint, after the last revision that it saw. It
-returns when the local store is ready again (`watch_failback.py`).
+Each watch has a connection of its own, so that a slow consumer delays no other client. When that
+ends, or the choice changes, the watch continues after the last revision that it saw.
 
 Only stores of one cluster are used (`cluster_pin.py`).
 """
@@ -22,7 +19,6 @@ from random import Random
 from typing import Final
 
 from wherry.api.errors import UnavailableError
-from wherry.client.backoff import Backoff
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -58,14 +54,14 @@ from wherry.store.mvcc.log_commands import (
 from wherry.store.mvcc.operation import RangeOp
 from wherry.store.paging import read_all_pages
 from wherry.store.rpc import messages
-from wherry.store.rpc.attempts import Attempted, OverdueAttempts, abandon, retry_reason
-from wherry.store.rpc.channel import Channel, OverdueError, StoreEndpoints, WatchStream
+from wherry.store.rpc.attempts import DOUBT_S, Attempts, retry_reason
+from wherry.store.rpc.channel import StoreEndpoints, WatchStream
 from wherry.store.rpc.cluster_pin import ClusterPin
 from wherry.store.rpc.forwarding import replication_allowance_s
 from wherry.store.rpc.framed_connections import Network
-from wherry.store.rpc.watch_failback import WatchFailback
+from wherry.store.rpc.selector import StoreSelector
 
-_LONGEST_PAUSE_S: Final = 0.2
+_REOPEN_S: Final = 3.0  # if no store is ready for so long, a watch takes what its store still has
 _LARGE_BYTES: Final = 32 << 10
 _PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
@@ -93,13 +89,13 @@ class StoreClient:
         pin: ClusterPin | None = None,
     ) -> None:
         self._endpoints = StoreEndpoints(endpoints, network, pin or ClusterPin())
+        self._selector = StoreSelector(self._endpoints)
         self._rng = rng
         self._timeout_s = timeout_s
         self._session = 0
         self._opening = asyncio.Lock()
         self._seq = 0
         self._outstanding: dict[int, None] = {}  # ascending: the first is the oldest
-        self._closed = False
 
     # ---- asking
 
@@ -117,84 +113,25 @@ class StoreClient:
         Raises:
             UnavailableError: there was none in time; it may or may not have been done.
         """
-        loop = asyncio.get_running_loop()  # a system call each time: it looks for a fork
-        deadline = loop.time() + (timeout_s or self._timeout_s)
-        backoff: Backoff | None = None
-        overdue = OverdueAttempts()
-        attempts = 0
-        why = ""
-        try:
-            while True:
-                if self._closed:
-                    raise UnavailableError("the store client is closed")
-                now = loop.time()
-                asked = overdue.endpoints
-                endpoint = (
-                    self._endpoints.pick_other(now, besides=asked)
-                    if asked
-                    else self._endpoints.pick(now)
-                )
-                if endpoint is None:
-                    answer, failure = await overdue.wait(min(_LONGEST_PAUSE_S, deadline - now))
-                else:
-                    attempts += 1
-                    patience = now + overdue.patience_s
-                    attempt = self._try_endpoint(
-                        endpoint, make_request, deadline, patience, allowance_s, overdue
-                    )
-                    answer, failure = await (overdue.race(attempt) if asked else attempt)
-                if answer is not None:
-                    return answer, attempts
-                left_s = deadline - loop.time()
-                # An attempt that the deadline cut short tells nothing.
-                if failure and (left_s > 0 or not why):
-                    why = failure
-                if left_s <= 0:
-                    raise UnavailableError(
-                        f"the store does not answer: {why} ({attempts} attempts)"
-                    )
-                if not overdue.endpoints:
-                    # A hand-over takes 10 ms.
-                    backoff = backoff or Backoff(self._rng, first_s=0.005, most_s=_LONGEST_PAUSE_S)
-                    await asyncio.sleep(min(backoff.next_s(), left_s))
-        finally:
-            overdue.abandon()
-
-    async def _try_endpoint(
-        self,
-        endpoint: str,
-        make_request: Callable[[int], messages.Request],
-        deadline: float,
-        patience: float,
-        allowance_s: float,
-        overdue: OverdueAttempts,
-    ) -> Attempted:
-        """Send a request to one endpoint; return (answer, ""), or (None, reason) on failure.
-
-        Connecting and the answer may take until the loop time `deadline`. After `patience`, the
-        attempt goes on in `overdue`. The answer may take `allowance_s` longer than both.
-        """
-        try:
-            channel = self._endpoints.ready_channel(endpoint)
-            if channel is None:
-                async with asyncio.timeout_at(deadline):
-                    channel = await self._endpoints.channel(endpoint)
-            overdue_at = min(deadline, patience) + allowance_s
-            pending = channel.send_request(make_request, max(deadline, overdue_at), overdue_at)
-            answer = await (
-                _await_while_led(channel, pending, overdue.patience_s) if allowance_s else pending
+        now = asyncio.get_running_loop().time()
+        deadline = now + (timeout_s or self._timeout_s)
+        selector = self._selector
+        endpoint = selector.chosen
+        channel = None if selector.in_doubt else self._endpoints.ready_channel(endpoint)
+        sent: dict[str, asyncio.Future[messages.Answer]] = {}
+        if channel is not None:  # the usual case, which needs no task and no timer of its own
+            sent[endpoint] = channel.send_request(
+                make_request, deadline + allowance_s, now + DOUBT_S
             )
-        except (OSError, TimeoutError, UnavailableError) as error:
-            if isinstance(error, OverdueError):
-                overdue.add(endpoint, error.answer)
-                self._endpoints.mark_silent(endpoint)
-            self._endpoints.mark_failed(endpoint)
-            return None, f"{endpoint}: {str(error) or 'no answer'}"
-        if refusal := retry_reason(answer):
-            overdue.record_refusal()
-            self._endpoints.mark_failed(endpoint, 0.1)
-            return None, f"{endpoint}: {refusal}"
-        return answer, ""
+            try:
+                answer = await sent[endpoint]
+                if not retry_reason(answer):
+                    return answer, 1
+            except (TimeoutError, UnavailableError):
+                pass  # `Attempts` finds it in `sent`
+        attempts = Attempts(self._endpoints, selector, self._rng, sent)
+        answer = await selector.while_asking(attempts.finish(make_request, deadline, allowance_s))
+        return answer, attempts.count
 
     async def _propose_exactly_once(self, make: _MakeCommand) -> Outcome:
         """Propose a command and have it applied exactly once.
@@ -287,37 +224,43 @@ class StoreClient:
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
         position = revision
-        backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
-        while True:
-            if self._closed:
-                raise UnavailableError("the store client is closed")
-            endpoint = self._endpoints.pick(asyncio.get_running_loop().time())
+        selector = self._selector
+        while not self._endpoints.is_closed:
+            endpoint = selector.chosen
             stream: WatchStream | None = None
             try:
                 stream = await self._endpoints.open_stream(
                     endpoint, messages.Watch(1, key, end, position, progress_s)
                 )
-                failback = WatchFailback(self._endpoints, endpoint, stream)
-                while True:
-                    answer = await failback.next_answer(position, 2 * progress_s + 2.0)
-                    if self._endpoints.is_pinned_elsewhere(stream.cluster):
-                        break
-                    if isinstance(answer, messages.Batch):
-                        backoff.reset()
-                        if answer.revision >= position:
-                            position = answer.revision
-                            yield WatchBatch(answer.revision, answer.events)
-                    elif isinstance(answer, messages.Failed) and answer.code == messages.RETRY:
-                        self._endpoints.mark_failed(endpoint)
-                        break
-                    else:
-                        raise _error_from_answer(answer)
-            except (OSError, TimeoutError, UnavailableError):
-                self._endpoints.mark_failed(endpoint)
+                if endpoint == selector.chosen:
+                    selector.watches[stream] = None
+                while stream in selector.watches:
+                    batch = await self._next_batch(stream, 2 * progress_s + 2.0)
+                    if batch.revision >= position:
+                        position = selector.watched_revision = batch.revision
+                        yield WatchBatch(batch.revision, batch.events)
+            except (OSError, UnavailableError) as error:
+                if stream is None or stream in selector.watches:
+                    selector.record_failure(endpoint, error)
             finally:
                 if stream is not None:
+                    selector.watches.pop(stream, None)
                     stream.close()
-            await asyncio.sleep(backoff.next_s())
+            if not self._endpoints.is_closed:
+                await selector.while_asking(selector.wait_until_ready(_REOPEN_S))
+        raise UnavailableError("the store client is closed")
+
+    async def _next_batch(self, stream: WatchStream, silence_s: float) -> messages.Batch:
+        """Return a watch's next batch; `UnavailableError` if its store cannot serve it any more."""
+        reading = stream.next(silence_s)
+        answer = await (
+            self._selector.while_asking(reading) if self._selector.in_doubt else reading
+        )
+        if self._endpoints.is_pinned_elsewhere(stream.cluster):
+            raise UnavailableError("it belongs to another cluster")
+        if isinstance(answer, messages.Batch):
+            return answer
+        raise _error_from_answer(answer)
 
     async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
         outcome = await self._propose_exactly_once(lambda origin: Grant(origin, ttl_s, lease))
@@ -358,15 +301,16 @@ class StoreClient:
         raise _error_from_answer(answer)
 
     async def purge(self) -> None:
-        """Ask the preferred member, once, to remove compacted values from its disk."""
-        now = asyncio.get_running_loop().time()
-        endpoint = self._endpoints.pick(now)
-        deadline = now + _PURGE_S
-        answer, why = await self._try_endpoint(
-            endpoint, messages.Purge, deadline, deadline, 0.0, OverdueAttempts()
-        )
-        if answer is None:
-            raise UnavailableError(f"the store has not replaced its files: {why}")
+        """Ask the chosen member, once, to remove compacted values from its disk."""
+        endpoint = self._selector.chosen
+        deadline = asyncio.get_running_loop().time() + _PURGE_S
+        try:
+            channel = await self._endpoints.channel(endpoint)
+            why = retry_reason(await channel.send_request(messages.Purge, deadline))
+        except (OSError, UnavailableError) as error:
+            why = str(error) or "no answer"
+        if why:
+            raise UnavailableError(f"the store has not replaced its files: {endpoint}: {why}")
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
         """Return the cluster's members: linearizably, or as one member knows them.
@@ -394,40 +338,11 @@ class StoreClient:
 
     async def close(self) -> None:
         """Close all connections, after a short attempt to end the session."""
-        if self._session and not self._closed:
+        if self._session and not self._endpoints.is_closed:
             with contextlib.suppress(UnavailableError):
                 await self._propose(encode_command(Forget(self._session)), timeout_s=_GOODBYE_S)
-        self._closed = True
+        self._selector.close_watches()
         self._endpoints.close()
-
-
-async def _await_while_led(
-    channel: Channel, pending: asyncio.Future[messages.Answer], patience_s: float
-) -> messages.Answer:
-    """Wait for an answer; raise `OverdueError` once the store ignores a ping, or has no leader."""
-    loop = asyncio.get_running_loop()
-    pause_s = patience_s / 3
-    why = ""
-    try:
-        while not why:
-            await asyncio.wait([pending], timeout=pause_s)
-            if pending.done():
-                break
-            try:
-                status = await channel.send_request(
-                    messages.Status, loop.time() + patience_s - pause_s
-                )
-            except (TimeoutError, UnavailableError):
-                why = "no answer"
-            else:
-                if isinstance(status, messages.Member) and not status.leader:
-                    why = "no leader"
-    except asyncio.CancelledError:
-        abandon(pending)
-        raise
-    if pending.done():
-        return pending.result()
-    raise OverdueError(pending, why)
 
 
 def _error_from_answer(answer: messages.Answer) -> Exception:
