@@ -4,6 +4,7 @@ promises.
 
 import asyncio
 import dataclasses
+import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from random import Random
 from typing import Any, NoReturn
@@ -513,3 +514,102 @@ def test_a_member_that_restarts_without_a_quorum_tells_its_status_but_begins_no_
         assert stream.responses == []
 
     play(story)
+
+
+# ---- the size of answers
+
+MIB = bytes(1 << 20)
+ALL: dict[str, Any] = {"key": b"/", "range_end": b"0"}
+TOO_LARGE = "etcdserver: the answer would exceed 64 MiB"
+MARK = pb.RequestOp(request_put=pb.PutRequest(key=b"mark"))
+
+
+def get(**fields: Any) -> pb.RequestOp:
+    return pb.RequestOp(request_range=pb.RangeRequest(**fields))
+
+
+def put(**fields: Any) -> pb.RequestOp:
+    return pb.RequestOp(request_put=pb.PutRequest(**fields))
+
+
+def play_with_65_mib(story: Callable[[Member], Coroutine[Any, Any, None]]) -> None:
+    """Play on a lone member whose 65 keys share one value, so that they cost little."""
+
+    async def main() -> None:
+        world = World(("m1",), Random(1))
+        world.start_all()
+        await eventually(world.leader)
+        member = Member(world, "m1")
+        await member.put()
+        for number in range(65):
+            member.replica.state._put(b"/%d" % number, MIB, 0)
+        member.replica.state._commit()
+        await member.put()
+        await story(member)
+        await world.stop()
+
+    run(main())
+
+
+LARGE = {
+    "range": ("Range", pb.RangeRequest(**ALL)),
+    "sorted range": ("Range", pb.RangeRequest(**ALL, sort_target=pb.RangeRequest.MOD, limit=65)),
+    "delete with prev_kv": ("DeleteRange", pb.DeleteRangeRequest(**ALL, prev_kv=True)),
+    "many ranges": ("Txn", pb.TxnRequest(success=[MARK, *[get(**ALL, limit=10)] * 7])),
+    "many keys": ("Txn", pb.TxnRequest(success=[MARK, *[get(key=b"/1")] * 65])),
+    "puts with prev_kv": (
+        "Txn",
+        pb.TxnRequest(success=[put(key=b"/%d" % number, prev_kv=True) for number in range(65)]),
+    ),
+    "reads of its own write": (
+        "Txn",
+        pb.TxnRequest(success=[put(key=b"new", value=MIB), *[get(key=b"new")] * 65]),
+    ),
+    "nested": (
+        "Txn",
+        pb.TxnRequest(
+            success=[MARK, pb.RequestOp(request_txn=pb.TxnRequest(success=[get(**ALL)]))]
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", LARGE)
+def test_large_answer_is_refused_before_it_is_built_and_nothing_is_written(name: str) -> None:
+    async def story(member: Member) -> None:
+        method, request = LARGE[name]
+        revision = member.replica.state.revision
+        tracemalloc.start()
+        try:
+            with pytest.raises(AbortedError, match=f"RESOURCE_EXHAUSTED: {TOO_LARGE}"):
+                await getattr(member.kv, method)(request, Call())
+            assert tracemalloc.get_traced_memory()[1] < 8 * len(MIB)
+        finally:
+            tracemalloc.stop()
+        assert member.replica.state.revision == revision
+
+    play_with_65_mib(story)
+
+
+def test_small_answer_about_large_values_is_given() -> None:
+    async def story(member: Member) -> None:
+        newest = pb.RangeRequest(
+            **ALL, sort_target=pb.RangeRequest.MOD, sort_order=pb.RangeRequest.DESCEND, limit=1
+        )
+        assert [kv.key for kv in (await member.kv.Range(newest, Call())).kvs] == [b"/k"]
+        reads = [get(**ALL, keys_only=True), get(**ALL, count_only=True), get(**ALL, limit=1)]
+        done = await member.kv.Txn(pb.TxnRequest(success=reads), Call())
+        assert [len(each.response_range.kvs) for each in done.responses] == [66, 0, 1]
+
+    play_with_65_mib(story)
+
+
+def test_watch_whose_response_would_be_too_large_is_cancelled_alone() -> None:
+    async def story(member: Member) -> None:
+        stream = await member.watch(watch(3), watch(3, key=b"/k", range_end=b""))
+        [cancelled] = [each for each in stream.responses if each.canceled] or [pb.WatchResponse()]
+        assert cancelled.cancel_reason.startswith(TOO_LARGE)
+        assert stream.told() == [("event", 4)]
+        assert stream.status == "open"
+
+    play_with_65_mib(story)

@@ -1,7 +1,8 @@
 """etcd's KV service."""
 
+from wherry.store.etcd import answer_size
 from wherry.store.etcd import messages as wire
-from wherry.store.etcd.service import EtcdBackend, unary_handler
+from wherry.store.etcd.service import EtcdBackend, answer_too_large, unary_handler
 from wherry.store.kv import DeleteResult, KeyNotFoundError, LeaseNotFoundError, PutResult
 from wherry.store.mvcc.log_commands import Compact
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
@@ -16,12 +17,22 @@ class KVService(rpc_pb2_grpc.KVServicer):
     @unary_handler
     async def Range(self, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
         """Read a key or a range of keys."""
-        result = await self.backend.store.range(
-            wire.range_op(request), serializable=request.serializable
-        )
-        return wire.range_message(
-            wire.filter_sort_and_limit(request, result), self.backend.header(result.revision)
-        )
+        read = wire.range_op(request)
+        if not request.serializable:
+            await self.backend.catch_up()
+        most_bytes = 0 if wire.is_reordered(request) else answer_size.MAX_ANSWER_BYTES
+        result = self.backend.replica.state.range(read, most_bytes)
+        result = wire.filter_sort_and_limit(request, result)
+        if answer_size.size_bytes(result.kvs) > answer_size.MAX_ANSWER_BYTES:
+            raise answer_too_large("read the keys in pages, with a limit")
+        return wire.range_message(result, self.backend.header(result.revision))
+
+    async def _refuse_large_answer(self, txn: rpc_pb2.TxnRequest) -> None:
+        if answer_size.is_surely_small(txn):
+            return
+        await self.backend.catch_up()
+        if answer_size.exceeds_limit(txn, self.backend.replica.state):
+            raise answer_too_large("nothing was changed; ask for fewer keys, or leave out prev_kv")
 
     @unary_handler
     async def Put(self, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
@@ -42,7 +53,11 @@ class KVService(rpc_pb2_grpc.KVServicer):
     @unary_handler
     async def DeleteRange(self, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
         """Delete a key or a range of keys."""
-        done = await self.backend.store.txn([], [wire.delete_op(request)])
+        delete = wire.delete_op(request)
+        if request.prev_kv:
+            op = rpc_pb2.RequestOp(request_delete_range=request)
+            await self._refuse_large_answer(rpc_pb2.TxnRequest(success=[op]))
+        done = await self.backend.store.txn([], [delete])
         result = done.results[0]
         gone = result.deleted if isinstance(result, DeleteResult) else ()
         return rpc_pb2.DeleteRangeResponse(
@@ -57,9 +72,9 @@ class KVService(rpc_pb2_grpc.KVServicer):
         wire.check_txn_size(request)
         success = [wire.parse_op(one) for one in request.success]
         failure = [wire.parse_op(one) for one in request.failure]
-        done = await self.backend.store.txn(
-            [wire.parse_compare(one) for one in request.compare], success, failure
-        )
+        compares = [wire.parse_compare(one) for one in request.compare]
+        await self._refuse_large_answer(request)
+        done = await self.backend.store.txn(compares, success, failure)
         response = wire.txn_message(request, done)
         response.header.CopyFrom(self.backend.header(done.revision))
         return response

@@ -5,10 +5,12 @@ from typing import Final
 
 import grpc
 
+from wherry.store.etcd.answer_size import MAX_ANSWER_BYTES
 from wherry.store.etcd.service import (
     EtcdBackend,
     RefusedError,
     Send,
+    answer_too_large,
     streaming_handler,
     unary_handler,
 )
@@ -77,6 +79,8 @@ class LeaseService(rpc_pb2_grpc.LeaseServicer):
             await self.backend.catch_up()
             lease = self.backend.replica.state.leases.get(request.ID)
             keys = sorted(lease.keys) if lease is not None else []
+            if sum(map(len, keys)) > MAX_ANSWER_BYTES:
+                raise answer_too_large("ask without keys")
         return rpc_pb2.LeaseTimeToLiveResponse(
             header=self.backend.header(),
             ID=request.ID,

@@ -73,6 +73,11 @@ def _has_custom_sort(request: rpc_pb2.RangeRequest) -> bool:
     )
 
 
+def is_reordered(request: rpc_pb2.RangeRequest) -> bool:
+    """Tell whether the answer may be something else than the first keys of the range."""
+    return needs_all_keys(request) or _has_custom_sort(request)
+
+
 def range_op(request: rpc_pb2.RangeRequest) -> Range:
     """Convert etcd's RangeRequest to a `Range`.
 
@@ -91,14 +96,14 @@ def range_op(request: rpc_pb2.RangeRequest) -> Range:
         request.range_end or None,
         limit,
         max(0, request.revision),
-        request.keys_only and not (needs_all_keys(request) or _has_custom_sort(request)),
+        request.keys_only and not is_reordered(request),
         request.count_only,
     )
 
 
 def filter_sort_and_limit(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
     """Apply the request's revision filters, sort order and limit to the store's `result`."""
-    if not (needs_all_keys(request) or _has_custom_sort(request)) or request.count_only:
+    if not is_reordered(request) or request.count_only:
         return result
     kvs = [kv for kv in result.kvs if _passes_revision_filters(request, kv)]
     if _has_custom_sort(request):

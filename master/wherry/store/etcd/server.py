@@ -1,7 +1,7 @@
 """etcd's v3 gRPC API on port 2379, for etcdctl and other clients of etcd.
 
 API servers do not use it, because grpc.aio costs several times the CPU of the framed protocol.
-Reads and writes go through a `StoreClient`, so they are retried and applied once; watches are
+Writes go through a `StoreClient`, so they are retried and applied once; reads and watches are
 served from the local replica. Each of etcd's services has a module in this package; `service.py`
 and `messages.py` hold what the services share.
 """
@@ -58,7 +58,7 @@ class EtcdServer:
         server = grpc.aio.server(
             options=[
                 ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
-                ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+                ("grpc.max_send_message_length", -1),  # see `answer_size.py`
                 ("grpc.so_reuseport", 0),
             ]
         )

@@ -19,6 +19,7 @@ import grpc
 from wherry.api.errors import TooLargeError, UnavailableError
 from wherry.pki.tls import TlsFiles
 from wherry.store.cut_off import CutOffDetector
+from wherry.store.etcd.answer_size import TOO_LARGE
 from wherry.store.etcd.local_client import LocalClient
 from wherry.store.kv import (
     CompactedError,
@@ -70,6 +71,10 @@ class RefusedError(Exception):
         super().__init__(text)
         self.code = code
         self.text = text
+
+
+def answer_too_large(advice: str) -> RefusedError:
+    return RefusedError(grpc.StatusCode.RESOURCE_EXHAUSTED, f"{TOO_LARGE}: {advice}")
 
 
 _TOLD: Final[tuple[type[Exception], ...]] = (RefusedError, ValueError, *_ERRORS)

@@ -21,11 +21,12 @@ from typing import Final
 
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd import messages as wire
+from wherry.store.etcd.answer_size import MAX_ANSWER_BYTES, TOO_LARGE, size_bytes
 from wherry.store.etcd.service import EtcdBackend, Send, streaming_handler
 from wherry.store.kv import CompactedError, Event
 from wherry.store.mvcc.log_commands import MAX_COMMAND_BYTES
 from wherry.store.mvcc.watch import Watcher
-from wherry.wire.etcd import kv_pb2, rpc_pb2, rpc_pb2_grpc
+from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 MAX_FRAGMENT_BYTES: Final = MAX_COMMAND_BYTES  # as in etcd: what a request may have
 _NO_WATCH_ID: Final = -1  # of a refusal, and of progress that holds for all watches of the stream
@@ -224,21 +225,27 @@ class WatchSession:
         request = watch.request
         no_put = rpc_pb2.WatchCreateRequest.NOPUT in request.filters
         no_delete = rpc_pb2.WatchCreateRequest.NODELETE in request.filters
-        wanted = [
-            wire.event_message(event, prev_kv=request.prev_kv)
-            for event in events
-            if not (no_delete if event.deleted else no_put)
-        ]
+        wanted = [event for event in events if not (no_delete if event.deleted else no_put)]
         if not wanted:
             return
         watch.is_quiet = False
-        pieces = split_into_fragments(wanted) if request.fragment else [wanted]
+        most_bytes = MAX_FRAGMENT_BYTES if request.fragment else MAX_ANSWER_BYTES
+        pieces = split_into_fragments(wanted, most_bytes, prev_kv=request.prev_kv)
+        if len(pieces) > 1 and not request.fragment:
+            self._remove(watch)
+            yield rpc_pb2.WatchResponse(
+                header=self._header(revision),
+                watch_id=watch.number,
+                canceled=True,
+                cancel_reason=f"{TOO_LARGE}: watch with fragment, or without prev_kv",
+            )
+            return
         for count, piece in enumerate(pieces, 1):
             yield rpc_pb2.WatchResponse(
                 header=self._header(revision),
                 watch_id=watch.number,
                 fragment=count < len(pieces),
-                events=piece,
+                events=[wire.event_message(event, prev_kv=request.prev_kv) for event in piece],
             )
 
     # ---- progress
@@ -268,14 +275,14 @@ def _has_reached(watch: _Watch, revision: int) -> bool:
 
 
 def split_into_fragments(
-    events: Sequence[kv_pb2.Event], size_bytes: int = MAX_FRAGMENT_BYTES
-) -> list[list[kv_pb2.Event]]:
-    """Cut events into pieces, each of about `size_bytes` at most unless one event is larger."""
-    pieces: list[list[kv_pb2.Event]] = [[]]
+    events: Sequence[Event], most_bytes: int, *, prev_kv: bool
+) -> list[list[Event]]:
+    """Cut events into pieces, each of about `most_bytes` at most unless one event is larger."""
+    pieces: list[list[Event]] = [[]]
     size = 0
     for event in events:
-        more = event.ByteSize()
-        if pieces[-1] and size + more > size_bytes:
+        more = size_bytes((event.kv, event.prev) if prev_kv and event.prev else (event.kv,))
+        if pieces[-1] and size + more > most_bytes:
             pieces.append([])
             size = 0
         pieces[-1].append(event)
