@@ -83,6 +83,7 @@ class GrpcApi:
         timeout_s: How long a call may take with all its attempts, unless data is still moving.
         batch_writes: Whether concurrent writes may share a call (`grpc_batching`).
         ping_s: How often a quiet connection is checked, to notice a lost server.
+        preferred: One of the endpoints, which is used first, and again whenever it is ready.
     """
 
     def __init__(
@@ -97,12 +98,13 @@ class GrpcApi:
         timeout_s: float = 10.0,
         batch_writes: bool = False,
         ping_s: float = PING_S,
+        preferred: str = "",
     ) -> None:
         self._files = Path(ca), Path(cert) if cert else None, Path(key) if key else None
         self._ping_s = ping_s
         self._rng = rng or Random()  # noqa: S311  # for jitter
         listed = [endpoints] if isinstance(endpoints, str) else endpoints
-        self._servers = Servers(listed, self._make_server, self._rng)
+        self._servers = Servers(listed, self._make_server, self._rng, preferred)
         self._timeout_s = timeout_s
         self._page_bytes = _PAGE_BYTES
         self._metadata: _Metadata = (LARGE_ERRORS,)
@@ -372,6 +374,8 @@ class GrpcApi:
 
         A request that may have reached a server is sent again only if `again` is True.
         """
+        if self._servers.is_away:
+            await self._servers.return_if_ready()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._timeout_s + self._servers.current.quality.travel_s
         backoff = Backoff(self._rng, first_s=0.05, most_s=1.0)

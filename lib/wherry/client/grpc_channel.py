@@ -183,6 +183,18 @@ class Link:
         """Return the bytes that the connection has carried so far; 0 if that is not known."""
         return self._monitor.moved_bytes() if self._monitor else 0
 
+    async def is_serving(self, within_s: float) -> bool:
+        """Ask gRPC's health service, which answers as the API server's `/readyz` does."""
+        from grpc_health.v1 import health_pb2, health_pb2_grpc  # few clients ever need it
+
+        check = health_pb2_grpc.HealthStub(self._channel).Check
+        try:
+            answer = await check(health_pb2.HealthCheckRequest(), timeout=within_s)
+        except grpc.aio.AioRpcError as failure:
+            failure.__traceback__ = None  # it would keep a closed channel reconnecting
+            return False
+        return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
+
     def enter(self) -> None:
         """Count one more call as running on this channel, until `release`."""
         self._calls += 1
@@ -271,6 +283,14 @@ class Server:
             self._links.append(link)
         link.enter()
         return link
+
+    async def is_ready(self, within_s: float) -> bool:
+        """Tell whether the server says within `within_s` that it is ready."""
+        link = await self.acquire()
+        try:
+            return await link.is_serving(within_s)
+        finally:
+            await link.release()
 
     def _open_link(self) -> Link:
         if _INHERITED_LINKS:

@@ -36,6 +36,11 @@ class ClientFlags:
         ),
         Flag(metavar="HOST:PORT", parse=_validate_endpoints),
     ] = ("127.0.0.1:6444",)
+    preferred_apiserver: Annotated[
+        str,
+        "The one of these API servers to use whenever it is ready, such as this master's own.",
+        Flag(metavar="HOST:PORT"),
+    ] = ""
     ca_file: Annotated[Path, FILE, "The cluster's CA."]
     cert_file: Annotated[Path, FILE, "The client's certificate."]
     key_file: Annotated[Path, FILE, "The client's private key."]
@@ -54,6 +59,7 @@ class ClientFlags:
             rng=rng,
             batch_writes=True,
             ping_s=ping_s,
+            preferred=self.preferred_apiserver,
         )
 
 

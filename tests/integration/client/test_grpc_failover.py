@@ -23,6 +23,7 @@ from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import ServiceUnavailableError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP
+from wherry.client import servers
 from wherry.client.api import EventType
 from wherry.client.endpoints import format_endpoints
 from wherry.client.grpc_api import GrpcApi
@@ -68,6 +69,41 @@ def test_client_fails_over_from_a_server_that_lost_its_store(pki: TestPki) -> No
             first_calls = len(first.verbs.calls)
             assert await api.get(CONFIG_MAP, "a", "default")  # and it stays with the other
             assert (first_calls, len(first.verbs.calls)) == (1, 1)
+
+    in_loop(main)
+
+
+def test_client_returns_to_its_preferred_server_when_that_is_ready(
+    pki: TestPki, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(servers, "RETURN_S", 0.0)
+
+    async def main() -> None:
+        async with doors(pki, 2) as (own, other):
+            addresses = [own.address, other.address]
+            for door in (own, other):
+                await other_has(door, "a")
+                async with client(pki, addresses, preferred=door.address) as api:
+                    assert api.server == door.address
+            async with client(pki, addresses, preferred=own.address) as api:
+
+                async def is_home_after_a_call() -> bool:
+                    await api.get(CONFIG_MAP, "a", "default")
+                    return api.server == own.address
+
+                own.verbs.fail = ServiceUnavailableError("no quorum")
+                await own.server.set_serving(serving=False)
+                assert not await is_home_after_a_call()
+                watch = aiter(api.watch(CONFIG_MAP, revision=1))
+                other.verbs.events.put_nowait([event(EventType.ADDED, "a", 6)])
+                await anext(watch)
+                own.verbs.fail = None
+                assert not await is_home_after_a_call()
+                await own.server.set_serving(serving=True)
+                while not await is_home_after_a_call():
+                    pass
+                with pytest.raises(StopAsyncIteration):
+                    await anext(watch)
 
     in_loop(main)
 
@@ -146,6 +182,7 @@ from wherry.client.clock import SystemClock
 from support.apiserver.open_gate import OpenGate
 from prometheus_client import CollectorRegistry
 from support.apiserver.verbs_stub import StubVerbs, event
+from wherry.client import servers
 from wherry.client.api import EventType
 from wherry.kinds.catalogue import Catalogue
 

@@ -72,7 +72,12 @@ async def doors(pki: TestPki, count: int = 1) -> AsyncIterator[list[Door]]:
 
 @asynccontextmanager
 async def client(
-    pki: TestPki, addresses: list[str], *, timeout_s: float = 30.0, token: str | None = None
+    pki: TestPki,
+    addresses: list[str],
+    *,
+    timeout_s: float = 30.0,
+    token: str | None = None,
+    preferred: str = "",
 ) -> AsyncIterator[GrpcApi]:
     files = pki.admin()
     api = GrpcApi(
@@ -83,6 +88,7 @@ async def client(
         token=token,
         rng=Random(0),
         timeout_s=timeout_s,
+        preferred=preferred,
     )
     try:
         yield api

@@ -65,6 +65,11 @@ def test_clients_use_an_endpoint_file_with_the_local_master_first() -> None:
     assert MASTER.grpc_endpoints == ["10.0.0.1:6444", "10.0.0.2:6444"]
 
 
+@pytest.mark.parametrize("name", ["scheduler", "controller-manager"])
+def test_holders_of_leases_prefer_their_own_api_server(name: str) -> None:
+    assert values(flags(MASTER, name), "--preferred-apiserver") == MASTER.grpc_endpoints[:1]
+
+
 def test_joined_master_starts_its_store_with_cluster_state_existing() -> None:
     joined = replace(MASTER, joins=True)
     assert values(flags(joined, "store"), "--initial-cluster-state") == ["existing"]

@@ -248,6 +248,12 @@ def _client_flags(machine: MachineConfig, identity: str) -> list[str | Path]:
     return ["--apiserver", f"file://{machine.api_servers_file}", *_tls_flags(machine, identity)]
 
 
+def _master_client_flags(machine: MachineConfig, identity: str) -> list[str | Path]:
+    """Return the client flags of a process that holds a Lease, and so prefers its own master."""
+    own = join_host_port(machine.host.address, machine.ports["grpc"])
+    return [*_client_flags(machine, identity), "--preferred-apiserver", own]
+
+
 def _plan_store(machine: MachineConfig) -> PlannedProcess:
     ports = machine.ports
     name = machine.host.name
@@ -332,13 +338,13 @@ def _plan_scheduler_and_controllers(machine: MachineConfig) -> list[PlannedProce
         _plan_process(
             machine,
             "scheduler",
-            [*_client_flags(machine, "scheduler"), *election],
+            [*_master_client_flags(machine, "scheduler"), *election],
         ),
         _plan_process(
             machine,
             "controller-manager",
             [
-                *_client_flags(machine, "controller-manager"),
+                *_master_client_flags(machine, "controller-manager"),
                 *election,
                 *("--kube-root-ca-file", machine.pki_directory / "ca.crt"),
                 *("--service-account-private-key-file", token_key),
@@ -376,7 +382,7 @@ def _plan_addons(machine: MachineConfig) -> Iterator[PlannedProcess]:
             *_election_lock_flags(machine),
             *("--tls-cert-file", machine.pki_directory / "apiserver.crt"),
             *("--tls-private-key-file", machine.pki_directory / "apiserver.key"),
-            *(*_client_flags(machine, name), "--health-port", port),
+            *(*_master_client_flags(machine, name), "--health-port", port),
         )
         yield PlannedProcess(
             name,
