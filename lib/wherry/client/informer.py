@@ -13,12 +13,13 @@ last good version, because one bad object must not keep a component from all the
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from random import Random
 from typing import Generic, Protocol, TypeVar
 
 import msgspec
 
-from wherry.api.errors import ExpiredError, StatusError, UnavailableError
+from wherry.api.errors import ExpiredError, ServiceUnavailableError, StatusError, UnavailableError
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.view import Decoder
@@ -30,6 +31,7 @@ _OBJECTS_PER_TURN = 500
 """How many listed objects are handled before yielding: listeners of a large kind take seconds,
 and a leader must renew its Lease."""
 _RETRY_CYCLE_S = 20.0  # the longest back-off, and a call's timeout
+_CATCH_UP_RETRY_S = 1.0
 
 
 class HasMetadata(Protocol):
@@ -97,6 +99,9 @@ class Informer(Generic[T]):
         self._indices: dict[str, tuple[Callable[[T], Iterable[str]], dict[str, dict[str, T]]]] = {}
         self._failing = False
         self._failed_at = 0.0
+        self._is_disconnected = False  # it has failed repeatedly, and waits for its next attempt
+        self._retry_now = asyncio.Event()
+        self._listed = asyncio.Event()
         self.items: dict[str, T] = {}
         self.revision = 0
         self.synced = asyncio.Event()
@@ -157,10 +162,28 @@ class Informer(Generic[T]):
             except (UnavailableError, StatusError) as error:
                 # Logged once, not at each retry.
                 level = logging.DEBUG if self._failing else logging.WARNING
+                is_outage = isinstance(error, UnavailableError | ServiceUnavailableError)
+                self._is_disconnected = self._failing and is_outage
                 self._failing = True
                 self._failed_at = asyncio.get_running_loop().time()
                 log.log(level, "%s: %s", self.kind.qualified, error)
-                await asyncio.sleep(self._backoff.next_s())
+                self._retry_now.clear()
+                await _wait_at_most(self._retry_now, self._backoff.next_s())
+                self._is_disconnected = False
+
+    async def catch_up(self) -> None:
+        """If the informer is backing off after an outage, list at once, and wait for that.
+
+        The informers of one process resume up to several seconds apart. Until then, a decision
+        would combine new objects of one kind with old ones of another.
+        """
+        if not self._is_disconnected:
+            return
+        self.revision = 0
+        self._listed.clear()
+        while not self._listed.is_set():
+            self._retry_now.set()
+            await _wait_at_most(self._listed, _CATCH_UP_RETRY_S)
 
     async def _relist(self) -> None:
         fresh: dict[str, T] = {}
@@ -190,6 +213,7 @@ class Informer(Generic[T]):
                 await asyncio.sleep(0)
         self.revision = page.revision
         self.synced.set()
+        self._listed.set()
         self._record_success()
 
     async def _watch(self) -> None:
@@ -271,3 +295,9 @@ def _reindex(
             table.pop(value, None)
     for value in keys_of(new) if new is not None else ():
         table.setdefault(value, {})[key] = new  # type: ignore[assignment]  # new is not None here
+
+
+async def _wait_at_most(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()

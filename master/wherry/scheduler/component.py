@@ -188,6 +188,11 @@ class Scheduler:
                     return
             await asyncio.sleep(_CATCH_UP_S)
 
+    async def _catch_up(self) -> None:
+        """After an outage, wait for all kinds: a new pod may arrive before its node's cordon."""
+        for informer, _ in self._informers:
+            await informer.catch_up()
+
     async def _lead(self, events: Mapping[str, EventRecorder]) -> None:
         """Run a new scheduling loop, filled from the informers, while this process leads.
 
@@ -204,6 +209,7 @@ class Scheduler:
             events=events,
             queue=SchedulingQueue(config.first_backoff_s, config.most_backoff_s),
             find=self._pods.get,
+            catch_up=self._catch_up,
         )
         for informer, changed in self._informers:
             for obj in informer.values():

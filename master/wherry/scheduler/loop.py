@@ -12,7 +12,7 @@ bounded; the assumed pod holds its place until the watch shows the binding.
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -73,6 +73,7 @@ class SchedulingLoop:
         events: The Event recorders by `spec.schedulerName`.
         queue: An empty scheduling queue.
         find: Returns a pod by `namespace/name` as the watch shows it.
+        catch_up: Waits while the view of some kind is known to be outdated.
     """
 
     def __init__(
@@ -86,12 +87,14 @@ class SchedulingLoop:
         events: Mapping[str, EventRecorder],
         queue: SchedulingQueue,
         find: Callable[[str], Pod | None],
+        catch_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._clock = clock
         self._rng = rng
         self._profiles = profiles
         self._binder = binder
         self._find = find
+        self._catch_up = catch_up
         self.cache = SchedulerCache()
         self.queue = queue
         self._equivalence_caches = {name: EquivalenceCache() for name in profiles}
@@ -294,6 +297,7 @@ class SchedulingLoop:
 
     async def _next_queued_pod(self) -> QueuedPod:
         while True:
+            await self._catch_up()
             now_s = self._clock.monotonic()
             self._wake_pods_for_changed_nodes()
             entry = self.queue.pop(now_s)

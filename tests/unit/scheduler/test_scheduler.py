@@ -309,6 +309,30 @@ def test_a_new_leader_waits_until_its_watch_shows_all_resource_claims() -> None:
     run(main())
 
 
+@pytest.mark.parametrize("outage_s", [3, 5, 8, 13, 21])
+def test_cordon_right_after_an_outage_holds_for_the_next_pod(outage_s: float) -> None:
+    class Outage(FakeApi):
+        """The watch of the nodes is refused at first, so that it backs off."""
+
+        async def watch(self, kind: Kind, *args: Any, **named: Any) -> Any:
+            if kind == NODE and asyncio.get_running_loop().time() < ends_at[0]:
+                raise UnavailableError("no store with a quorum")
+            async for batch in super().watch(kind, *args, **named):
+                yield batch
+
+    async def story(cluster: Cluster) -> None:
+        ends_at[0] = asyncio.get_running_loop().time() + outage_s
+        await cluster.add_nodes("n")
+        await asyncio.sleep(outage_s)
+        await cluster.api.patch(NODE, "n", b'{"spec": {"unschedulable": true}}')
+        await cluster.add_pods("p")
+        await eventually(lambda: cluster.placed() or "status" in cluster.pod("p"), within_s=1)
+        assert not cluster.placed()
+
+    ends_at = [0.0]
+    play(story, api=Outage)
+
+
 def test_pod_with_affinity_is_scheduled_once_its_target_pod_is_bound() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("a", "b")
