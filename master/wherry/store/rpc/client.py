@@ -16,7 +16,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, TypeVar
 
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import (
@@ -66,6 +66,7 @@ _LARGE_BYTES: Final = 32 << 10
 _PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
 _MakeCommand = Callable[[CommandOrigin], Command]
+A = TypeVar("A", bound=messages.Answer)
 
 
 class StoreClient:
@@ -108,7 +109,7 @@ class StoreClient:
     ) -> tuple[messages.Answer, int]:
         """Send a request with retries and failover; return the answer and the attempt count.
 
-        An attempt may take `allowance_s` longer while its store has a leader.
+        It may take `allowance_s` longer while its store has a leader.
 
         Raises:
             UnavailableError: there was none in time; it may or may not have been done.
@@ -132,6 +133,12 @@ class StoreClient:
         attempts = Attempts(self._endpoints, selector, self._rng, sent)
         answer = await selector.while_asking(attempts.finish(make_request, deadline, allowance_s))
         return answer, attempts.count
+
+    async def _ask(self, expected: type[A], make_request: Callable[[int], messages.Request]) -> A:
+        answer, _ = await self._request_with_failover(make_request)
+        if isinstance(answer, expected):
+            return answer
+        raise _error_from_answer(answer)
 
     async def _propose_exactly_once(self, make: _MakeCommand) -> Outcome:
         """Propose a command and have it applied exactly once.
@@ -197,12 +204,8 @@ class StoreClient:
             request.keys_only,
             request.count_only,
         )
-        answer, _ = await self._request_with_failover(
-            lambda number: messages.Read(number, op, serializable)
-        )
-        if isinstance(answer, messages.Found):
-            return answer.result
-        raise _error_from_answer(answer)
+        answer = await self._ask(messages.Found, lambda n: messages.Read(n, op, serializable))
+        return answer.result
 
     def known_revision(self) -> int:
         return self._endpoints.published_revision()
@@ -269,12 +272,8 @@ class StoreClient:
         return outcome.lease
 
     async def lease_keepalive(self, lease: int) -> int:
-        answer, _ = await self._request_with_failover(
-            lambda number: messages.KeepAlive(number, lease)
-        )
-        if isinstance(answer, messages.LeaseState):
-            return answer.ttl_s
-        raise _error_from_answer(answer)
+        answer = await self._ask(messages.LeaseState, lambda n: messages.KeepAlive(n, lease))
+        return answer.ttl_s
 
     async def lease_revoke(self, lease: int) -> None:
         await self._propose_exactly_once(lambda origin: Revoke(origin, lease))
@@ -286,19 +285,11 @@ class StoreClient:
 
     async def lease_state(self, lease: int) -> messages.LeaseState:
         """Return a lease's TTL and the seconds it has left; raises `LeaseNotFoundError`."""
-        answer, _ = await self._request_with_failover(
-            lambda number: messages.LeaseGet(number, lease)
-        )
-        if isinstance(answer, messages.LeaseState):
-            return answer
-        raise _error_from_answer(answer)
+        return await self._ask(messages.LeaseState, lambda number: messages.LeaseGet(number, lease))
 
     async def status(self) -> messages.Member:
         """Return the Raft status and revisions of the member that answers."""
-        answer, _ = await self._request_with_failover(messages.Status)
-        if isinstance(answer, messages.Member):
-            return answer
-        raise _error_from_answer(answer)
+        return await self._ask(messages.Member, messages.Status)
 
     async def purge(self) -> None:
         """Ask the chosen member, once, to remove compacted values from its disk."""
@@ -318,12 +309,8 @@ class StoreClient:
         With `serializable`, a member whose disk is new knows only the members in its flags, and
         none of the later changes.
         """
-        answer, _ = await self._request_with_failover(
-            lambda number: messages.ListMembers(number, serializable)
-        )
-        if isinstance(answer, messages.Members):
-            return answer.members
-        raise _error_from_answer(answer)
+        answer = await self._ask(messages.Members, lambda n: messages.ListMembers(n, serializable))
+        return answer.members
 
     async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
         """Change the members; return the new list of members, or the refusal."""
