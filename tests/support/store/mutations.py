@@ -39,7 +39,7 @@ from wherry.store.raft.replication import Replication
 from wherry.store.raft.rollback_guard import RollbackGuard
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
-from wherry.store.rpc.attempts import OverdueAttempts, abandon
+from wherry.store.rpc.channel import Channel
 
 SEEDS = 60  # the rarest mutation without a scenario is caught by about one seed in twelve
 _FIRST_PLAN = Plan(0)
@@ -406,7 +406,12 @@ def _ready_behind(patch: Patch) -> None:
 
 
 def _earlier_answer_dropped(patch: Patch) -> None:
-    patch.set(OverdueAttempts, "add", lambda _self, _endpoint, answer: abandon(answer))
+    send = Channel.send_request
+
+    def send_for_3_s(self: Channel, make: Any, deadline: float, *overdue_at: float) -> Any:
+        return send(self, make, min(deadline, self._loop.time() + 3), *overdue_at)
+
+    patch.set(Channel, "send_request", send_for_3_s)
 
 
 MUTATIONS = (
