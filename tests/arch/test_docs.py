@@ -67,7 +67,7 @@ def test_commands_that_are_named_exist(page):
 
 @pages
 def test_files_that_are_named_exist(page):
-    """Pages may leave out the first folders: `raft/log_matching.py`."""
+    """Pages may leave out the first folders: `raft/protocol/log_matching.py`."""
     named = set(re.findall(r"`([\w/]+\.py)\b", page.read_text()))
     assert {
         name for name in named if not any(f"/{path}".endswith(f"/{name}") for path in FILES)

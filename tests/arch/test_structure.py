@@ -151,7 +151,7 @@ def test_no_grpc_channel_retries_by_itself() -> None:
 
 
 def test_files_that_docstrings_and_comments_name_exist() -> None:
-    """A name in backquotes may leave out the first folders: `raft/log_matching.py`."""
+    """A name in backquotes may leave out the first folders: `raft/protocol/log_matching.py`."""
     folders = (*SOURCE_ROOTS, "scripts", "tests", "examples")
     files = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
     known = {"/".join(p.parts[n:]) for p in files for n in range(len(ROOT.parts), len(p.parts))}

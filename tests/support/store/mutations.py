@@ -23,20 +23,21 @@ from wherry.store.members import membership
 from wherry.store.mvcc.log_commands import Command, CommandOrigin, Done, Outcome
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
-from wherry.store.raft import follower, health, replication, snapshot, wal, wal_format, wal_write
+from wherry.store.raft import health, snapshot, wal, wal_format, wal_write
 from wherry.store.raft import message as msg
-from wherry.store.raft.acks import AckQueue
-from wherry.store.raft.core import RaftCore
-from wherry.store.raft.election import Election
-from wherry.store.raft.follower import Follower
-from wherry.store.raft.leader import FollowerTerm, Leader
-from wherry.store.raft.log_matching import AlreadyMatched, AppendMissing, RejectEntries
-from wherry.store.raft.membership import Membership
 from wherry.store.raft.node import RaftNode
-from wherry.store.raft.progress import Progress
-from wherry.store.raft.reconfiguration import Reconfiguration
-from wherry.store.raft.replication import Replication
-from wherry.store.raft.rollback_guard import RollbackGuard
+from wherry.store.raft.protocol import follower, replication
+from wherry.store.raft.protocol.acks import AckQueue
+from wherry.store.raft.protocol.core import RaftCore
+from wherry.store.raft.protocol.election import Election
+from wherry.store.raft.protocol.follower import Follower
+from wherry.store.raft.protocol.leader import FollowerTerm, Leader
+from wherry.store.raft.protocol.log_matching import AlreadyMatched, AppendMissing, RejectEntries
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.progress import Progress
+from wherry.store.raft.protocol.reconfiguration import Reconfiguration
+from wherry.store.raft.protocol.replication import Replication
+from wherry.store.raft.protocol.rollback_guard import RollbackGuard
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
 from wherry.store.rpc.channel import Channel

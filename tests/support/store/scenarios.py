@@ -17,7 +17,7 @@ from wherry.store.members.membership import AddMember, RemoveMember
 from wherry.store.mvcc.log_commands import NOBODY, Expire, Grant, Revoke, encode_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
-from wherry.store.raft.leader import FollowerTerm
+from wherry.store.raft.protocol.leader import FollowerTerm
 from wherry.store.raft.state_machine import NoResult
 
 

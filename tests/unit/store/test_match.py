@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.store.raft.log_matching import (
+from wherry.store.raft.protocol.log_matching import (
     AlreadyMatched,
     AppendMissing,
     RejectEntries,

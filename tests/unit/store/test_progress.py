@@ -4,7 +4,7 @@ import pytest
 
 from wherry.store.members.membership import MemberInfo
 from wherry.store.raft.message import Ack
-from wherry.store.raft.progress import Progress
+from wherry.store.raft.protocol.progress import Progress
 
 B = MemberInfo(2, "b", "")
 LAST = 9

@@ -22,7 +22,7 @@ from support.store.members import (
 from support.virtual_loop import run
 from support.waiting import eventually
 from wherry.store.raft import message as msg
-from wherry.store.raft.leader import FollowerTerm
+from wherry.store.raft.protocol.leader import FollowerTerm
 from wherry.store.raft.state_machine import NoResult
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.store.raft.rollback_guard import RollbackGuard
+from wherry.store.raft.protocol.rollback_guard import RollbackGuard
 
 
 def started_guard(*, is_caught_up):

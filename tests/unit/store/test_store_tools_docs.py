@@ -23,7 +23,8 @@ def test_functions_cited_for_raft_rules_exist() -> None:
     places = re.findall(r"`([\w/]+\.py): ([\w, ]+)`", rules)
     assert len(places) > 15
     for file, names in places:
-        path = RAFT / file if (RAFT / file).exists() else RAFT.parent / file
+        folders = (RAFT / "protocol", RAFT, RAFT.parent)
+        path = next(folder / file for folder in folders if (folder / file).exists())
         for name in names.split(", "):
             assert f"def {name}(" in path.read_text(), f"{file}: {name}"
 
@@ -39,7 +40,7 @@ def test_every_kind_of_record_is_described() -> None:
 def test_every_override_of_pysyncobj_is_in_the_table() -> None:
     table = TEXT.partition("## Where we differ")[2]
     found = set()
-    for path in RAFT.glob("*.py"):
+    for path in RAFT.rglob("*.py"):
         found |= set(re.findall(r"def _SyncObj(__\w+)\(", path.read_text()))
     assert len(found) == 4
     for name in found:

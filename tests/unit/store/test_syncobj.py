@@ -9,9 +9,9 @@ import pytest
 from pysyncobj.syncobj import SyncObj
 
 from support.store.sim import SimDisk
-from wherry.store.raft import syncobj
 from wherry.store.raft.entry import NOOP
-from wherry.store.raft.syncobj import Terms
+from wherry.store.raft.protocol import syncobj
+from wherry.store.raft.protocol.syncobj import Terms
 from wherry.store.raft.wal import Wal
 
 

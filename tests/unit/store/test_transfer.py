@@ -13,7 +13,7 @@ from wherry.store.kv import Put
 from wherry.store.members.membership import MemberInfo
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.message import Ack, SnapshotAck, SnapshotChunk
-from wherry.store.raft.progress import Progress
+from wherry.store.raft.protocol.progress import Progress
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId, newest_valid_snapshot
 from wherry.store.raft.transfer import ASK_S, INSTALL_S, SnapshotTransfer
 

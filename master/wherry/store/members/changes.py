@@ -27,7 +27,7 @@ from wherry.store.members.membership import (
 )
 from wherry.store.mvcc.log_commands import Outcome
 from wherry.store.raft.node import RaftNode
-from wherry.store.raft.reconfiguration import MembersReply
+from wherry.store.raft.protocol.reconfiguration import MembersReply
 from wherry.store.raft.state_machine import JoinResult, NoResult
 from wherry.store.rpc import messages
 

@@ -12,7 +12,7 @@ it uses it, and so asks once.
   so no other disk was ever told that id.
 * Any other voter may have been a member before, on a disk that is lost, and what it promised then
   is forgotten. It is told no id, and the leader makes it a learner under a new one
-  (`raft/reconfiguration.py`).
+  (`raft/protocol/reconfiguration.py`).
 """
 
 import asyncio

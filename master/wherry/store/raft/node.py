@@ -20,23 +20,23 @@ from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, Change, MemberConfiguration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.divergence import DivergedError
 from wherry.store.raft.entry import NOOP
 from wherry.store.raft.health import NotReady
 from wherry.store.raft.latency import Latencies
 from wherry.store.raft.latency_monitor import LatencyMonitor
-from wherry.store.raft.leader import FollowerTerm, Leader
 from wherry.store.raft.link import PeerLink
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import initial_membership
-from wherry.store.raft.proposals import Reply
-from wherry.store.raft.read_rounds import ReadReply
-from wherry.store.raft.reconfiguration import MembersReply
+from wherry.store.raft.protocol.core import RaftCore
+from wherry.store.raft.protocol.leader import FollowerTerm, Leader
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import initial_membership
+from wherry.store.raft.protocol.proposals import Reply
+from wherry.store.raft.protocol.read_rounds import ReadReply
+from wherry.store.raft.protocol.reconfiguration import MembersReply
+from wherry.store.raft.protocol.syncobj import Terms
 from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.state_machine import JoinResult, NoResult, RaftConfig, StateMachine
-from wherry.store.raft.syncobj import Terms
 from wherry.store.raft.wal import Wal
 from wherry.store.raft.wal_syncer import WalSyncer
 

@@ -13,9 +13,9 @@ from typing import Final, Generic, TypeVar
 
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import CorruptError, Disk
 from wherry.store.raft.link import PeerLink
+from wherry.store.raft.protocol.core import RaftCore
 from wherry.store.raft.snapshot import SnapshotId
 from wherry.store.raft.state_machine import RaftConfig, StateMachine
 from wherry.store.raft.wal import Wal

@@ -16,7 +16,7 @@ does not start, because what was acknowledged may be gone:
 
 `fresh` means that the disk is new or an older copy, so the member may have forgotten votes and
 acknowledgements. Until a leader has sent it everything, its vote counts only if all members vote
-(`election.py`).
+(`protocol/election.py`).
 """
 
 import logging

@@ -14,12 +14,12 @@ import math
 from dataclasses import dataclass
 
 from wherry.store.raft import health
-from wherry.store.raft.election import Election
 from wherry.store.raft.entry import bytes_between
 from wherry.store.raft.latency_monitor import LatencyMonitor
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
 from wherry.store.raft.message import TimeoutNow
+from wherry.store.raft.protocol.election import Election
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
 from wherry.store.raft.snapshot import PIECE_BYTES
 
 log = logging.getLogger(__name__)

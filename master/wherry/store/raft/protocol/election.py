@@ -23,9 +23,9 @@ import math
 from typing import Final
 
 from wherry.store.raft import message as msg
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
-from wherry.store.raft.rollback_guard import RollbackGuard
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.rollback_guard import RollbackGuard
 
 _ABSTENTION_TIMEOUTS: Final = 3
 

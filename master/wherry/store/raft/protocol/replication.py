@@ -10,10 +10,10 @@ import msgspec
 from wherry.store.raft import message as msg
 from wherry.store.raft.divergence import entry_checksum
 from wherry.store.raft.entry import NOOP, batch_from
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
-from wherry.store.raft.progress import Progress
-from wherry.store.raft.read_rounds import ReadRounds
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.progress import Progress
+from wherry.store.raft.protocol.read_rounds import ReadRounds
 from wherry.store.raft.transfer import SnapshotTransfer
 
 _MAX_APPEND_BYTES = 512 << 10  # a broken connection loses the message that is under way

@@ -1,10 +1,5 @@
 """`RaftCore`: the Raft protocol of one member. It passes ticks and messages to its parts.
 
-    election.py      when to campaign, and for whom to vote; PySyncObj keeps term, vote and role
-    follower.py      what a member does with a leader's messages
-    leader.py        what it does while it leads, with `replication.py` and its other parts
-    membership.py    who the members are, with a `Progress` for each
-
 The path of a command:
 
 1. `Proposals.add` queues it at the leader.
@@ -25,14 +20,14 @@ from typing import Final, Generic, TypeVar
 
 from wherry.store.raft import health
 from wherry.store.raft import message as msg
-from wherry.store.raft.election import Election
 from wherry.store.raft.entry import COMMAND, CONFIGURATION, NOOP
-from wherry.store.raft.follower import Follower
 from wherry.store.raft.latency_monitor import LatencyMonitor
-from wherry.store.raft.leader import Leader
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
-from wherry.store.raft.proposals import MAX_BATCH
+from wherry.store.raft.protocol.election import Election
+from wherry.store.raft.protocol.follower import Follower
+from wherry.store.raft.protocol.leader import Leader
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.proposals import MAX_BATCH
 from wherry.store.raft.snapshot import SnapshotHeader
 
 log = logging.getLogger(__name__)

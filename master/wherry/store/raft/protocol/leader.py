@@ -7,15 +7,15 @@ that waits or was measured in one term can be mistaken for a later term's.
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from wherry.store.raft.election import Election
 from wherry.store.raft.entry import COMMAND
-from wherry.store.raft.handover import Handover
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
-from wherry.store.raft.proposals import Proposals
-from wherry.store.raft.read_rounds import ReadReply, ReadRounds
-from wherry.store.raft.reconfiguration import Reconfiguration
-from wherry.store.raft.replication import Replication
+from wherry.store.raft.protocol.election import Election
+from wherry.store.raft.protocol.handover import Handover
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.proposals import Proposals
+from wherry.store.raft.protocol.read_rounds import ReadReply, ReadRounds
+from wherry.store.raft.protocol.reconfiguration import Reconfiguration
+from wherry.store.raft.protocol.replication import Replication
 
 R = TypeVar("R")
 

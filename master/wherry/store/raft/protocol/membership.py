@@ -20,9 +20,9 @@ from wherry.store.members.membership import (
 )
 from wherry.store.raft.divergence import cluster_moved_on_error, lacks_membership_change
 from wherry.store.raft.health import full_disks_needed
-from wherry.store.raft.member import Member
 from wherry.store.raft.message import DiskSpaceLevel, Removed
-from wherry.store.raft.progress import Progress
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.progress import Progress
 from wherry.store.raft.state_machine import RaftConfig
 
 

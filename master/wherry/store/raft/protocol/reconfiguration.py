@@ -24,9 +24,9 @@ from wherry.store.members.membership import (
     encode,
 )
 from wherry.store.raft.entry import CONFIGURATION
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
-from wherry.store.raft.replication import Replication
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
+from wherry.store.raft.protocol.replication import Replication
 from wherry.store.raft.state_machine import NoResult
 
 log = logging.getLogger(__name__)

@@ -11,8 +11,8 @@ from wherry.store.raft.health import EVIDENCE_S, HUNG_DISK_S
 from wherry.store.raft.latency import Latencies
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.message import SnapshotChunk
+from wherry.store.raft.protocol.syncobj import Terms
 from wherry.store.raft.state_machine import RaftConfig
-from wherry.store.raft.syncobj import Terms
 from wherry.store.raft.wal import Wal
 from wherry.store.raft.wal_syncer import WalSyncer
 

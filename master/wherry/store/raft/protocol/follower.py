@@ -15,13 +15,13 @@ start. `divergence.py` handles the rest.
 import logging
 
 from wherry.store.raft import message as msg
-from wherry.store.raft.acks import AckQueue
 from wherry.store.raft.divergence import DivergedError, cluster_moved_on_error, first_conflict_index
-from wherry.store.raft.election import Election
 from wherry.store.raft.health import CommitEvidence
-from wherry.store.raft.log_matching import AppendMissing, RejectEntries, match_entries
-from wherry.store.raft.member import Member
-from wherry.store.raft.membership import Membership
+from wherry.store.raft.protocol.acks import AckQueue
+from wherry.store.raft.protocol.election import Election
+from wherry.store.raft.protocol.log_matching import AppendMissing, RejectEntries, match_entries
+from wherry.store.raft.protocol.member import Member
+from wherry.store.raft.protocol.membership import Membership
 
 log = logging.getLogger(__name__)
 
