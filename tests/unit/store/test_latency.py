@@ -70,3 +70,12 @@ def test_short_pause_of_a_fast_disk_keeps_fsync_in_the_loop(peers, fsyncs_s, is_
     for seconds in [0.001] * 9 + fsyncs_s:
         latencies.record_fsync(seconds, 0)
     assert latencies.is_disk_slow is is_slow
+
+
+def test_member_that_has_sent_nothing_on_a_new_connection_counts_as_unanswered():
+    """Its probes and replies may wait on a narrow link, behind messages with old commit indexes."""
+    latencies = Latencies(0.5, adapts=True)
+    latencies.on_connected("b", now=10)
+    assert not latencies.is_overdue("b", now=12)
+    assert latencies.is_overdue("b", now=14)
+    assert latencies.unanswered_s("b", now=20) == 8

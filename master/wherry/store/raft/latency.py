@@ -55,8 +55,7 @@ class _Peer:
     answered_up_to: float  # when the last probe that it answered was sent
     round_trips_s: deque[float] = field(default_factory=lambda: deque(maxlen=_ROUND_TRIP_SAMPLES))
     fsync_s: float = 0.0
-    # Its round trips to the other members. None until it probes.
-    told_round_trips_s: Mapping[str, float] | None = None
+    told_round_trips_s: Mapping[str, float] = field(default_factory=dict)  # to the other members
     # How long it needed to send a probe of `TRIAL_BYTES` to each other follower and get the reply.
     large_probe_times_s: Mapping[str, float] = field(default_factory=dict)
 
@@ -149,8 +148,6 @@ class Latencies:
         peer = self._peers.get(member)
         if peer is None:
             return math.inf
-        if peer.told_round_trips_s is None:  # it has not begun to probe
-            return 0.0
         # The oldest unanswered probe left one interval after the last answered one.
         return max(0.0, now - peer.answered_up_to - PROBE_S)
 
@@ -160,8 +157,7 @@ class Latencies:
 
     def round_trips_of(self, member: str) -> Mapping[str, float]:
         """Return the round trips that `member` has told of."""
-        peer = self._peers.get(member)
-        return {} if peer is None or peer.told_round_trips_s is None else peer.told_round_trips_s
+        return self._peers[member].told_round_trips_s if member in self._peers else {}
 
     def record_told_trials(self, member: str, trials_s: Mapping[str, float]) -> None:
         if member in self._peers:

@@ -179,7 +179,7 @@ class Removed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 class Ping(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """A heartbeat that overtakes entries; its `Ack` says nothing about the follower's log.
 
-    `commit` is the leader's commit index; 0 from earlier releases.
+    `commit` is the leader's commit index.
     """
 
     term: int
