@@ -125,6 +125,8 @@ def test_restore_never_reuses_a_revision():
     now_s = 1_800_000_000
     assert first_revision(7, now_s + year_s) > 7 + 10_000 * year_s, "an old backup"
     assert first_revision(7, now_s + 60) > first_revision(7, now_s) + 10_000 * 60, "restored twice"
+    recent = first_revision(7, now_s - 60)
+    assert first_revision(recent, now_s) == first_revision(7, now_s), "never ahead of the clock"
     assert first_revision(10**16, 0) > 10**16, "the clock is behind"
     assert first_revision(7, now_s + 100 * year_s) < 2**53, "exact as a float"
 

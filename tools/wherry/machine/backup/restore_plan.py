@@ -60,9 +60,11 @@ def first_revision(saved: int, now_s: float) -> int:
     A fixed step is not enough: ten writes a second pass a million in 28 hours, and a second restore
     of one backup would use the revisions of the first again. No store makes a million writes a
     second, so the time in microseconds is ahead of every earlier life of the cluster. etcd's advice
-    of a billion remains for a clock that is behind.
+    of a billion remains only for a clock that is behind: it puts the revision ahead of the clock,
+    and the next restore or start could then choose a lower one.
     """
-    return max(saved + _LEAST_BUMP, int(now_s) * 1_000_000)
+    by_clock = int(now_s * 1e6)
+    return by_clock if by_clock > saved else saved + _LEAST_BUMP
 
 
 def is_outside_data_directory(saved: BackupContents, name: str) -> bool:
