@@ -205,3 +205,23 @@ def test_store_that_is_listed_later_is_used_when_the_others_fail(tmp_path):
             assert (await client.status()).name == "c"
 
     run(main())
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_watch_that_is_cancelled_while_its_connection_ends_stops(turns):
+    async def main():
+        async with cluster() as world:
+            await world.kill("a")
+            batches = world.client("a").watch(b"/key", revision=1)
+            await anext(batches)
+            task = asyncio.ensure_future(anext(batches))
+            await asyncio.sleep(0.5)
+            (connection,) = watches(world)
+            connection.reset()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task], timeout=1)
+            assert task.cancelled()
+
+    run(main())

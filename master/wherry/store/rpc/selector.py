@@ -141,17 +141,17 @@ class StoreSelector:
 
     async def while_asking(self, work: Awaitable[T]) -> T:
         """Await `work`, and keep the stores' reports fresh meanwhile."""
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                asking = tasks.create_task(self._ask_regularly())
-                result = await work
+        async with asyncio.TaskGroup() as tasks:
+            asking = tasks.create_task(self._ask_regularly())
+            try:
+                return await work
+            except Exception as error:  # noqa: BLE001  # raised below
+                # A group that ends by an error would wrap it, and would drop a cancellation that
+                # arrives meanwhile.
+                failure = error
+            finally:
                 asking.cancel()
-        except ExceptionGroup as group:
-            error: Exception = group
-            while isinstance(error, ExceptionGroup):
-                error = error.exceptions[0]
-            raise error from error.__cause__
-        return result
+        raise failure
 
     async def _ask_regularly(self) -> None:
         asks: dict[str, asyncio.Task[None]] = {}
