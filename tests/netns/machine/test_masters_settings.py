@@ -105,7 +105,8 @@ def test_new_master_inherits_settings_and_conflicting_ones_are_rejected(
     assert three.kubectl("m2", "--tls-server-name=k8s.example.org", "get", "secret", "db")
     assert (three.data("m2") / "manifests/shop.yaml").read_text() == SHOP + SECRET
     until(lambda: three.members("m1").get("m2") is False, "m2 votes")
-    agree(three)
+    only_two = f"WARNING: {three.data('m1')}: members\n"  # the status warns of two masters
+    until(lambda: status(three).startswith(only_two), "the masters agree")
     (manifests / "shop.yaml").write_text(SHOP)
     until(lambda: "manifest files differ: shop.yaml" in three.log("m1"), "wherry up reports it")
     assert three.kubectl("m2", "get", "secret", "db")
