@@ -97,7 +97,9 @@ def send(process: Identity, number: signal.Signals) -> bool:
     """Signal exactly this process; False if it is gone."""
     try:
         handle = os.pidfd_open(process.pid)
-    except ProcessLookupError:
+    except OSError:  # if a thread has the pid by now, the error depends on the kernel
+        if is_alive(process):
+            raise
         return False
     try:
         if identify(process.pid) != process:
