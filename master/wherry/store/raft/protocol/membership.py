@@ -1,4 +1,4 @@
-"""Who the members are, as one member's log says, and which of them this member is.
+"""The configurations in one member's log, and that member's own id.
 
 The newest configuration in the log is in force from the moment that it is appended, and no longer
 when it is cut off (Raft's thesis, 4.1). Learners are sent everything, and count for no quorum.
