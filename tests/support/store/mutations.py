@@ -161,6 +161,7 @@ def _leader_counts_unsynced(patch: Patch) -> None:
     patch.set(Wal, "sync", lazy_sync)
     patch.set(RaftCore, "tick", lazy_tick)
     _commit_during_sync(patch)
+    _slow_leader_stays(patch)  # or it would hand over before the scenario's write
 
 
 def _no_sync(world: StoreWorld) -> None:
