@@ -105,3 +105,22 @@ def test_member_that_hears_its_leader_refuses_a_pre_vote_and_grants_a_vote():
         await world.stop()
 
     run(main())
+
+
+def test_silent_successor_is_urged_once_in_a_heartbeat_interval():
+    async def main():
+        world = cluster()
+        leader = await settled(world)
+        await propose(leader, 1)
+        successor, _ = others(world, leader)
+        await eventually(lambda: successor.machine.log == [1])
+        world.network.slow = {(leader.name, successor.name): 1000.0}
+        sent = world.network.tap(leader.name)
+        assert node(leader).transfer_leadership(successor.name)
+        for _ in range(25):  # ticks for two and a half intervals
+            node(leader).schedule_tick()
+            await asyncio.sleep(0.01)
+        assert sum(isinstance(one, msg.TimeoutNow) for one in sent) == 3
+        await world.stop()
+
+    run(main())
