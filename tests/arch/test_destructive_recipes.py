@@ -11,7 +11,7 @@ from support import ROOT
 DESTROYS = re.compile(
     r"(?m)^(?!end it:|keep |.*(--dry-run|--etcd-objects keep)).*(wherry (restore|uninstall|local "
     r"delete"
-    r"|store (recover|snapshot restore)|install --(restore|rollback))|wherry\.cli restore"
+    r"|join --again|install --(restore|rollback))|wherry\.cli restore"
     r"|(mv|rm -rf?) /var/lib/wherry|etcdctl .*\bdel |kubectl (drain .*--delete|delete (node|pvc)))"
 )
 PAGES = sorted(path.name for path in (ROOT / "docs").glob("*.md") if path.name != "flags.md")

@@ -45,11 +45,14 @@ def test_names_in_the_last_manual_exist_or_have_an_upgrade_step():
     assert [each for each in taught if not exists(*each) and each[1] not in UPGRADE_STEPS] == []
 
 
-def flags_of(words: list[str]) -> set[str]:
+def flags_of(words: list[str]) -> set[str] | None:
+    """Return None for a command that is gone, and has its step in the changelog."""
     command = wherry
     for word in words:
         command = command.get_command(click.Context(command), word)
-        assert command, words
+        if command is None:
+            assert f"`wherry {' '.join(words)}`" in UPGRADE_STEPS
+            return None
     return {flag for param in command.params for flag in param.opts + param.secondary_opts}
 
 
@@ -60,7 +63,8 @@ def test_flags_of_the_last_release_exist_or_have_an_upgrade_step():
     for words, text in sections:
         first_cells = " ".join(re.findall(r"(?m)^\| `(-[^`]*)`", text))
         flags = set(re.findall(r"(?<!\S)--?[a-zA-Z][\w-]*", first_cells))
-        for gone in flags - flags_of(words.split()):
+        present = flags_of(words.split())
+        for gone in () if present is None else flags - present:
             assert f"`wherry {words} {gone}`" in UPGRADE_STEPS
 
 

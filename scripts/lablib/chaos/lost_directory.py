@@ -11,7 +11,7 @@ from lablib.chaos.contract import Clause
 from lablib.chaos.experiment import Experiment, aside
 from lablib.chaos.scenarios import check_changes
 from lablib.chaos.timeline import Kind
-from lablib.layout import PEER_PORT, Layout
+from lablib.layout import Layout
 from lablib.names import Host, Role
 from lablib.shell import run
 from lablib.waiting import CLOCK
@@ -97,14 +97,15 @@ def _status_of_masters(layout: Layout, host: Host) -> str:
 def _restore_snapshot(layout: Layout, host: Host, scratch: Path) -> Path:
     """Save a snapshot, and restore it as the directory of `host` in a new cluster."""
     file = str(scratch / "now.snap")
-    restored = scratch / "restored"
+    machine = scratch / "restored"
     stores.etcdctl(layout, host, "snapshot", "save", file)
-    members = ",".join(f"{m.name}={layout.address(m)}:{PEER_PORT}" for m in layout.of(Role.MASTER))
+    restore = (components.PYTHON, "-m", "wherry.cli", "restore", file, "--yes")
     run(
         [
-            *(components.PYTHON, "-m", "wherry.cli", "store", "snapshot", "restore", file),
-            *(f"--data-dir={restored}", f"--name={host.name}", f"--initial-cluster={members}"),
-            *(f"--initial-cluster-token={scratch.name}", "--force"),
+            *restore,
+            f"--data-dir={machine}",
+            f"--name={host.name}",
+            f"--address={layout.address(host)}",
         ]
     )
-    return restored
+    return machine / "store"

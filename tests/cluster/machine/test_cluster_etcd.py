@@ -84,10 +84,10 @@ def story(made: Machines, etcd: Etcd, rng: Random) -> None:
     assert acknowledged <= written(made, FIRST)
 
     file = str(made.data("saved.tar"))
-    made.done(FIRST, "backup", file, own)
+    made.done(FIRST, "backup", "--plain", file, own)
     assert made.kubectl(FIRST, "create", "configmap", "load-999999")
     made.stop(FIRST)
-    made.done(FIRST, "restore", file, own, "--etcd-objects=replace")
+    made.done(FIRST, "restore", "--yes", file, own, "--etcd-objects=replace")
     made.up(FIRST)
     found = written(made, FIRST)
     assert acknowledged <= found

@@ -121,7 +121,7 @@ def test_install_forms_a_cluster_and_uninstall_leaves_no_trace(
             install_again(second)
 
         for machine in (second, first):
-            output(machine, "wherry uninstall --purge")
+            output(machine, "wherry uninstall --purge --yes")
             shown, held, files = before[machine]
             assert machine.own_files() == files
             assert output(machine, STATE).splitlines() == shown.splitlines()

@@ -74,9 +74,9 @@ def test_backup_of_a_running_master_restores_on_an_empty_machine(tmp_path: Path)
     with up(old, *flags, f"--kube-apiserver-arg=encryption-provider-config={keys}"):
         url = f"https://127.0.0.1:{port}{SECRETS}"
         saved = ask(old, url, secret("saved"))
-        code, said = run("backup", file, "--data-dir", old)
+        code, said = run("backup", "--plain", file, "--data-dir", old)
         assert (code, "warning" in said) == (0, False), said
-        restore = [*forks.WHERRY, "restore", file, "--data-dir"]
+        restore = [*forks.WHERRY, "restore", "--yes", file, "--data-dir"]
         assert "still has a quorum (answers: m1)" in forks.run([*restore, new]).stderr
         assert not new.exists()
         forced = forks.run([*restore, tmp_path / "drill", "--force"])
@@ -89,7 +89,9 @@ def test_backup_of_a_running_master_restores_on_an_empty_machine(tmp_path: Path)
     assert (code, "stopped" in said, str(file) in said) == (2, True, True), said
 
     keys.unlink()
-    assert run("restore", file, "--data-dir", new, "--name=n1", "--address=127.0.0.3")[0] == 0
+    assert (
+        run("restore", "--yes", file, "--data-dir", new, "--name=n1", "--address=127.0.0.3")[0] == 0
+    )
     with up(new):
         server = yaml.safe_load((new / "admin.kubeconfig").read_text())["clusters"][0]["cluster"]
         assert server["server"] == f"https://127.0.0.3:{port}"
@@ -103,8 +105,10 @@ def test_backup_of_a_running_master_restores_on_an_empty_machine(tmp_path: Path)
     for name in ("tokens.csv", "join.token"):
         assert (new / name).read_bytes() == (old / name).read_bytes()
 
-    assert run("restore", file, "--data-dir", old)[0] == 0
+    assert run("restore", "--yes", file, "--data-dir", old)[0] == 0
     assert (old / "history" / "history.db").exists()
     (new / "pki" / "ca.crt").write_text("of another cluster")
-    assert run("restore", file, "--data-dir", new, "--name=n1", "--address=127.0.0.3")[0] == 0
+    assert (
+        run("restore", "--yes", file, "--data-dir", new, "--name=n1", "--address=127.0.0.3")[0] == 0
+    )
     assert [path.parent.name for path in new.rglob("history")] == ["before-restore-1"]

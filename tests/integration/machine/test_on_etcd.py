@@ -128,18 +128,20 @@ def test_cluster_on_etcd_runs_the_readme_example_and_restores_a_backup(etcd, tmp
         assert "in etcd" in master.refused("secrets-encrypt", "status", keys)
 
         master.create("saved")
-        master.done("backup", file)
+        master.done("backup", "--plain", file)
         version = master.create("lost")
-        assert "Stop all masters" in Master(tmp_path / "other").refused("restore", file, "--force")
+        assert "Stop the other masters" in Master(tmp_path / "other").refused(
+            "restore", file, "--force"
+        )
     assert "objects are in etcd" in master.refused("up")
 
-    master.done("restore", file, "--etcd-objects=replace")
+    master.done("restore", file, "--yes", "--etcd-objects=replace")
     with master.up(f"--datastore-endpoint=https://127.0.0.1:1,{etcd.flags[1]}"):  # a new member
         assert master.maps() == {"saved"}
         assert master.has_expired(version)
     assert b"lost" in (master.directory / "before-restore-1/etcd.snap").read_bytes()
 
-    master.done("restore", file, "--datastore-endpoint=")
+    master.done("restore", file, "--yes", "--datastore-endpoint=")
     etcd.kill("e1")
     with master.up():
         assert master.maps() == {"saved"}
@@ -156,7 +158,7 @@ def test_cluster_migrates_to_etcd_and_survives_an_etcd_restore(etcd, tmp_path):
         assert "the cluster is on etcd" in master.done("datastore", "move", *etcd.flags)
         assert master.maps() == {"before"}
         assert master.has_expired(version)
-        assert [path.name for path in master.directory.glob("store*/")] == ["store.before-move-1"]
+        assert [path.name for path in master.directory.glob("store*/")] == ["store.replaced-1"]
         assert "the cluster is on etcd" in master.done("datastore", "move", *etcd.flags)
 
         # The same members get the same id again, so only the revision tells.
@@ -193,7 +195,7 @@ def test_repeated_move_knows_that_it_is_done_while_the_master_starts_again(etcd,
     moved = read_masters(master.directory)
     order = MoveOrder(cluster_id(master.directory), moved.datastore.flags, stop=True, done=True)
     (master.directory / MOVE).write_bytes(msgspec.json.encode(order))
-    (master.directory / "store.before-move-1").rename(master.directory / "store")
+    (master.directory / "store.replaced-1").rename(master.directory / "store")
     cluster_yaml.write_bytes(before_move)
 
     # A port in use ends that start just after it has set the old store aside.

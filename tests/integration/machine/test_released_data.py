@@ -19,7 +19,6 @@ from support import released
 from support.clusters import hollow
 from support.clusters.hollow import lasting_cluster
 from support.waiting import until
-from wherry.machine.process_plan import ports_from
 
 pytestmark = pytest.mark.release
 WITH_BACKUP_AND_HISTORY = released.ALL[released.ALL.index(released.THIRD) :]
@@ -190,12 +189,7 @@ def test_data_directory_of_each_release_opens(saved_by, revision, tmp_path):
 def test_snapshot_of_each_release_is_restored(saved_by, revision, tmp_path):
     saved = saved_by(revision)
     data = copy_of(saved, tmp_path, "store")
-    peer = ports_from(saved.port)["peer"]
-    wherry(
-        *("store", "snapshot", "restore", saved.folder / "store.snap", NAME),
-        *(f"--data-dir={data / 'store'}", f"--initial-cluster=m1=127.0.0.1:{peer}"),
-        "--initial-cluster-token=restored-1",
-    )
+    wherry("restore", saved.folder / "store.snap", NAME, f"--data-dir={data}", "--yes")
     with lasting_cluster(data, saved.port, NAME) as cluster:
         check_whole_and_working(cluster, saved)
 
@@ -204,7 +198,7 @@ def test_snapshot_of_each_release_is_restored(saved_by, revision, tmp_path):
 @pytest.mark.parametrize("revision", WITH_BACKUP_AND_HISTORY, ids=short)
 def test_backup_of_each_release_is_restored(saved_by, revision, archive, tmp_path):
     saved = saved_by(revision)
-    wherry("restore", saved.folder / archive, f"--data-dir={tmp_path / 'data'}")
+    wherry("restore", saved.folder / archive, f"--data-dir={tmp_path / 'data'}", "--yes")
     with lasting_cluster(tmp_path / "data", saved.port, NAME) as cluster:
         check_whole_and_working(replace(cluster, directory=saved.folder / "data"), saved)
 

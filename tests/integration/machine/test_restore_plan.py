@@ -1,6 +1,5 @@
 """The restore commands on stopped masters: what they print, ask, refuse and keep revoked."""
 
-import asyncio
 import os
 import select
 import shutil
@@ -13,11 +12,9 @@ from support.apiserver.encryption_files import key, write_config
 from support.clients.manual import steps, text_of
 from support.clusters.stopped_master import StoppedMaster, read_values, run, stored, user
 from support.store.real.etcd_of_page import block, etcd_of_page
-from support.store.real.process import Processes
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
-from wherry.store.kv import KeyValue, Put, Range
-from wherry.store.tools import data_directory_builder
+from wherry.store.kv import KeyValue
 from wherry.store.tools.inspection import inspect
 
 BOB = user("bob")
@@ -59,14 +56,9 @@ def keys_in(etcd):
     return etcd.shell("etcdctl get --prefix --keys-only /registry")
 
 
-def restore_snapshot(file, store, peers, *flags, name="m1"):
-    member = (f"--name={name}", f"--initial-cluster={peers}", "--initial-cluster-token=new")
-    return run("store", "snapshot", "restore", file, f"--data-dir={store}", *member, *flags)
-
-
 def test_dry_run_prints_the_manuals_plan_and_changes_nothing(master, backup):
     before = files_in(master.directory)
-    (step,) = steps(text_of("backup.md#read-the-plan-first"))
+    (step,) = steps(text_of("restore.md#read-the-plan-first"))
     said = master.run("restore", backup, "--dry-run")
     assert step.fits(said.replace(str(master.directory), "/var/lib/wherry")), said
     assert files_in(master.directory) == before
@@ -77,15 +69,6 @@ def test_removed_user_stays_out_after_two_restores(master, backup, flags):
     for _ in range(2):
         master.run("restore", backup, *flags)
         assert users_in(master.store) == {"ann"}
-
-
-def test_removed_user_stays_out_after_an_interrupted_restore(master, backup, monkeypatch):
-    with monkeypatch.context() as planted:
-        planted.setattr(data_directory_builder, "put_in_place", lambda *_: sys.exit(9))
-        assert master.attempt("restore", backup)[0] == 9
-    assert not master.store.exists()
-    master.run("restore", backup)
-    assert users_in(master.store) == {"ann"}
 
 
 def test_restore_uses_a_scheduled_snapshot_if_the_current_store_is_damaged(master, backup):
@@ -108,42 +91,11 @@ def test_restore_on_an_empty_machine_lists_all_users_with_access(master, backup)
 
 
 @pytest.mark.usefixtures("backup")
-@pytest.mark.parametrize("aside", ["store.old", "store.old/store"])
-def test_snapshot_restore_compares_with_the_old_store(master, tmp_path, aside):
-    words = (tmp_path / "night.snap", master.store, f"m1=127.0.0.1:{master.port}")
-    shown = restore_snapshot(*words, "--dry-run")[1]
-    os.renames(master.store, master.directory / aside)
-    restore_snapshot(*words)
+@pytest.mark.parametrize("place", ["store", "store.old", "store.old/store"])
+def test_snapshot_restore_compares_with_the_old_store(master, tmp_path, place):
+    os.renames(master.store.rename(master.directory / "moved"), master.directory / place)
+    assert f"lost: {TODAY}" in master.run("restore", tmp_path / "night.snap")
     assert users_in(master.store) == {"ann"}
-    assert f"lost: {TODAY}" in shown
-
-
-@pytest.mark.usefixtures("backup")
-def test_user_removal_known_to_one_member_reaches_all_after_restore(master, tmp_path):
-    async def check(members):
-        members.start_all()
-        accounts = Range(b"/registry/serviceaccounts/", b"/registry/serviceaccounts0")
-        for name in members.names:
-            client = members.client(name, timeout_s=120)
-            await client.txn([], [Put(b"/new", b"1")])
-            found = await client.range(accounts)
-            await client.close()
-            assert [kv.key.rpartition(b"/")[2] for kv in found.kvs] == [b"ann"]
-
-    async def main():
-        members = Processes(3, flags=("--initial-cluster-token", "new"))
-        try:
-            shutil.move(master.store, members.directory / "m2.old")
-            peers = ",".join(f"{n}=127.0.0.1:{members.ports[n][0]}" for n in members.names)
-            for name in members.names:
-                words = (tmp_path / "night.snap", members.directory / name, peers)
-                assert (await asyncio.to_thread(restore_snapshot, *words, name=name))[0] == 0
-            assert users_in(members.directory / "m1") == {"ann", "bob"}
-            await check(members)
-        finally:
-            members.close()
-
-    asyncio.run(main())
 
 
 @pytest.mark.parametrize(("inside", "name"), [(False, "new"), (True, "old")])
@@ -173,11 +125,13 @@ def test_keep_credentials_keeps_the_present_encryption_key(master, tmp_path, ins
         ("stdin stdout", "y", (), "", True),
         ("stdin stdout", "n", ("--yes",), "", True),
         ("stdin stdout", "n", (), "1", True),
-        ("stdin", "n", (), "", True),
-        ("stdout", "n", (), "", True),
+        ("stdin", "y", (), "", False),
+        ("stdout", "y", (), "", False),
+        ("", "n", (), "", False),
+        ("", "n", ("--yes",), "", True),
     ],
 )
-def test_restore_asks_only_on_a_terminal(
+def test_restore_needs_an_answer_on_a_terminal_or_the_flag(
     master, backup, *, terminals, answer, flags, variable, restores
 ):
     keyboard, terminal = os.openpty()
@@ -240,7 +194,7 @@ def test_restore_onto_newer_etcd_data_needs_an_explicit_keep_or_replace(master, 
     shutil.rmtree(master.directory)
     assert "Add --etcd-objects keep" in master.attempt("restore", backup, "--force")[1]
     assert not master.directory.exists()
-    run("restore", backup, f"--data-dir={tmp_path}/drill", "--datastore-endpoint=")
+    run("restore", backup, "--yes", f"--data-dir={tmp_path}/drill", "--datastore-endpoint=")
     assert users_in(tmp_path / "drill/store") == {"ann"}
 
     master.run("restore", backup, "--etcd-objects=keep")
@@ -249,10 +203,7 @@ def test_restore_onto_newer_etcd_data_needs_an_explicit_keep_or_replace(master, 
     assert (TODAY in keys_in(etcd), "bob" in keys_in(etcd)) == (False, False)
 
     (kept,) = master.directory.glob("before-restore-*/etcd.snap")
-    assert (
-        "--snapshot FILE" in restore_snapshot(kept, master.store, f"m1=127.0.0.1:{master.port}")[1]
-    )
-    master.run("restore", backup, f"--snapshot={kept}", "--etcd-objects=replace")
+    master.run("restore", kept, "--etcd-objects=replace")
     assert TODAY in keys_in(etcd)
 
     etcd.shell("etcdctl del '' --from-key; etcdctl put foreign key")

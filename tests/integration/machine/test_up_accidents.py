@@ -119,9 +119,9 @@ def test_snapshot_restored_into_an_empty_data_directory_is_not_ignored(tmp_path:
     with started(old, port, *flags), Client(old / "admin.kubeconfig") as client:
         client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "precious"}})
         subprocess.run([*store, "save", snapshot, "--data-dir", old], check=True)
-    member = ("--name=m1", f"--initial-cluster=m1=127.0.0.1:{port + 3}")
-    restore = ("restore", snapshot, *member, "--initial-cluster-token=t", "--data-dir", new)
-    subprocess.run([*store, *restore], check=True)
+    wherry("restore", snapshot, "--yes", "--name=m1", "--data-dir", new)
+    for file in (new / "store").iterdir():  # as a store that runs by itself has them
+        file.rename(new / file.name)
 
     assert f"move its *.wal and *.snap files to {new}/store" in refusal(new, port, *flags)
     (new / "store").mkdir(exist_ok=True)
@@ -150,18 +150,17 @@ def test_lone_master_without_its_store_starts_only_after_a_remedy(tmp_path: Path
 
     with started(directory, port, *flags), Client(directory / "admin.kubeconfig") as client:
         client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "precious"}})
-        wherry("backup", backup, "--data-dir", directory)
+        wherry("backup", "--plain", backup, "--data-dir", directory)
         wherry("store", "snapshot", "save", snapshot, "--socket", directory / "store.sock")
 
     restore, _, _ = lose_store()
-    wherry(*shlex.split(restore.replace("FILE", str(backup)))[1:])
+    wherry(*shlex.split(restore.replace("FILE", str(backup)))[1:], "--yes")
     with started(directory, port, *flags):
         assert has_the_object()
 
     _, docs, allow = lose_store()
-    [line] = re.findall(r"(?m)^wherry (store snapshot restore .*)", wherry(*docs.split()[1:]))
-    line = line.replace("SNAPSHOT", f"{snapshot} --data-dir {directory}")
-    wherry(*line.replace("192.168.56.11:2380", f"127.0.0.1:{ports_from(port)['peer']}").split())
+    assert "go back to a snapshot" in wherry(*docs.split()[1:])
+    wherry(*shlex.split(restore.replace("FILE", str(snapshot)))[1:], "--yes")
     with started(directory, port, *flags):
         assert has_the_object()
 

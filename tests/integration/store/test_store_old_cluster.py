@@ -77,7 +77,9 @@ def test_a_store_that_dies_before_it_names_its_revoked_credentials_is_an_error(
                 return answers
 
             def ask(*, force):
-                return asyncio.to_thread(old_masters.ask_old_masters, tmp_path, {}, [], force=force)
+                return asyncio.to_thread(
+                    old_masters.ask_old_masters, tmp_path, {}, [], force=force, without=""
+                )
 
             monkeypatch.setattr(old_cluster, "probe_endpoints", earlier_answers)
             # As one of three.

@@ -2,12 +2,11 @@
 
 import asyncio
 import json
-import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,6 @@ import pytest
 from support import forks
 from support.ports import claim
 from support.store.real.process import Processes, cluster
-from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Put, Range
 from wherry.store.rpc.client import StoreClient
 
@@ -61,12 +59,16 @@ async def keys(client: StoreClient) -> tuple[set[bytes], int]:
     return {kv.key for kv in found.kvs}, found.revision
 
 
-def flags(processes: Processes, name: str, token: str) -> list[str]:
-    peers = ",".join(f"{n}=127.0.0.1:{processes.ports[n][0]}" for n in processes.names)
-    return [
-        *("--data-dir", str(processes.directory / name), "--name", name),
-        *("--initial-cluster", peers, "--initial-cluster-token", token),
-    ]
+@contextmanager
+def restored_from(source: Path) -> Iterator[Processes]:
+    """Yield a lone store that runs by itself, with the directory that `wherry restore` writes."""
+    with closing(Processes(1)) as restored:
+        machine = restored.directory / "machine"
+        words = ("restore", source, "--yes", "--name=m1", "--data-dir", machine)
+        done = forks.run([*forks.WHERRY, *words])
+        assert done.returncode == 0, done.stderr
+        (machine / "store").rename(restored.directory / "m1")
+        yield restored
 
 
 async def written(load: Load, count: int) -> None:
@@ -92,14 +94,8 @@ def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
             assert file.stat().st_mode & 0o777 == 0o600
             status = json.loads(await wherry("snapshot", "status", file, "-w", "json"))
             assert status["totalKey"] >= len(before)
-            in_place = [*flags(processes, "m1", "new"), "--data-dir", processes.directory / "new"]
-            said = await wherry("snapshot", "restore", file, *in_place, code=2)
-            assert "may still have a quorum" in said
-            restored = Processes(3, flags=("--initial-cluster-token", "restored"))
-            try:
-                for name in restored.names:
-                    await wherry("snapshot", "restore", file, *flags(restored, name, "restored"))
-                    assert "good" in await wherry("verify", restored.directory / name)
+            with restored_from(file) as restored:
+                assert "good" in await wherry("verify", restored.directory / "m1")
                 restored.start_all()
                 client = restored.client(timeout_s=60)
                 found, revision = await keys(client)
@@ -109,12 +105,6 @@ def test_a_snapshot_of_a_busy_member_starts_a_new_cluster() -> None:
                 assert revision > load.revision, "a revision was used twice"
                 await client.txn([], [Put(b"/v/new", b"1")])
                 await client.close()
-                for name in restored.names:
-                    own = restored.client(name, timeout_s=60)
-                    assert (await keys(own))[0] == found | {b"/v/new"}
-                    await own.close()
-            finally:
-                restored.close()
 
     asyncio.run(main())
 
@@ -155,33 +145,8 @@ def test_verify_and_dump_work_on_a_running_member() -> None:
             assert "a store is running" in said
             assert "good" in said
             assert "put /v/a, 5 bytes" in await wherry("dump", processes.directory / "m1")
-            assert "in use by a store process: stop it first" in await wherry(
-                "recover", "--data-dir", processes.directory / "m1", code=2
-            )
 
     asyncio.run(main())
-
-
-async def listed(processes: Processes, name: str) -> str:
-    """Return what a member says that the members are, "" while it does not answer."""
-    client = processes.pinned(name, timeout_s=5)
-    try:
-        await client.status()
-    except UnavailableError:
-        return ""
-    finally:
-        await client.close()
-    return await wherry("member", "list", "--socket", processes.directory / f"{name}.sock")
-
-
-async def settled_members(processes: Processes, count: int) -> list[str]:
-    """Wait until every member says that there are `count` voters."""
-    async with asyncio.timeout(120):
-        while True:
-            said = [await listed(processes, name) for name in processes.processes]
-            if all(one.count(", started, ") == count and "true" not in one for one in said):
-                return said
-            await asyncio.sleep(0.2)
 
 
 def test_cluster_is_recovered_from_one_members_disk() -> None:
@@ -195,45 +160,18 @@ def test_cluster_is_recovered_from_one_members_disk() -> None:
             caught_up = processes.pinned(survivor, timeout_s=60)
             assert (await keys(caught_up))[0] == load.acknowledged
             await caught_up.close()
-            path = processes.directory / survivor
-            processes.kill(survivor, signal.SIGKILL)
-            said = await wherry("recover", "--data-dir", path, "--yes", code=2)
-            assert "may still have a quorum" in said
-            for name in lost:
+            for name in (survivor, *lost):
                 processes.kill(name, signal.SIGKILL)
-                shutil.rmtree(processes.directory / name)
-            peers = flags(processes, survivor, "wherry")[5]
-            report = json.loads(
-                await wherry("recover", "--inspect", "-o", "json", "--data-dir", path)
-            )
-            assert report["keys"] == len(load.acknowledged)
-            said = await wherry("recover", "--data-dir", path, "--initial-cluster", peers, "--yes")
-            assert "if any, is unknown" in said
-            pin = (processes.directory / f"{survivor}.sock.cluster").read_text().strip()
-            assert f"of cluster {pin}, alone" in said
-            processes.start(survivor)
-            alone = processes.client(survivor, timeout_s=60)
-            found, revision = await keys(alone)
-            assert found == load.acknowledged
-            assert revision > load.revision, "a revision was used twice"
-            with pytest.raises(CompactedError):  # who watched is told to read again
-                await anext(alone.watch(b"/v/", b"/v0", revision=load.revision))
-            await alone.txn([], [Put(b"/v/alone", b"1")])
-            for name in lost:
-                tls = processes.tls(name)
-                await wherry(
-                    *("rejoin", "--name", name, "--data-dir", processes.directory / name),
-                    *("--initial-cluster", peers, "--ca-file", tls.ca),
-                    *("--cert-file", tls.cert, "--key-file", tls.key),
-                )
-                processes.start(name)
-            await settled_members(processes, 3)
-            processes.kill(survivor)  # who is back can go on without the one that had it all
-            client = processes.client(lost[0], timeout_s=60)
-            await client.txn([], [Put(b"/v/without", b"1")])
-            assert (await keys(client))[0] == load.acknowledged | {b"/v/alone", b"/v/without"}
-            await client.close()
-            await alone.close()
+            with restored_from(processes.directory / survivor) as restored:
+                restored.start_all()
+                alone = restored.client(timeout_s=60)
+                found, revision = await keys(alone)
+                assert found == load.acknowledged
+                assert revision > load.revision, "a revision was used twice"
+                with pytest.raises(CompactedError):  # who watched is told to read again
+                    await anext(alone.watch(b"/v/", b"/v0", revision=load.revision))
+                await alone.txn([], [Put(b"/v/alone", b"1")])
+                await alone.close()
 
     asyncio.run(main())
 

@@ -115,10 +115,10 @@ def test_the_first_member_rolled_back_is_stopped_and_its_writes_are_kept(
 def test_former_peers_do_not_stop_a_deliberately_recovered_member(grown: Grown) -> None:
     async def main() -> None:
         await grown.grow()
-        (grown.directory / "copy").rename(grown.data("m1"))
-        recover = ["store", "recover", "--yes", "--force", "--data-dir", str(grown.data("m1"))]
-        recover += ["--initial-cluster", f"m1={grown.peer('m1')}"]
+        machine = grown.directory / "machine"
+        recover = ["restore", grown.directory / "copy", "--yes", "--name=m1", "--data-dir", machine]
         await asyncio.to_thread(subprocess.check_output, [*WHERRY, *recover])
+        (machine / "store").rename(grown.data("m1"))
         grown.start("m1")
         async with asyncio.timeout(WITHIN_S):
             while "is of cluster" not in grown.log("m1"):

@@ -1,49 +1,17 @@
-"""docs/emergencies.md: its commands are run as they stand there, but for addresses and
-directories.
-"""
+"""`wherry restore` and `wherry join --again` on masters whose owner starts `wherry up`."""
 
-import re
-import subprocess
-import sys
-from collections.abc import Sequence
+import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from support import ROOT
 from support.clusters.master_hosts import Machines, machines
 from support.waiting import until
 
-PAGE = (ROOT / "docs" / "emergencies.md").read_text()
 
-
-def commands(heading: str) -> str:
-    """Return the first block of commands below a heading."""
-    block = PAGE.partition(f"\n## {heading}\n")[2].partition("```\n")[2].partition("```")[0]
-    assert block, f"docs/emergencies.md has no commands below {heading!r}"
-    return re.sub(r"systemctl .*\n", "", block)  # these machines are not installed
-
-
-def type_in(made: Machines, name: str, heading: str, snapshot: Path) -> str:
-    """Run the commands below a heading on a machine."""
-    script = commands(heading).replace("--name m1", f"--name {name}")
-    script = re.sub(
-        r"store (recover|snapshot (save|restore))", r"\g<0> --data-dir /var/lib/wherry", script
-    )
-    for written, meant in (
-        ("/var/lib/wherry", str(made.data(name))),
-        ("/root/now.snap", str(snapshot)),
-        ("SNAPSHOT", str(snapshot)),
-        ("192.168.56.1", "192.168.78."),
-        ("wherry store", f"{sys.executable} -m wherry.cli store"),
-    ):
-        script = script.replace(written, meant)
-    enter = made.hosts.hosts[name].enter
-    done = subprocess.run(
-        [*enter, "bash", "-ec", script], capture_output=True, text=True, timeout=180, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def done(made: Machines, name: str, *words: object) -> str:
+    return made.done(name, *map(str, words), f"--data-dir={made.data(name)}")
 
 
 def first(made: Machines) -> None:
@@ -54,43 +22,30 @@ def config_maps(made: Machines, name: str) -> set[str]:
     return set(made.kubectl(name, "get", "configmaps", "-o", "name").split())
 
 
-def come_back(made: Machines, heading: str, masters: Sequence[str], file: Path) -> None:
-    """Lose what was written after the snapshot, and nothing else."""
-    assert made.kubectl("m1", "create", "configmap", "before")
-    assert "TOTAL KEYS" in type_in(made, "m1", "Save a snapshot now", file)
-    assert made.kubectl(masters[-1], "create", "configmap", "after")
-    for name in masters:
-        made.stop(name)
-    for name in masters:
-        assert "restored" in type_in(made, name, heading, file)
-    for name in masters[1:]:
-        made.up(name, "--runtime", "hollow", ready=False)
-    first(made)
-    for name in masters:
-        until(lambda name=name: "configmap/before" in config_maps(made, name), f"{name} serves")
-        assert "configmap/after" not in config_maps(made, name)
-    assert made.kubectl(masters[-1], "create", "configmap", "new")
-    until(lambda: not made.not_ready("m1"), "all nodes")
-
-
-def test_documented_restore_of_one_master_works(tmp_path: Path) -> None:
-    with machines(tmp_path, 1) as made:
+@pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.release)])
+def test_masters_go_back_to_a_snapshot(tmp_path: Path, count: int) -> None:
+    masters = ["m1", "m2", "m3"][:count]
+    with machines(tmp_path, count) as made, ThreadPoolExecutor() as beside:
         first(made)
-        come_back(made, "Restore one master", ["m1"], tmp_path / "now.snap")
-
-
-@pytest.mark.release
-def test_documented_restore_of_three_masters_works(tmp_path: Path) -> None:
-    with machines(tmp_path, 3) as made:
-        first(made)
-        made.become_master("m2", "m1")
-        made.become_master("m3", "m1")
-        masters = ["m1", "m2", "m3"]
-        come_back(made, "Restore three masters", masters, tmp_path / "now.snap")
-        assert made.members("m1") == dict.fromkeys(masters, False)
+        for name in masters[1:]:
+            made.become_master(name, "m1")
+        assert made.kubectl("m1", "create", "configmap", "before")
+        done(made, "m1", "store", "snapshot", "save", file := tmp_path / "now.snap")
+        assert made.kubectl(masters[-1], "create", "configmap", "after")
         for name in masters:
-            saved = made.data(name) / "snapshots"
-            until(lambda saved=saved: list(saved.glob("*.snap")), f"{name} saves by itself")
+            made.stop(name)
+        joins = [beside.submit(done, made, each, "join", "--again", "-y") for each in masters[1:]]
+        assert "lost: configmaps/default/after" in done(made, "m1", "restore", file, "--yes")
+        first(made)
+        for name, join in zip(masters[1:], joins, strict=True):
+            assert "store.replaced-1" in join.result()
+            made.up(name, "--runtime", "hollow", ready=False)
+        for name in masters:
+            until(lambda name=name: "configmap/before" in config_maps(made, name), f"{name} serves")
+            assert "configmap/after" not in config_maps(made, name)
+        until(lambda: made.members("m1") == dict.fromkeys(masters, False), "all vote")
+        assert made.kubectl(masters[-1], "create", "configmap", "new")
+        until(lambda: not made.not_ready("m1"), "all nodes")
 
 
 @pytest.mark.release
@@ -101,7 +56,9 @@ def test_joined_masters_backup_restores_as_a_single_joinable_master(tmp_path: Pa
         first(made)
         made.become_master("m2", "m1")
         assert made.kubectl("m1", "create", "configmap", "before")
+        done(made, "m1", "recovery", "setup", tmp_path / "recovery.yaml")
         made.done("m2", "backup", file, *data)
+        assert Path(file).read_bytes().startswith(b"age-encryption.org")
         assert made.kubectl("m1", "create", "configmap", "after")
         made.stop("m1")
         status = made.run("m2", "status", *data)
@@ -109,10 +66,41 @@ def test_joined_masters_backup_restores_as_a_single_joinable_master(tmp_path: Pa
         assert "no quorum: 1 of 2 voters answer, not m1" in status.stdout
         assert "is in use by 'wherry up'" in made.run("m2", "restore", file, *data).stderr
         made.stop("m2")
-        assert "Keep m1 stopped" in made.done("m2", "restore", file, *data)
+        assert "To bring back m1" in made.done("m2", "restore", file, "--yes", *data)
         made.up("m2")
         assert made.members("m2") == {"m2": False}
-        (made.data("m1") / "store").rename(made.data("m1") / "store.old")
-        made.become_master("m1", "m2", "node")
+        done(made, "m1", "join", "--again", "--yes")
+        first(made)
         found = until(lambda: config_maps(made, "m1"), "m1 serves")
         assert ("configmap/before" in found, "configmap/after" in found) == (True, False)
+
+
+@pytest.mark.release
+def test_masters_that_are_named_by_flags_follow_a_restore(tmp_path: Path) -> None:
+    """Two empty stores with the first start's flags must not begin a cluster of their own."""
+    masters = ["m1", "m2", "m3"]
+    with machines(tmp_path, 3) as made:
+        named = [f"--master={name}={made.address(name)}" for name in masters]
+
+        def up(name: str) -> None:
+            own = ("--role=master", f"--name={name}", f"--address={made.address(name)}")
+            made.up(name, *own, *named, ready=False)
+
+        done(made, "m1", "init", *named)
+        for name in masters[1:]:
+            shutil.copytree(made.data("m1"), made.data(name))
+        for name in masters:
+            up(name)
+        until(lambda: made.kubectl("m1", "create", "configmap", "before"), "a write")
+        for name in masters:
+            until(lambda name=name: "logs are in" in made.log(name), f"{name} is ready")
+        for name in reversed(masters):
+            made.stop(name)
+        done(made, "m1", "restore", made.data("m1") / "store", "--yes")
+        up("m1")
+        for name in masters[1:]:
+            done(made, name, "join", "--again", "--yes")
+        for name in masters[1:]:
+            up(name)
+        until(lambda: made.members("m1") == dict.fromkeys(masters, False), "all vote")
+        until(lambda: "configmap/before" in config_maps(made, "m3"), "m3 serves")

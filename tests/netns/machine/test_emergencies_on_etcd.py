@@ -29,14 +29,12 @@ def test_status_names_a_master_that_runs_another_cluster(owner):
     await_critical(owner, "m2", "m1 runs another cluster, on etcd")
     assert "majority-is-lost" not in owner.shell.run("on m2 wherry status").output
 
-    owner.run(
-        "stop m2; on m2 wherry store recover --data-dir /var/lib/wherry/store --yes; start m2"
-    )
+    owner.run("stop m2; on m2 wherry restore /var/lib/wherry/store; start m2")
     await_critical(owner, "m1", "m2 .* runs another cluster: it serves from a store of its own")
 
     owner.run("stop m2; lose_disk m2; echo --address=192.168.56.12 > $dir/m2/flags; start m2")
     await_critical(owner, "m1", "m2 .* runs another cluster: its certificate is from another")
 
-    owner.run("stop m2; lose_disk m2")
-    owner.join("m2")
+    owner.run("stop m2")
+    owner.join("m2", again=True)
     owner.perform(Step("write"))

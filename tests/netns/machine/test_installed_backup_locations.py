@@ -53,7 +53,7 @@ def test_backup_location_of_an_old_release_still_works_and_restores(
     master.destroy()
     spare = machines.site.boot(SPARE)
     recovery_file_for(spare, recovery.replace("/used", "/untouched"))
-    spare.install("--restore=/root/recovery.yaml")
+    spare.install("--restore=/root/recovery.yaml", "--yes")
     owner.use(spare)
     assert owner.files() == files
     assert "is intact" in spare.run("wherry", "volume", "verify", "uploads", "-nphotos")

@@ -129,4 +129,4 @@ def test_containerd_drop_in_that_it_rejects_is_rolled_back(machines: Machines) -
     assert re.search("failed to load plugin.*soon", log)
     create(master, pod("plain"))
     ready_uids(master, restarts=0)
-    assert path in master.run("wherry", "uninstall", "--purge").partition("these stay")[2]
+    assert path in master.run("wherry", "uninstall", "--purge", "--yes").partition("these stay")[2]

@@ -42,7 +42,7 @@ def there_and_back(machines: Machines, system: System) -> None:
     assert effective(system) == before
     assert files(system) == found
     assert "upgrade" not in system.attempt("wherry", "status").stdout.partition("\n")[0]
-    system.run("wherry", "install", "--rollback", "--timeout=600", timeout_s=900)
+    system.run("wherry", "install", "--rollback", "--yes", "--timeout=600", timeout_s=900)
     assert (system.run("wherry", "version"), effective(system)) == (version, before)
     assert files(system) == found
 

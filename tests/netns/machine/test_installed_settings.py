@@ -85,13 +85,13 @@ def test_commands_use_installed_settings_and_purge_keeps_user_files(
 
     # The key is lost with its file, so the flag of config.yaml must give way to the restored one.
     sh(master, "systemctl stop wherry; rm /srv/encryption.yaml")
-    sh(master, sh(master, "wherry restore /srv/m.tar").rpartition("saved flags: ")[2])
+    sh(master, "wherry restore /srv/m.tar --yes")
     assert sh(master, f"{kubectl} get secret kept -o jsonpath={{.data.a}}") == "Yg=="
 
     owners = [f"{DISK}/{name}" for name in ("files/cv.pdf", "logs/nginx.log", "snapshots/my.snap")]
     owners.append("/etc/wherry/certs.d/mine/ca.crt")
     sh(master, "".join(f"install -D /dev/null {path}\n" for path in owners))
-    said = sh(master, "wherry uninstall --purge")
+    said = sh(master, "wherry uninstall --purge --yes")
     left = sh(master, f"find {DISK} /etc/wherry ! -type d -o -empty").split()
     assert sorted(left) == sorted([*owners, f"{DISK}/archive/wherry.tar"])
     named = said.partition("these stay: ")[2].partition("\n")[0].split()
@@ -231,5 +231,9 @@ def test_suggested_commands_fix_setting_mismatches_on_installed_masters(machines
     follow(second, "has not finished", systems)
 
     sh(second, "mkdir /srv/daily")
-    sh(second, "wherry install --daily-backup /srv/daily; systemctl stop wherry-backup.timer")
+    sh(
+        second,
+        "wherry install --daily-backup /srv/daily --plain-backup; "
+        "systemctl stop wherry-backup.timer",
+    )
     follow(second, "wherry-backup.timer is stopped", systems)

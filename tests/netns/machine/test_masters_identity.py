@@ -9,17 +9,14 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from support import ROOT
 from support.clusters.master_hosts import Machines, machines
 from support.waiting import until
 
-PAGE = (ROOT / "docs" / "emergencies.md").read_text()
 VOTERS = {"m1": False, "m2": False, "m3": False}
 
 
@@ -53,17 +50,16 @@ def reported(made: Machines, name: str, text: str) -> str:
     return next(line for line in status.stdout.splitlines() if text in line)
 
 
-def join_again(made: Machines, name: str, through: str, *, block: int) -> None:
-    """Run a block of commands of 'A master runs another cluster', and start the master."""
+def join_again(made: Machines, name: str, through: str, *, needs_token: bool) -> None:
+    """Follow 'A master runs another cluster', on a machine whose owner starts `wherry up`."""
     made.stop(name)
-    script = PAGE.partition("\n## A master runs another cluster\n")[2].split("```\n")[2 * block + 1]
-    words = made.join_words(name, made.token(through, "--role", "master"), through)
-    script = script.partition("\n")[2]  # the first line stops an installed master
-    script = script.replace("/var/lib/wherry", str(made.data(name))).replace(
-        "wherry install --join 192.168.56.12 --token TOKEN --role master --role node",
-        shlex.join([sys.executable, "-m", "wherry.cli", *words, "--role", "master"]),
-    )
-    subprocess.run([*made.hosts.hosts[name].enter, "bash", "-ec", script], check=True, timeout=180)
+    again = ("join", "--again", "--yes", *data(made, name))
+    if needs_token:
+        server = f"--server={made.address(through)}"
+        assert "has another CA" in made.run(name, *again, server).stderr
+        made.done(name, *again, server, made.token(through, "--role", "master"))
+    else:
+        made.done(name, *again)
     made.up(name)
     until(lambda: made.members(name) == VOTERS, "three voters")
     until(lambda: f"resolved: {name} " in made.log(through), "the end of the problem")
@@ -117,23 +113,21 @@ def test_master_blocked_by_another_learner_reports_it_and_is_not_ready(tmp_path:
 def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -> None:
     backup = str(tmp_path / "m1.tar")
     snapshot = str(tmp_path / "m1.snap")
-    three.done("m1", "backup", backup, *data(three, "m1"))
+    three.done("m1", "backup", "--plain", backup, *data(three, "m1"))
     three.done("m1", "store", "snapshot", "save", snapshot, *three.socket("m1"))
     assert three.kubectl("m2", "create", "configmap", "newer")
     three.stop("m1")
-    member = ("--name=m1", f"--initial-cluster=m1={three.address('m1')}:2380")
-    beside = f"--data-dir={three.data('m1') / 'other'}"
     for words in (
         ("restore", backup, *data(three, "m1")),
         ("restore", backup, "--data-dir", str(tmp_path / "empty")),
-        ("store", "recover", "--yes", "--data-dir", str(three.data("m1") / "store")),
-        ("store", "snapshot", "restore", snapshot, *member, beside, "--initial-cluster-token=new"),
+        ("restore", str(three.data("m1") / "store"), *data(three, "m1")),
+        ("restore", snapshot, *data(three, "m1")),
     ):
         refused = three.run("m1", *words)
         assert "still has a quorum (answers: m2, m3)" in refused.stderr, words
         assert refused.returncode == 2
 
-    three.done("m1", "restore", backup, "--force", *data(three, "m1"))
+    three.done("m1", "restore", backup, "--force", "--yes", *data(three, "m1"))
     three.up("m1")
     assert not has(three, "m1", "newer")
     reported(three, "m2", "m1 (192.168.78.1) runs another cluster: its cluster id")
@@ -153,7 +147,7 @@ def test_a_restored_master_does_not_take_over(three: Machines, tmp_path: Path) -
     assert "may hold writes that no other store has" in join(three, "m1", "m2").stderr
     (tmp_path / "machine.yaml").rename(three.data("m1") / "machine.yaml")
     three.up("m1")
-    join_again(three, "m1", "m2", block=0)
+    join_again(three, "m1", "m2", needs_token=False)
     assert has(three, "m1", "newer")
 
 
@@ -162,28 +156,32 @@ def test_other_masters_rejoin_a_recovered_master_while_one_still_runs(three: Mac
     assert three.kubectl("m3", "create", "configmap", "before")
     three.stop("m1")
     three.stop("m3")
-    # For up to 2 s m2 still believes in a leader, and `recover` takes that for a majority.
+    # For up to 2 s m2 still believes in a leader, and `restore` takes that for a majority.
     until(lambda: three.has_no_leader("m2"), "m2 notices that it is alone")
     store = str(three.data("m3") / "store")
-    assert "join them again" in three.done("m3", "store", "recover", "--yes", "--data-dir", store)
+    assert "reached only m1, m2" in three.done("m3", "restore", store, "--yes", *data(three, "m3"))
     three.up("m3")
     assert three.kubectl("m3", "create", "configmap", "after")
     reported(three, "m3", "m2 (192.168.78.2) runs another cluster")
-    peers = ",".join(f"{name}={three.address(name)}:2380" for name in VOTERS)
     for name in ("m1", "m2"):
         if name in three.running:
             three.stop(name)
-        pki = three.data(name) / "pki"
-        three.done(
-            name,
-            *("store", "rejoin", f"--name={name}", f"--data-dir={three.data(name) / 'store'}"),
-            *(f"--initial-cluster={peers}", f"--ca-file={pki / 'ca.crt'}"),
-            *(f"--cert-file={pki}/store-{name}.crt", f"--key-file={pki}/store-{name}.key"),
-        )
+        three.done(name, "join", "--again", "--yes", *data(three, name))
         three.up(name, "--role", "master", "--name", name, "--address", three.address(name))
         assert has(three, name, "before")
         assert has(three, name, "after")
     assert three.members("m3") == VOTERS
+
+
+@pytest.mark.release
+def test_a_survivor_that_is_behind_names_the_newer_one(three: Machines) -> None:
+    three.stop("m3")
+    until(lambda: three.kubectl("m2", "create", "configmap", "later"), "a write")
+    three.stop("m1")
+    until(lambda: three.has_no_leader("m2"), "m2 notices that it is alone")
+    refused = three.run("m3", "restore", str(three.data("m3")), "--yes", *data(three, "m3"))
+    assert "lost: configmaps/default/later" in refused.stdout
+    assert (refused.returncode, "master m2 has later writes" in refused.stderr) == (2, True)
 
 
 @pytest.mark.release
@@ -200,5 +198,5 @@ def test_an_emptied_first_master_is_reported_and_joins_again(three: Machines) ->
     secret = f"secret/bootstrap-token-{token.partition('.')[0]}"
     assert three.kubectl("m3", "-n", "kube-system", "get", secret)
     os.kill(server, signal.SIGCONT)
-    join_again(three, "m1", "m2", block=1)
+    join_again(three, "m1", "m2", needs_token=True)
     assert has(three, "m1", "before")

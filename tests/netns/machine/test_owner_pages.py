@@ -79,7 +79,9 @@ def test_commands_of_the_encryption_page_work_as_documented(machines: Machines) 
     assert "Done" in page.block(master, 0)
     assert "Done" in page.block(master, 1)
     assert master.attempt(*search).returncode == 1
-    assert "/etc/wherry/encryption.yaml" in page.type(master, "wherry backup", more="keys.tar")
+    assert "/etc/wherry/encryption.yaml" in page.type(
+        master, "wherry backup", more="--plain keys.tar"
+    )
     page.type(master, "wherry status")
     assert "secret/old replaced" in page.type(master, "kubectl get secrets")
 

@@ -58,7 +58,7 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     page.type(master, "sudo wherry install --kubelet-arg")
     capacity = ("get", "node", MASTER.name, "-ojsonpath={.status.capacity.pods}")
     wait(lambda: master.kubectl(*capacity) == "50", "the agent's new flag")
-    page.type(master, "sudo wherry install --daily-backup", DIR="/root")
+    page.type(master, "sudo wherry install --daily-backup", DIR="/root --plain-backup")
     run_pod(master, "first")
     assert MASTER.name in page.type(master, "sudo kubectl get nodes")
     assert "is ready" in page.type(master, "kubectl why", more=f"node/{MASTER.name}")
@@ -73,7 +73,7 @@ def test_commands_of_the_machines_page_work_as_documented(machines: Machines) ->
     page.section = "Remove a node"
     page.type(master, "kubectl drain", NODE=NODE_2.name)
     page.type(master, "kubectl uncordon", NODE=NODE_2.name)
-    second.run("wherry", "uninstall", "--purge")
+    second.run("wherry", "uninstall", "--purge", "--yes")
     page.type(master, "kubectl delete node", NODE=NODE_2.name)
     second.destroy()
 
@@ -134,7 +134,7 @@ spec:
 
 
 def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> None:
-    page = Page("masters.md", "emergencies.md#a-master-runs-another-cluster")
+    page = Page("masters.md")
     pipx = machines.installer()
     m1, m2, m3 = map(machines.site.boot, (M1, M2, M3))
     machines.install(m1)
@@ -149,14 +149,14 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
 
     # The second of two cannot leave while the first is down, and leaves it working otherwise.
     m1.run("systemctl", "stop", "wherry")
-    refused = m2.attempt("wherry", "uninstall", "--purge")
+    refused = m2.attempt("wherry", "uninstall", "--purge", "--yes")
     assert (refused.returncode, "no quorum" in refused.stderr) == (2, True)
     assert m2.run("systemctl", "is-active", "wherry") == "active\n"
     page.type(m1, "systemctl start wherry")
     note(m1, "two")
     assert "remove master m2" in m2.run("wherry", "uninstall", "--dry-run")
     has_voters(m1, "m1", "m2")
-    assert "store.before-rejoin-1" in m2.run("wherry", "uninstall")
+    assert "store.replaced-1" in m2.run("wherry", "uninstall")
     note(m1, "alone")
     m2.run(pipx, "install", timeout_s=900)
     has_voters(m1, "m1", "m2")
@@ -175,26 +175,6 @@ def test_commands_of_the_masters_page_work_as_documented(machines: Machines) -> 
     assert m1.kubectl(*container) == before
     m1.kubectl("delete", "pod/stays", "--now")
     assert "192.168.56.13:2380" in page.block(m1, 2)
-
-    page.section = "A master runs another cluster"
-    m1.run("wherry", "backup", "/root/m1.tar")
-    m1.run("systemctl", "stop", "wherry")
-    m1.run("wherry", "restore", "--force", "/root/m1.tar")
-    m1.run("wherry", "install", timeout_s=900)
-    wait(lambda: "runs another cluster: its cluster id" in status(m2), "the report")
-    page.type(m2, "wherry status", code=2)
-    note(m2, "kept")
-    page.block(m1, 0, TOKEN=master_token(m2))
-    wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
-    assert "kept" in notes(m1)
-
-    m1.run("wherry", "uninstall", "--purge", "--keep-member")
-    machines.install(m1)
-    wait(lambda: "from another CA" in status(m2), "the report")
-    m2.kubectl("wait", "--for=condition=Ready=Unknown", "--timeout=280s", "node/m1")
-    page.block(m1, 1, pipx=pipx, TOKEN=master_token(m2))
-    wait(lambda: status(m2).startswith("OK"), "three masters of one cluster")
-    assert "kept" in notes(m1)
 
     page.section = "Change the address of a master"
     move(m3, "192.168.56.21")

@@ -77,6 +77,9 @@ def here() -> Iterator[Site]:
         yield made
 
 
+FROM_THE_FILE = ("--restore=/root/recovery.yaml", "--yes")
+
+
 def deploy_photos(owner: Owner, tmp_path: Path, *, not_on: str) -> None:
     owner.kubectl("cordon", not_on)
     write(tmp_path, {"compose.yaml": PHOTOS})
@@ -163,7 +166,7 @@ def test_one_command_brings_back_every_object_file_and_row(here: Site, tmp_path:
 
 
 def refused(system: System, *flags: str) -> str:
-    done = system.attempt(INSTALLER, "install", "--restore=/root/recovery.yaml", *flags)
+    done = system.attempt(INSTALLER, "install", *FROM_THE_FILE, *flags)
     assert done.returncode == 2, done.stdout + done.stderr
     return done.stderr
 
@@ -180,10 +183,10 @@ def test_surviving_node_keeps_its_newer_files_after_a_restore(here: Site, tmp_pa
     owner.in_photos("echo newer | tee /uploads/file")
     recovery = master.run("cat", "/root/recovery.yaml")
 
-    assert "needs an empty machine" in refused(master)
+    assert "is for an empty machine" in refused(master)
     spare = here.boot(SPARE)
     recovery_file_for(spare, recovery)
-    assert "nothing was changed" in spare.install("--restore=/root/recovery.yaml", "--dry-run")
+    assert "nothing was changed" in spare.install(*FROM_THE_FILE, "--dry-run")
     assert spare.attempt("ls", "/etc/wherry", "/var/lib/wherry").stdout == ""
     assert "this would create a second cluster" in refused(spare)
     recovery_file_for(spare, recovery.replace("mastersPassword: ", "mastersPassword: x"))
@@ -194,17 +197,17 @@ def test_surviving_node_keeps_its_newer_files_after_a_restore(here: Site, tmp_pa
     master = here.boot(MASTER)
     master.run("mv", "/srv/share/old", "/srv/share/new")
     recovery_file_for(master, "\ufeff" + recovery.replace("/old", "/new").replace("\n", "\r\n"))
-    restore = master.command(INSTALLER, "install", "--restore=/root/recovery.yaml")
+    restore = master.command(INSTALLER, "install", *FROM_THE_FILE)
     with subprocess.Popen(restore, stdout=subprocess.PIPE, text=True) as first:
         assert "wait until the processes are ready, and then try a pod and DNS\n" in first.stdout
         master.switch_off()
     master.switch_on()
-    said = master.install("--restore=/root/recovery.yaml", mirror=False)
+    said = master.install(*FROM_THE_FILE, mirror=False)
     assert "fetch the masters' archive" not in said
     assert "node node answers, and keeps its pods and PVCs" in said
     assert owner.in_photos("cat /uploads/file") == "newer\n"
     typed(master, BACKUP)
-    assert "needs an empty machine" in refused(master)
+    assert "is for an empty machine" in refused(master)
 
 
 def test_restore_without_images_does_not_wait_and_reports_a_dump(
@@ -231,7 +234,7 @@ def test_restore_without_images_does_not_wait_and_reports_a_dump(
     spare = here.boot(SPARE)
     recovery_file_for(spare, recovery)
     assert "run this command again with --registry-mirror" in refused(spare)
-    said = spare.install("--restore=/root/recovery.yaml")
+    said = spare.install(*FROM_THE_FILE)
     owner.use(spare)
     assert owner.in_photos("cat /uploads/file") == "saved\n"
     assert "dumped/uploads has lost its files" in spare.attempt("wherry", "status").stdout
@@ -339,7 +342,7 @@ def test_restore_rehearsal_changes_nothing_and_is_network_isolated(
     assert not {"addon-acme.log", "addon-alerts.log"} & set(
         spare.run("ls", "/var/lib/wherry/logs").split()
     )
-    spare.run("wherry", "uninstall", "--purge")
+    spare.run("wherry", "uninstall", "--purge", "--yes")
 
     def packets() -> list[str]:
         return re.findall(r"packets (\d+)", owner.run("nft", "list", "table", "netdev", "watch"))

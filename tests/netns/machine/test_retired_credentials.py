@@ -31,7 +31,7 @@ def steal(made: Machines, credential: str) -> Callable[[str], bool]:
 
 def restore(made: Machines, name: str, *flags: str):
     words = (str(made.data("old.tar")), "--data-dir", str(made.data(name)), "--name", name)
-    return made.run(name, "restore", *words, "--address", made.address(name), *flags)
+    return made.run(name, "restore", "--yes", *words, "--address", made.address(name), *flags)
 
 
 @pytest.mark.release
@@ -45,7 +45,9 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
         listing = made.data("m1") / "cluster.yaml"
         listed = until(lambda: "m3:" in (text := listing.read_text()) and text, "m3 in the list")
         listing.write_text(re.sub(r" +m3: .*\n", "", listed))
-        made.done("m1", "backup", str(made.data("old.tar")), "--data-dir", str(made.data("m1")))
+        made.done(
+            "m1", "backup", "--plain", str(made.data("old.tar")), "--data-dir", str(made.data("m1"))
+        )
         listing.write_text(listed)
         made.stop("m3")
         shutil.copytree(made.data("m3"), tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
@@ -94,7 +96,9 @@ def test_a_revoked_credential_returns_only_by_force(tmp_path: Path, credential: 
 def test_restored_master_leaves_the_api_address_to_the_quorum(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         owner = Owner(made)
-        made.done("m1", "backup", str(made.data("old.tar")), "--data-dir", str(made.data("m1")))
+        made.done(
+            "m1", "backup", "--plain", str(made.data("old.tar")), "--data-dir", str(made.data("m1"))
+        )
         made.stop("m1")
         assert restore(made, "m1", "--force").returncode == 0
         owner.start("m1")

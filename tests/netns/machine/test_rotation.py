@@ -109,7 +109,7 @@ def test_rotation_waits_for_an_offline_node_or_the_node_must_rejoin(made: Machin
     config = made.data("m1").with_name("config")
     made.shell("m1", f"KUBECONFIG={config} wherry kubeconfig merge --data-dir {made.data('m1')}")
     made.shell("m1", f"kubectl --kubeconfig {config} --cache-dir {config}.cache get nodes")
-    made.shell("m1", f"wherry backup {config}.backup --data-dir {made.data('m1')}")
+    made.shell("m1", f"wherry backup --plain {config}.backup --data-dir {made.data('m1')}")
 
 
 @pytest.mark.release

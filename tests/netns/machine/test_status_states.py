@@ -252,9 +252,9 @@ def remove_and_replace(o: Owner, line: str) -> None:
 @state("m3 was restored from a backup", "m1", "m3 … runs another cluster: its cluster id is")
 def restored(o: Owner) -> Story:
     words = (str(o.made.data("m3.tar")), "--data-dir", str(o.made.data("m3")))
-    o.made.done("m3", "backup", *words)
+    o.made.done("m3", "backup", "--plain", *words)
     o.made.stop("m3")
-    o.made.done("m3", "restore", "--force", *words)
+    o.made.done("m3", "restore", "--yes", "--force", *words)
     o.start("m3")
     remove_and_replace(o, (yield))
 

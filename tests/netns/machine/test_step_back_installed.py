@@ -12,6 +12,7 @@ from support.store.real.etcd_of_page import PAGE, Etcd, etcd_of_page
 from support.store.real.process import Host
 from support.systems.installed import MARKS, SHARE, Machines
 from support.systems.installed import machines as machines
+from support.systems.owner import master_token
 from support.systems.pages import Page, eventually
 from support.systems.system import System
 from vmlib.layout import OUTSIDE, Guest
@@ -109,8 +110,7 @@ def test_masters_leave_etcd_and_one_is_removed(machines: Machines, etcd: Etcd):
         master.run("systemctl", "stop", "wherry")
     assert "lost:" not in follow("etcd.md#Leave etcd", m1)
     assert int(etcd.shell(re.findall(r"`(etcdctl del .*?)`", PAGE)[0]))
-    m3.run("rm", "/var/lib/wherry/machine.yaml")
-    join_master(machines, m1, m3)
+    m3.run("wherry", "join", "--again", master_token(m1), f"--server={M1.address}", "--yes")
     assert "datastore" not in m3.run("cat", "/etc/wherry/config.yaml")
     follow("masters.md#Remove a master", m3, 1)
     m3.destroy()
@@ -129,20 +129,22 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
     m1.run("mkdir", f"{SHARE}/location")
     m1.run("wherry", "recovery", "setup", f"{SHARE}/location", f"{SHARE}/recovery.yaml")
     m1.run("wherry", "volume", "backup", "--all", timeout_s=900)
-    follow("backup.md#Back up a master", m1)
+    m1.run("wherry", "backup", "/mnt/nas/wherry.tar")
     m1.kubectl("create", "configmap", "today")
     m1.run("wherry", "user", "remove", "bob")
     m1.destroy()
 
     m1 = boot(machines, M1)
-    refused = m1.attempt(pipx, "restore", "/mnt/nas/wherry.tar")
+    m1.run("cp", f"{SHARE}/recovery.yaml", "/root")
+    refused = m1.attempt(
+        pipx, "restore", "/mnt/nas/wherry.tar", "--recovery-file=/root/recovery.yaml"
+    )
     assert (refused.returncode, "--etcd-objects keep" in refused.stderr) == (2, True)
     follow("etcd.md#Take over a healthy etcd", m1, pipx=pipx, sudo="")
     assert has_today(m1)
     assert "logged in" in as_bob(m1, "get", "secrets")
 
     for title, is_newest in (("Back up and restore", False), ("Undo a restore", True)):
-        m1.run("systemctl", "stop", "wherry")
         follow(f"etcd.md#{title}", m1)
         assert has_today(m1) == is_newest
         assert "logged in" in as_bob(m1, "get", "secrets")
@@ -153,7 +155,7 @@ def test_new_master_takes_over_a_healthy_etcd(machines: Machines, etcd: Etcd):
     assert "--etcd-objects keep" in m1.attempt(pipx, "install", restore, timeout_s=900).stderr
     shown = machines.install(m1, restore, "--etcd-objects=replace", "--dry-run")
     assert "lost: configmaps/default/today" in shown
-    machines.install(m1, restore, "--etcd-objects=keep")
+    machines.install(m1, restore, "--etcd-objects=keep", "--yes")
     assert has_today(m1)
     assert "logged in" in as_bob(m1, "get", "secrets")
 

@@ -118,12 +118,12 @@ def test_token_settings_last_through_rotation_join_and_restore(tmp_path):
         until(lambda: status_problems(made) == [TWO_MASTERS])
 
         backup = (str(tmp_path / "m1.tar"), f"--data-dir={made.data('m1')}")
-        made.done("m1", "backup", *backup)
+        made.done("m1", "backup", "--plain", *backup)
         for name in ("m2", "m1"):
             made.stop(name)
         file.unlink()
         made.data("m1").rename(tmp_path / "lost")
-        made.done("m1", "restore", *backup)
+        made.done("m1", "restore", "--yes", *backup)
         made.up("m1")
         assert codes(made, *tokens, further) == {"200"}
         assert claims(pod_token(made, "m1"))["iss"] == ISSUER

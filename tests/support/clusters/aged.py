@@ -65,10 +65,10 @@ class Life:
         with self._step("lists", "m1"):
             self._client("check", "m1")
         with self._step("backup", "m1"):
-            self._command("m1", "backup")
+            self._command("m1", "backup", "--plain")
         machines.stop("m1")
         with self._step("restore", "m2"):
-            self._command("m2", "restore", "--address", machines.address("m2"))
+            self._command("m2", "restore", "--yes", "--address", machines.address("m2"))
             self._up("m2")
         with self._step("new master", "m3"):
             machines.become_master("m3", "m2")

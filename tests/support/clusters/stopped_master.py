@@ -17,11 +17,10 @@ from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
 from wherry.machine.pki_layout import ClusterHost
 from wherry.store.kv import DeleteRange, Put
-from wherry.store.members import membership
 from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.rpc.cluster_pin import pin_file, write_pin
-from wherry.store.tools import data_directory_builder
+from wherry.store.tools.data_directory_builder import SourceState, build_directory
 from wherry.store.tools.inspection import inspect, replay_to_state
 
 Objects = dict[str, Any]
@@ -88,19 +87,13 @@ class StoppedMaster:
                 value = writer.prefix + writer.encrypt(key, value)
             op = Put(key, value) if body else DeleteRange(key)
             self._state.apply(encode_command(transaction_command(NOBODY, (), [op], ())))
-        members = membership.initial_configuration(CLUSTER, ["m1"], [f"127.0.0.1:{self.port}"])
-        origin = data_directory_builder.SourceState(self._state, self._state.revision, 1)
-        data_directory_builder.build_directory(
-            self.store,
-            origin,
-            "m1",
-            data_directory_builder.NewClusterConfig(CLUSTER, members),
-            bump=0,
-            fresh=False,
-        )
+        origin = SourceState(self._state, self._state.revision, 1)
+        build_directory(self.store, origin, CLUSTER, "m1", f"127.0.0.1:{self.port}", bump=0)
 
     def attempt(self, *words: object) -> tuple[int, str]:
-        return run(*words, f"--data-dir={self.directory}")
+        """Run a command for this master; a restore has the owner's consent."""
+        consent = ["--yes"] if words[0] == "restore" else []
+        return run(*words, *consent, f"--data-dir={self.directory}")
 
     def run(self, *words: object) -> str:
         code, said = self.attempt(*words)
@@ -108,7 +101,7 @@ class StoppedMaster:
         return said
 
     def back_up(self) -> Path:
-        self.run("backup", file := self.directory.with_suffix(".tar"))
+        self.run("backup", "--plain", file := self.directory.with_suffix(".tar"))
         return file
 
     def save_snapshot(self, file: Path) -> Path:

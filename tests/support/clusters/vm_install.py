@@ -49,7 +49,7 @@ def fetch(layout: Layout, url: str, *options: str) -> str:
 
 
 def purge_leaves_no_trace(machine: Machine, before: traces.Snapshot) -> None:
-    output = run_and_print(machine, "wherry", "uninstall", "--purge")
+    output = run_and_print(machine, "wherry", "uninstall", "--purge", "--yes")
     after = traces.snapshot(machine)
     new = traces.new_packages(before, after)
     dependencies = set(machine.run("apt-mark", "showauto").split())

@@ -14,7 +14,18 @@ import socket
 import sys
 
 _MAX_BYTES = 1 << 20
-_COMMANDS = ("up", "status", "user", "token", "join", "backup", "restore", "rotate", "store")
+_COMMANDS = (
+    "up",
+    "status",
+    "user",
+    "token",
+    "join",
+    "backup",
+    "restore",
+    "rotate",
+    "store",
+    "recovery",
+)
 
 
 def serve(path):

@@ -13,7 +13,7 @@ etcd=https://192.168.56.1:2479
 # shellcheck disable=SC2034  # the lines of a life use it
 etcd_flags=(--datastore-endpoint "$etcd" --datastore-cafile "$dir/ca.crt" --datastore-certfile "$dir/etcd.crt" --datastore-keyfile "$dir/etcd.key")
 deadline_s=180
-export ETCDCTL_API=3 KUBECONFIG=/var/lib/wherry/admin.kubeconfig KUBECACHEDIR=$dir/cache
+export WHERRY_YES=1 ETCDCTL_API=3 KUBECONFIG=/var/lib/wherry/admin.kubeconfig KUBECACHEDIR=$dir/cache
 unset PYTHONDONTWRITEBYTECODE PYTHONPATH
 declare -A pids programs
 

@@ -159,7 +159,7 @@ class Owner:
 
     def found_cluster(self) -> None:
         self.run("printf '%s\\n' --runtime=hollow --address=192.168.56.11 > $dir/m1/flags")
-        self.run("start m1")
+        self.run("start m1; on m1 wherry recovery setup $dir/recovery.yaml")
         self.copy_credential(Kind.CERTIFICATE)
         self.copy_credential(Kind.JOIN_TOKEN)
 
@@ -194,9 +194,10 @@ class Owner:
         if "not fenced" not in said:
             self.values[Fact(Kind.FENCE, user)] = FENCED
 
-    def join(self, machine: str, rule: str = "") -> None:
+    def join(self, machine: str, rule: str = "", *, again: bool = False) -> None:
         self.run("token=$(on m1 wherry token create --role master)", rule)
-        command = "wherry join $token --role master --server https://192.168.56.11:6443"
+        role = "--again" if again else "--role master"
+        command = f"wherry join $token {role} --server https://192.168.56.11:6443"
         code, said = (
             self.shell.run(f"on {machine} {command}")
             if rule
@@ -248,7 +249,7 @@ class Owner:
         self, backup: Backup, *flags: str, prefers: tuple[str, ...], has_disk: bool = True
     ) -> None:
         """Restore on the stopped m1. A refusal gets the first of `prefers` that it names."""
-        words = [f"wherry restore {backup.path}.tar", *flags]
+        words = [f"wherry restore {backup.path}.tar --recovery-file $dir/recovery.yaml", *flags]
         has_put_keys = False
         while (shown := self.shell.run(f"on m1 {' '.join(words)} --dry-run")).code:
             refusal = shown.output.rpartition("wherry: ")[2]
@@ -283,7 +284,9 @@ class Owner:
             self.shell.lines[-1] = f"! {self.shell.lines[-1]} | grep '{model.UNKNOWN}'"
             raise ViolationError("a plan knows a present that can be read", "\n".join(plan))
 
-    def start_lone_master(self, step_back: model.StepBack | None) -> None:
+    def start_lone_master(
+        self, step_back: model.StepBack | None, *, has_same_keys: bool = False
+    ) -> None:
         """Start m1 after a restore, check it, and bring the other masters back."""
         others = self.masters[1:]
         self.masters = ["m1"]
@@ -292,13 +295,11 @@ class Owner:
         self.is_on_etcd = self.shell.run("is_on_etcd", record=False).code == 0
         self.check_values(step_back)
         for machine in others:
-            data = f"$dir/{machine}/wherry"
-            if self.shell.run(f"cmp $dir/m1/wherry/pki/ca.crt {data}/pki/ca.crt").code:
-                self.run(f"lose_disk {machine}")
+            if has_same_keys and not self.is_on_etcd:
+                self.complete(machine, "wherry join --again")
+                self.run(f"start {machine}; within has_vote {machine}")
             else:
-                self.run(f"rm -rf {data}/store.old {data}/machine.yaml")
-                self.run(f"[ ! -d {data}/store ] || mv {data}/store {data}/store.old")
-            self.join(machine)
+                self.join(machine, again=True)
             self.masters.append(machine)
 
     # -- Steps
@@ -385,36 +386,22 @@ class Owner:
         self.restore_archive(backup, *flags, prefers=prefers, has_disk=False)
 
     def restore_snapshot(self, choice: int) -> None:
-        """Take all masters back to a snapshot; on etcd, with `wherry restore --snapshot`."""
         saved = [each for each in self.backups if each.has_snapshot]
         backup = saved[choice % len(saved)]
-        if self.is_on_etcd:
-            flag = f"--snapshot {backup.path}.snap"
-            self.restore(self.backups.index(backup), flag)
-            return
         self.stop_all()
-        peers = ",".join(f"{each}=192.168.56.1{each[1]}:2380" for each in self.masters)
-        flags = (
-            f"{backup.path}.snap --data-dir {DATA}/store --initial-cluster {peers} "
-            f"--initial-cluster-token restored-{next(self._numbers)} --bump-revision 1000000000"
-        )
-        plan = frozenset[str]()
-        for machine in reversed(self.masters):
-            data = f"$dir/{machine}/wherry"
-            self.run(f"rm -rf {data}/store.old; mv {data}/store {data}/store.old")
-            command = f"wherry store snapshot restore {flags} --name {machine}"
-            plan = model.parse_plan(self.run(f"on {machine} {command} --dry-run"))
-            self.require_known_present(plan)
-            self.complete(machine, command)
-            if any(line.startswith("unreadable: ") for line in plan):
-                self.counts["remedies"] += 1
-                names = dict.fromkeys([self.values[KEY], *self.keys])
+        command = f"wherry restore {backup.path}.snap --etcd-objects replace"
+        plan = model.parse_plan(self.run(f"on m1 {command} --dry-run"))
+        self.require_known_present(plan)
+        self.complete("m1", command)
+        if any(line.startswith("unreadable: ") for line in plan):
+            self.counts["remedies"] += 1
+            names = dict.fromkeys([self.values[KEY], *self.keys])
+            for machine in self.masters:
                 self.run(f"set_keys {machine} {' '.join(names)}")
-        self.run(f"start {' '.join(self.masters)}")
-        self.skip_old_lease()
         removed = frozenset(self.removed)
-        self.check_values(
-            model.StepBack(plan=plan, saved=backup.values, removed=removed, keeps_credentials=True)
+        self.start_lone_master(
+            model.StepBack(plan=plan, saved=backup.values, removed=removed, keeps_credentials=True),
+            has_same_keys=True,
         )
 
     def recover(self, _choice: int) -> None:
@@ -422,10 +409,9 @@ class Owner:
         others = self.masters[1:]
         self.masters = ["m1"]
         self.run(f"stop {' '.join(others)}; stop m1")
-        self.complete("m1", f"wherry store recover --data-dir {DATA}/store --yes")
+        self.complete("m1", f"wherry restore {DATA}/store")
         self.run("start m1")
         for machine in others:
-            self.run(f"on m1 wherry store member remove $(member_id {machine}) {SOCKET}")
             self.run(f"lose_disk {machine}")
 
     def join_master(self, _choice: int) -> None:

@@ -6,17 +6,11 @@ from random import Random
 
 from support.store.memory import recovered
 from support.store.sim import SimDisk
-from wherry.store.members.membership import initial_configuration
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.entry import COMMAND
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.data_directory_builder import (
-    DEFAULT_BUMP,
-    NewClusterConfig,
-    SourceState,
-    build_directory,
-)
+from wherry.store.tools.data_directory_builder import SourceState, build_directory
 
 RESTORED = "0123456789abcdef"
 """The id of a restored cluster."""
@@ -32,12 +26,11 @@ def restored(config: RaftConfig, backup: SimDisk) -> SimDisk:
     for command, index, term in node._wal.entries:  # noqa: B007  # the last ones are wanted
         if index > node.applied_index and command[:1] == COMMAND:
             state.apply(command[1:])
-    founded = NewClusterConfig(RESTORED, initial_configuration(RESTORED, [config.name]))
     disk = SimDisk(Random(0))
     with tempfile.TemporaryDirectory() as scratch:
         path = Path(scratch) / "store"
         origin = SourceState(state, index, max(term, 1))
-        build_directory(path, origin, config.name, founded, bump=DEFAULT_BUMP, fresh=False)
+        build_directory(path, origin, RESTORED, config.name, "", bump=1_000_000)
         for file in sorted(path.glob("0*")):
             copy = disk.create(file.name)
             copy.append(file.read_bytes())
@@ -46,7 +39,7 @@ def restored(config: RaftConfig, backup: SimDisk) -> SimDisk:
 
 
 def begin_anew(disk: SimDisk, config: RaftConfig, members: bytes) -> None:
-    """Replace the files by an empty log that knows the members, as `tools/rejoin.py` does."""
+    """Replace the files by an empty log that knows the members, as `diverged_directory.py` does."""
     disk.wipe()
     wal = Wal(
         disk,

@@ -1,4 +1,4 @@
-"""The commands of docs/backup.md on empty systems, and the laptop of their owner."""
+"""The commands of docs/backup.md and restore.md on empty systems, and the laptop of their owner."""
 
 import json
 import re
@@ -18,7 +18,7 @@ NODE, SPARE = nodes(2)
 ADMIN = "/var/lib/wherry/admin.kubeconfig"
 ENABLE, EXPORT, SETUP, ANNOTATE, BACKUP, RESTORE, REHEARSE, CHECK, *STOCK = steps(
     text_of(
-        *("backup.md#save-everything", "backup.md#restore-everything", "backup.md#rehearse-it"),
+        *("backup.md#save-everything", "restore.md#restore-everything", "restore.md#rehearse-it"),
         "backup-reference.md#with-stock-restic",
     )
 )
@@ -87,7 +87,8 @@ def typed(system: System, step: Step) -> str:
     """Run a command of the page as root, and compare what it prints."""
     command = re.sub(r"^(sudo (-E )?)?wherry", INSTALLER, step.command)
     command = command.removeprefix("sudo ").replace("https://s3.example.com", S3)
-    script = f"exec 2>&1; cd /root; {EXPORT.command if '-E' in step.command else ':'}; {command}"
+    login = EXPORT.command if "-E" in step.command else ":"
+    script = f"exec 2>&1; cd /root; export WHERRY_YES=1; {login}; {command}"
     done = system.attempt("bash", "-c", script, timeout_s=900)
     print(f"{system.guest.name}$ {step.command}\n{done.stdout}")
     assert done.returncode == 0

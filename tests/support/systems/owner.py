@@ -1,10 +1,13 @@
 """What the tests of the pages for owners do and observe between the commands of a page."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
 
 from lablib.waiting import until
-from support.systems.pages import eventually
+from support.systems.pages import Page, eventually
 from support.systems.system import System
 from vmlib.layout import Guest
 
@@ -37,6 +40,19 @@ def has_voters(master: System, *names: str) -> None:
 
 def master_token(master: System) -> str:
     return master.run("wherry", "token", "create", "--role=master").strip()
+
+
+@contextmanager
+def joining_again(page: Page, *masters: System) -> Iterator[None]:
+    """Type `wherry join --again` on these masters; the block runs while the commands wait."""
+    with ThreadPoolExecutor() as terminals:
+        joins = [terminals.submit(page.type, each, "wherry join --again") for each in masters]
+        for each in masters:
+            state = partial(each.attempt, "systemctl", "is-active", "wherry")
+            wait(lambda state=state: state().stdout == "inactive\n", "the stop")
+        yield
+        for join in joins:
+            join.result()
 
 
 def note(master: System, name: str) -> None:

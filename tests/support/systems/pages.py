@@ -26,6 +26,8 @@ _NOISE = re.compile(
     re.MULTILINE,
 )
 """A site has no time server, and no registry before `--registry-mirror`."""
+_READER = f"KUBECONFIG={ADMIN} WHERRY_YES=1"
+"""The reader has a terminal, and answers its questions with yes."""
 
 
 @dataclass(frozen=True)
@@ -115,7 +117,7 @@ class Page:
 
         line = f"{filled(command.step.command)} {variant.more}".strip()
         path = f"PATH=$PATH:{Path(variant.pipx).parent}; " if variant.pipx else ""
-        script = f"exec 2>&1; set -o pipefail; cd /root; export KUBECONFIG={ADMIN}; {path}{line}"
+        script = f"exec 2>&1; set -o pipefail; cd /root; export {_READER}; {path}{line}"
         done = system.attempt("bash", "-c", script, timeout_s=900)
         print(f"{system.guest.name}# {line}\n{done.stdout}", flush=True)
         assert done.returncode == variant.code, f"{line}\n{done.stdout}"

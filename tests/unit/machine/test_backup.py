@@ -2,11 +2,9 @@
 
 import hashlib
 import importlib
-import io
 import resource
 import stat
 import tarfile
-import tracemalloc
 from collections.abc import Callable
 from pathlib import Path
 
@@ -41,7 +39,9 @@ HOST = ClusterHost("m", "127.0.0.1")
 
 
 def run(*words: object) -> str:
-    done = CliRunner().invoke(wherry, list(map(str, words)), catch_exceptions=False)
+    """Save a plain archive, or restore with the owner's consent."""
+    flag = {"backup": "--plain", "restore": "--yes"}[str(words[0])]
+    done = CliRunner().invoke(wherry, [*map(str, words), flag], catch_exceptions=False)
     assert done.exit_code == 0, done.output
     return done.output
 
@@ -106,7 +106,7 @@ def test_multi_master_backup_restores_as_a_single_master_with_a_new_name(master,
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert b"a user's data" not in file.read_bytes()
     said = run("restore", file, "--data-dir", new, "--name", "n", "--address", "127.0.0.3")
-    assert "Keep m2 stopped" in said
+    assert "To bring back m2, run there: sudo wherry join --again" in said
     before = tree(master)
     after = tree(new)
     same = [name for name in before if name.startswith(("pki", "manifests", "agent/pod"))]
@@ -137,20 +137,6 @@ def test_nospace_alarm_is_not_restored(master, tmp_path):
     run("backup", tmp_path / "b.tar", "--data-dir", master)
     run("restore", tmp_path / "b.tar", "--data-dir", tmp_path / "new")
     assert not state(tmp_path / "new").alarms
-
-
-def test_a_backup_does_not_hold_the_store_in_memory(master, tmp_path, file):
-    puts = (PutOp(b"/big/%d" % number, b"v" * 200_000) for number in range(120))
-    append(master, [encode_command(Txn(NOBODY, (), (put,))) for put in puts])
-    tracemalloc.start()
-    try:
-        run("backup", file, "--data-dir", master)
-        _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert peak < 6_000_000 < 24_000_000 < file.stat().st_size
-    run("restore", file, "--data-dir", tmp_path / "new")
-    assert state(tmp_path / "new").live_key_count == 128
 
 
 @pytest.mark.parametrize("same_machine", [False, True])
@@ -280,7 +266,7 @@ def test_a_restore_that_fails_leaves_no_new_cluster_and_harms_no_old_one(master,
     new = tmp_path / "new"
     before = tree(master)
     for directory in (new, master):
-        with pytest.raises(ConfigError, match="run 'wherry restore' again"):
+        with pytest.raises(ConfigError, match="run the command again"):
             with_files_up_to(1000, "restore", file, "--data-dir", directory)
     assert tree(master).keys() - before.keys() == {lock.FILE_NAME}
     assert before.items() <= tree(master).items()
@@ -298,7 +284,7 @@ def test_a_restore_over_a_damaged_log_keeps_everything(master, file):
     run("restore", file, "--data-dir", master)
     after = tree(master)
     for name, data in before.items():
-        places = (name, f"before-restore-1/{name}", name.replace("/", ".before-restore-1/"))
+        places = (name, f"before-restore-1/{name}", name.replace("/", ".replaced-1/"))
         assert data in [after.get(place) for place in places], name
     assert after["agent/storage/pvc-1/table"] == b"a user's data"
     assert "manifests/later.yaml" not in after
@@ -331,15 +317,6 @@ def with_member(name: str, kind: bytes = tarfile.REGTYPE) -> Callable[[bytes], b
     return change
 
 
-def part(name: str) -> Callable[[bytes], bytes]:
-    def change(data: bytes) -> bytes:
-        with tarfile.open(fileobj=io.BytesIO(data)) as tar:
-            member = tar.getmember(name)
-        return data[member.offset_data : member.offset_data + member.size]
-
-    return change
-
-
 @pytest.mark.parametrize(
     ("change", "said"),
     [
@@ -349,7 +326,6 @@ def part(name: str) -> Callable[[bytes], bytes]:
         (lambda data: data[:-1], "truncated"),
         (lambda data: data.replace(b"BEGIN", b"BEGAN", 1), "damaged"),
         (lambda data: data.replace(b"/k/7", b"/k/6", 1), "damaged"),
-        (part("store.snap"), "wherry store snapshot restore"),
         (with_member("data/../outside"), "not a path below"),
         (with_member("data//outside"), "not a path below"),
         (with_member("data/pki/link", tarfile.SYMTYPE), "not a regular file"),

@@ -15,6 +15,7 @@ from wherry.machine.backup.archive_metadata import LAST_START, LastStart
 from wherry.machine.backup.prepare import RestoreRequest, prepare_restore
 from wherry.machine.backup.restore import perform_restore
 from wherry.machine.backup.retired_credentials import OUTDATED
+from wherry.machine.backup.source import load_source
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.masters.address_files import write_masters
 from wherry.machine.masters.cluster_file import ClusterFile
@@ -35,7 +36,9 @@ HOSTS = (ClusterHost("m", "127.0.0.1"), ClusterHost("m2", "127.0.0.2"))
 
 
 def restore(file, directory, **flags):
-    return perform_restore(prepare_restore(file, directory, RestoreRequest(**flags)))
+    return perform_restore(
+        prepare_restore(load_source(file, directory, str), directory, RestoreRequest(**flags))
+    )
 
 
 @pytest.fixture
@@ -49,7 +52,7 @@ def master(tmp_path: Path) -> Path:
 
 
 def back_up(master: Path, file: Path) -> str:
-    done = CliRunner().invoke(wherry, ["backup", str(file), "--data-dir", str(master)])
+    done = CliRunner().invoke(wherry, ["backup", "--plain", str(file), "--data-dir", str(master)])
     assert done.exit_code == 0, done.output
     return done.output
 
@@ -95,7 +98,7 @@ def test_key_rotated_by_an_earlier_release_is_restored_only_with_force(
     with pytest.raises(ConfigError, match="from before 'wherry rotate service-account'"):
         restore(file, master)
     assert key.read_bytes() == new
-    assert "work again" in restore(file, master, force=True).notes[-1]
+    assert "work again" in " ".join(restore(file, master, force=True))
     assert key.read_bytes() != new
 
 

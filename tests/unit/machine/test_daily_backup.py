@@ -8,7 +8,6 @@ from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
 from wherry.cli import install
-from wherry.machine import lock
 from wherry.machine.backup.runtime_settings import restore_settings_steps
 from wherry.machine.install import paths, steps
 from wherry.machine.install.facts import (
@@ -19,6 +18,7 @@ from wherry.machine.install.facts import (
 )
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.record import Record, digest
+from wherry.machine.life_cycle import Stage, begin_stage, end_stage
 from wherry.machine.status import report
 from wherry.machine.status.report import DailyBackup, SavedFile
 from wherry.machine.status.rows import Severity
@@ -114,9 +114,7 @@ def test_saved_containerd_settings_are_restored_only_before_first_start(tmp_path
     for place in (own, paths.CONTAINERD_CONFIG):
         (saved := tmp_path / f"files{place}").parent.mkdir(parents=True, exist_ok=True)
         saved.write_text("version = 2")
-    with lock.lock_data_directory(tmp_path, "wherry restore"):
-        pass
+    begin_stage(tmp_path, Stage.RESTORED)
     assert [step.command[-1] for step in restore_settings_steps(tmp_path)] == [str(own)]
-    with lock.lock_data_directory(tmp_path, "wherry up"):
-        pass
+    end_stage(tmp_path, Stage.RESTORED)
     assert restore_settings_steps(tmp_path) == []

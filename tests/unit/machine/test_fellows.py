@@ -60,8 +60,6 @@ def test_peer_master_problems_are_derived_from_its_status(
             "",
             id="a learner does not count",
         ),
-        pytest.param([store("m1", "new"), store("m2", "new"), SILENT], "", id="restored ones wait"),
-        pytest.param([store("m1", "new", ready=True)], "cluster new", id="the token was used"),
         pytest.param([FOREIGN, FOREIGN, SILENT], "rotate ca", id="they have a newer authority"),
         pytest.param([REFUSED, REFUSED, SILENT], "may still have", id="expired certificates"),
         pytest.param([REFUSED, SILENT, SILENT], "", id="one does not say"),
@@ -70,8 +68,6 @@ def test_peer_master_problems_are_derived_from_its_status(
 def test_running_quorum_of_other_masters_is_detected(
     answers: list[ProbedStore | ProbeFailure], said: str
 ) -> None:
-    why = describe_running_quorum(
-        {f"10.0.0.{n}:2381": one for n, one in enumerate(answers, 1)}, 3, "new"
-    )
+    why = describe_running_quorum({f"10.0.0.{n}:2381": one for n, one in enumerate(answers, 1)}, 3)
     assert said in why
     assert bool(why) == bool(said)

@@ -142,7 +142,7 @@ def test_single_master_renews_certificates_while_running(tmp_path: Path) -> None
         (tmp_path / "pki").unlink()
         (tmp_path / "away").rename(pki)
         await asyncio.sleep(DAY_S)
-        kept = {"ca.crt", "ca.key", "sa.key"}
+        kept = {"ca.crt", "ca.key", "sa.key", "no-plain-backups"}
         assert changed() == {path.name for path in first} - kept
         for certificate in pki.glob("*.crt"):
             assert validity(certificate.read_bytes())[1] > clock.now() + 300 * DAY_S

@@ -51,7 +51,6 @@ from wherry.machine.settings.install_settings import (
     with_install_defaults,
 )
 from wherry.process.flags_from_yaml import parse_flags
-from wherry.store.tools import recovery, rejoin
 
 GIB = 1 << 30
 NODE = InstalledNode(endpoint=paths.OWN_ENDPOINT)
@@ -331,9 +330,9 @@ def test_uninstall_removes_installed_files_and_data_only_with_purge() -> None:
     assert kinds.index(do.RemovePods) < kinds.index(do.Unmount) < kinds.index(do.RemovePath)
 
 
-def test_purge_removes_store_directories_left_by_recovery_or_rejoin() -> None:
-    ours = {f"store.{tool.ASIDE}-1" for tool in (recovery, rejoin)}
-    ours |= {f"store.{tool.BUILDING}" for tool in (recovery, rejoin)}
+def test_purge_removes_the_replaced_stores_of_all_releases() -> None:
+    ours = {"store.replaced-1", "store.before-recovery-1", "store.before-rejoin-1"}
+    ours |= {"store.recovering", "store.rejoining"}
     found = Installed(data=frozenset({*ours, "store.before-upgrade"}))
     removed = paths_of(plan_removal(RECORD, found, purge=True), do.RemovePath)
     assert {path.name for path in removed if path.parent == paths.DATA} == ours

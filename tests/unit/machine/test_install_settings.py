@@ -16,7 +16,7 @@ from wherry.agent.images.registries import HEADER
 from wherry.api.errors import ConfigError
 from wherry.cli import up
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
-from wherry.machine import addons, lock, ports
+from wherry.machine import addons, ports
 from wherry.machine.backup.archive_metadata import LastStart
 from wherry.machine.backup.last_restore import record_restored_files
 from wherry.machine.datastore.flags import ENDPOINT, FILES
@@ -91,8 +91,7 @@ def test_restored_flags_move_into_the_installation_settings(tmp_path):
     (tmp_path / "machine.yaml").write_text(
         "name: m\naddress: 198.51.100.2\nkubelet-arg: [max-pods=50]\nruntime-endpoint: /other.sock"
     )
-    with lock.lock_data_directory(tmp_path, "wherry restore"):
-        pass
+    (tmp_path / "restore.unstarted").touch()
     found = wanted(tmp_path, "--dns-arg upstream=198.51.100.3")
     kept = yaml.safe_load(found.settings)
     assert (kept["name"], kept["kubelet-arg"][-1], found.machine_file) == ("m", "max-pods=50", "")

@@ -18,14 +18,10 @@ from wherry.machine.data_directory import ARCHIVE_FOLDER
 from wherry.machine.init import ClusterInitOptions, initialise_cluster
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts, SoftwareEnvironment
 from wherry.machine.pki_layout import ClusterHost
-from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
+from wherry.machine.recovery.file import parse_location, redact_location
 from wherry.machine.recovery.master_archive_hook import send_master_archive
-from wherry.machine.recovery.master_restore import needs_store_restore
 
 HOST = ClusterHost("m", "127.0.0.1")
-RECOVERY = RecoveryFile(
-    cluster="c", location="/mnt/nas", masters_password="m", volumes_password="v"
-)
 
 
 @pytest.fixture
@@ -81,17 +77,6 @@ def test_archive_without_the_ca_key_is_reported_as_a_failure(master):
     assert read_last_backup(master) is None
 
 
-def test_store_is_restored_once_and_never_over_another_cluster(master):
-    for marker in ("", "another"):
-        (master / "recovery.unfinished").write_text(marker)
-        with pytest.raises(ConfigError, match="needs an empty machine"):
-            needs_store_restore(RECOVERY, master)
-    (master / "recovery.unfinished").write_text(RECOVERY.cluster)
-    assert not needs_store_restore(RECOVERY, master)
-    (master / "restore.unfinished").touch()
-    assert needs_store_restore(RECOVERY, master)
-
-
 def test_a_master_gets_restic_only_with_the_add_on(tmp_path):
     facts = MachineFacts(software=SoftwareEnvironment(directory=tmp_path, python="python3"), now=0)
     wanted = DesiredInstallation(
@@ -115,4 +100,4 @@ def test_a_password_in_a_url_is_not_shown():
 @pytest.mark.parametrize("flags", [["--keep-nodes"], ["--force"]])
 def test_restore_options_require_the_restore_flag(flags):
     done = CliRunner().invoke(install.command, [*flags, "--dry-run"])
-    assert "need --restore FILE" in done.output
+    assert "need --restore SOURCE" in done.output

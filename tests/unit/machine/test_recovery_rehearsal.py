@@ -9,12 +9,9 @@ from msgspec.structs import replace
 from support.objects.agent import pod
 from wherry.agent.plugins.interface import PrepareError
 from wherry.agent.plugins.recovery_rehearsal_gate import RehearsalGate
-from wherry.api.errors import ConfigError
 from wherry.api.volumes.backup import POD_LABEL
-from wherry.api.volumes.rehearsal import MARKER, NAMESPACES
+from wherry.api.volumes.rehearsal import NAMESPACES
 from wherry.machine.install import packages
-from wherry.machine.recovery.file import RecoveryFile
-from wherry.machine.recovery.master_restore import needs_store_restore
 from wherry.machine.recovery.rehearsal import rehearsal_flags
 
 
@@ -55,20 +52,6 @@ def test_rehearsal_starts_only_the_selected_pods(namespace, labels, asked, start
     one = replace(one, metadata=replace(one.metadata, namespace=namespace, labels=labels))
     with contextlib.nullcontext() if starts else pytest.raises(PrepareError, match=NAMESPACES):
         asyncio.run(RehearsalGate("n1", lambda: {NAMESPACES: asked}).prepare(one))
-
-
-@pytest.mark.parametrize("began", [True, False])
-def test_interrupted_restore_cannot_switch_between_rehearsal_and_real(
-    tmp_path, began: bool
-) -> None:
-    recovery = RecoveryFile(cluster="c", location="/l", masters_password="", volumes_password="")
-    (tmp_path / "recovery.unfinished").write_text("c")
-    (tmp_path / "store").mkdir()
-    if began:
-        (tmp_path / MARKER).touch()
-    assert not needs_store_restore(recovery, tmp_path, rehearse=began)
-    with pytest.raises(ConfigError, match="--rehearse"):
-        needs_store_restore(recovery, tmp_path, rehearse=not began)
 
 
 @pytest.mark.parametrize(

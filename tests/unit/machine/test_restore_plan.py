@@ -99,7 +99,7 @@ def test_other_masters_must_stay_stopped_unless_the_cluster_goes_on_in_its_etcd(
 
     assert (b"m2" in found.files[FORMER_MASTERS]) != stays
     assert b"m1" not in found.files[FORMER_MASTERS]
-    assert ["Keep m2 stopped" in note for note in found.notes] == ([] if stays else [True])
+    assert ["To bring back m2" in note for note in found.notes] == ([] if stays else [True])
 
 
 def test_restore_on_another_master_says_only_that_clients_need_the_new_address():

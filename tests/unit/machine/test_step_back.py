@@ -4,14 +4,13 @@ import json
 import re
 from dataclasses import replace
 
+import orjson
 import pytest
 
 from source_roots import SOURCE_FOLDERS
 from support import released
 from support.clusters.stopped_master import stored, user
-from wherry.api import local_path
 from wherry.api.errors import ConfigError
-from wherry.api.objects.storage import PROVISIONED_BY
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.cli.up import command as up
 from wherry.machine import addons
@@ -25,6 +24,7 @@ from wherry.machine.step_back.consequences import (
     StepBackPlan,
     plan_step_back,
 )
+from wherry.machine.step_back.operator_status import statuses_to_keep
 from wherry.machine.step_back.plan_format import format_plan, raise_refusal
 from wherry.machine.step_back.plan_inputs import (
     ClusterState,
@@ -192,7 +192,7 @@ def test_each_setting_names_its_first_release():
     assert known - of_all_processes == set(re.findall(r"(?m)^\| `--([\w-]+)", section))
 
 
-def test_restore_plan_names_a_reverted_status_with_the_volumes_to_save():
+def test_only_an_object_with_volumes_keeps_its_status():
     def owned(uid, owner, **fields):
         return {
             "metadata": {"uid": uid, "namespace": "a", "ownerReferences": [{"uid": owner}]},
@@ -201,29 +201,29 @@ def test_restore_plan_names_a_reverted_status_with_the_volumes_to_save():
 
     def cluster(primary):
         custom = {"apiVersion": "example.com/v1", "status": {"primary": primary}}
-        notes = {PROVISIONED_BY: local_path.PROVISIONER, local_path.OWNER: "n1"}
-        spec = {"claimRef": {"namespace": "a", "name": "data"}, "local": {"path": "/v"}}
         mounts = {"volumes": [{"persistentVolumeClaim": {"claimName": "wal"}}, {"emptyDir": {}}]}
         return {
             **{f"example.com/certs/a/{n:02}": owned(f"c{n}", "", **custom) for n in range(12)},
             "example.com/databases/a/db": owned("db", "pod", **custom),
-            "persistentvolumeclaims/a/data": owned("data", "db"),
-            "persistentvolumes/v": {
-                "metadata": {"annotations": notes},
-                "spec": spec,
-                "status": {"phase": "Bound"},
-            },
             "statefulsets/a/db": owned("set", "db", apiVersion="apps/v1", status=primary),
             "pods/a/db-0": owned("pod", "set", spec=mounts),
         }
 
     assert not plan_restore(cluster("db-1"), cluster("db-1")).consequences
     plan = plan_restore(cluster("db-1"), cluster("db-2"))
-    _, database, first, *_, last = format_plan(plan, whole=False)
-    assert database.startswith("  reverted: status of example.com/databases/a/db; its operator")
-    assert database.endswith("copy the files of PVC a/data (/v on node n1), PVC a/wal")
+    _, first, *_, last = format_plan(plan, whole=False)
+    now, then = (
+        StoreState(
+            {
+                key: summarize_object(f"/registry/{key}", b"", orjson.dumps(body))
+                for key, body in cluster(primary).items()
+            }
+        )
+        for primary in ("db-2", "db-1")
+    )
+    assert statuses_to_keep(now, then) == {"example.com/databases/a/db": b'{"primary":"db-2"}'}
     assert first == "  reverted: status of example.com/certs/a/00"
-    assert "and 2 more" in last
+    assert "and 3 more" in last
     assert plan.needs_consent
 
 

@@ -22,7 +22,6 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, read_pin, write_pin
 from wherry.store.rpc.framed_connections import Connection
 from wherry.store.rpc.peer import Welcome
-from wherry.store.tools import rejoin
 
 ON_M2 = (SOCKET, "m1:2381", "m3:2381")
 
@@ -172,7 +171,6 @@ def test_a_member_without_a_log_chooses_between_the_old_and_the_recovered_cluste
         for name, welcome in (("m2", old), ("m3", recovered)):
             await streams.host(name).listen(peers[name], partial(Admits, welcome))
         network = streams.host("m1")
-        assert await rejoin.request_admission(network, "m1", peers) == recovered
         start = partial(
             request_admission, network, [peers["m2"], peers["m3"]], "m1", peers["m1"], rng
         )

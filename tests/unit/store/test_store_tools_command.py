@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from support.ports import claim
 from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
@@ -24,7 +23,7 @@ def refused(result: Result) -> str:
 
 def test_help_shows_the_flags_of_the_process_and_the_subcommands() -> None:
     said = run("--help").output
-    for word in ("--initial-cluster-token", "--config", "verify", "recover", "rejoin", "member"):
+    for word in ("--initial-cluster-token", "--config", "verify", "member"):
         assert word in said
     assert run("frobnicate").exit_code == 2
 
@@ -81,83 +80,3 @@ def test_dump_prints_an_entry_range_as_json(tmp_path: Path, span: str, indexes: 
     lines = [json.loads(line) for line in said.splitlines()]
     assert [line["index"] for line in lines if line["kind"] == "ENTRY"] == indexes
     assert {line["kind"] for line in lines} == {"ENTRY"}
-
-
-def test_recover_asks_for_confirmation(tmp_path: Path) -> None:
-    write_member(tmp_path / "d")
-    flags = ("--data-dir", tmp_path / "d", "--initial-cluster", "m=127.0.0.1:1,n=127.0.0.1:2")
-    declined = run("recover", *flags, answer="n\n")
-    assert declined.exit_code == 1
-    assert not list(tmp_path.glob("d.*"))
-    accepted = run("recover", *flags, answer="y\n")
-    assert accepted.exit_code == 0
-    assert "wherry store rejoin --name NAME" in accepted.output
-    assert len(list(tmp_path.glob("d.before-recovery-*"))) == 1
-    assert "a quorum: start them" in run("recover", "--data-dir", tmp_path / "d").output
-
-
-def test_recover_completes_an_interrupted_recovery(tmp_path: Path) -> None:
-    write_member(tmp_path / "d")
-    flags = ("--data-dir", tmp_path / "d", "--initial-cluster", "m=127.0.0.1:1", "--yes")
-    assert run("recover", *flags).exit_code == 0
-    (tmp_path / "d").rename(tmp_path / "d.recovering")  # as if it had not come to its last step
-    assert "finished the recovery" in run("recover", *flags).output
-    assert run("verify", tmp_path / "d").exit_code == 0
-
-
-def test_recover_uses_the_reports_of_other_machines(tmp_path: Path) -> None:
-    write_member(tmp_path / "here", count=5, member="a")
-    write_member(tmp_path / "there", count=9, member="b")
-    report = tmp_path / "b.json"
-    report.write_text(
-        run("recover", "--inspect", "-o", "json", "--data-dir", tmp_path / "there").output
-    )
-    flags = ("--data-dir", tmp_path / "here", "--report", report, "--yes")
-    assert "the best survivor is b" in refused(run("recover", *flags))
-    report.write_text("{}")
-    assert "is not a survivor's report" in refused(run("recover", *flags))
-
-
-def test_recover_needs_to_know_where_members_listen(tmp_path: Path) -> None:
-    write_member(tmp_path / "d")
-    assert "give --initial-cluster" in refused(
-        run("recover", "--data-dir", tmp_path / "d", "--yes")
-    )
-
-
-def test_a_damaged_survivor_is_not_used_but_its_snapshot_may_be(tmp_path: Path) -> None:
-    write_member(tmp_path / "d", count=9, snapshot_at=5)
-    (path,) = (tmp_path / "d").glob("*.wal")
-    data = bytearray(path.read_bytes())
-    data[200] ^= 1
-    path.write_bytes(data)
-    said = refused(run("recover", "--data-dir", tmp_path / "d", "--yes"))
-    assert f"{path.name} offset" in said
-    assert "what it held at entry 5 can be restored" in said
-
-
-def test_restore_generates_a_new_cluster_id_and_updates_the_client_pin(
-    tmp_path: Path,
-) -> None:
-    def restore(source: str, target: str, members: str) -> str:
-        (file,) = (tmp_path / source).glob("*.snap")
-        pin = tmp_path / f"{target}.sock.cluster"
-        pin.write_text("c\n")
-        flags = ("--name=m", f"--initial-cluster={members}", "--initial-cluster-token=same")
-        said = run("snapshot", "restore", file, "--data-dir", tmp_path / target, *flags).output
-        assert f"of cluster {pin.read_text().strip()}," in said
-        return pin.read_text()
-
-    write_member(tmp_path / "d", snapshot_at=5)
-    ports = claim(2)
-    alone = f"m=127.0.0.1:{ports[0]}"
-    two = f"{alone},n=127.0.0.1:{ports[1]}"
-    assert restore("d", "a", alone) != restore("d", "b", alone)
-    assert restore("d", "first", two) == restore("d", "fellow", two)
-    assert restore("first", "second", two) != restore("d", "again", two)
-
-
-def test_rejoin_does_not_drop_tls_for_a_missing_flag(tmp_path: Path) -> None:
-    (ca := tmp_path / "ca.crt").touch()
-    flags = ("--name=a", f"--data-dir={tmp_path}/d", "--initial-cluster=a=127.0.0.1:1")
-    assert "must be given together" in refused(run("rejoin", *flags, "--ca-file", ca))

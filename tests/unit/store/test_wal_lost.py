@@ -68,7 +68,7 @@ def test_a_log_that_lost_writes_is_refused(
     last = member(tmp_path, entries, served=served)
     harm(last)
     before = {file: file.read_bytes() for file in tmp_path.iterdir()}
-    way_back = "wherry restore FILE.*wherry docs backup.*rejoin"
+    way_back = "wherry restore FILE.*wherry docs restore.*join --again"
     with pytest.raises(CorruptError, match=f"^{last.name} offset .*{way_back}"):
         opened(tmp_path)
     assert {file: file.read_bytes() for file in tmp_path.iterdir()} == before

@@ -13,8 +13,7 @@ import os
 import shlex
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
-from functools import cached_property
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, NoReturn
 
@@ -23,48 +22,42 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.volumes import rehearsal
-from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
-from wherry.client.clock import SystemClock
-from wherry.machine import life_cycle
-from wherry.machine.backup import runtime_settings
-from wherry.machine.backup.prepare import PreparedRestore, RestoreRequest
+from wherry.cli.confirmation_flags import (
+    NOTHING_CHANGED,
+    ConsentFlags,
+    EtcdObjectsFlag,
+    RecoveryFileFlag,
+)
+from wherry.machine.backup.archive_key import key_for_backup
+from wherry.machine.backup.prepare import RestoreRequest
+from wherry.machine.backup.steps import restore_machine
 from wherry.machine.certificates.signing_request import TIMEOUT_S
 from wherry.machine.datastore.flags import ENDPOINT, Datastore
 from wherry.machine.install import checks, file_templates, packages, paths, steps, upgrade
-from wherry.machine.install.desired_state import data_directory
-from wherry.machine.install.desired_state import desired_installation as wanted_from
 from wherry.machine.install.facts import DesiredInstallation, MachineFacts
 from wherry.machine.install.install_plan import plan_install
 from wherry.machine.install.machine_inspection import (
     observe_installed,
-    observe_machine,
     read_record,
 )
-from wherry.machine.install.record import Record, format_record
-from wherry.machine.install.step_runner import StepRunner
+from wherry.machine.install.record import format_record
 from wherry.machine.install.system_commands import as_root
+from wherry.machine.installer import Installer
 from wherry.machine.join.join_entry_point import join_cluster
 from wherry.machine.join.join_token import parse_token
 from wherry.machine.join.own_cluster import refuse_own_cluster
 from wherry.machine.join.rest_client import parse_address
 from wherry.machine.kubectl.fit import kubectl_advice
 from wherry.machine.kubectl.program import find_kubectl
-from wherry.machine.life_cycle import Stage
-from wherry.machine.masters.skipped_release import refuse_skipped_release
 from wherry.machine.member_firewall.access import read_access
-from wherry.machine.recovery import master_restore as recovered
-from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
-from wherry.machine.recovery.volume_restore import restore_volumes
-from wherry.machine.settings.flag_merging import NOT_KEPT, Values, as_list
+from wherry.machine.settings.flag_merging import NOT_KEPT, as_list
 from wherry.machine.settings.flags import parse_up_arguments
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.shared.inherited_mirror import forget_inherited_mirror, inherited_mirror
+from wherry.machine.shared.inherited_mirror import forget_inherited_mirror
 from wherry.machine.status.failure_tolerance import failure_tolerance_line
-from wherry.machine.step_back.consequences import StepBackPlan
 from wherry.machine.step_back.rollback import plan_rollback
 from wherry.machine.trial.peer_verdict import PeerOutcome, PeerVerdict
 from wherry.machine.trial.peer_wait import wait_for_peer
-from wherry.process.config_file import read_config
 from wherry.process.files import atomic_write
 from wherry.process.flags import FILE, Argument, Command, Duration, Flag
 from wherry.system.text_decoding import read_text
@@ -88,12 +81,14 @@ def command(
         FILE,
         "A file with the token, which other users then cannot see in the process list.",
     ] = None,
-    recovery_file: Annotated[
+    source: Annotated[
         Path | None,
         FILE,
-        "Make this empty machine the cluster of a recovery file, with its volumes.",
-        Flag("--restore"),
+        "Make this empty machine the cluster of a recovery file, with its volumes, or that of an "
+        "archive.",
+        Flag("--restore", metavar="SOURCE"),
     ] = None,
+    recovery_file: RecoveryFileFlag = None,
     rehearse: Annotated[
         bool,
         "With --restore: while the original cluster still runs. Saves nothing, and starts pods "
@@ -114,6 +109,9 @@ def command(
         "On a master: save it to DIR now and every night, by a systemd timer; '' turns that off.",
         Flag(metavar="DIR"),
     ] = None,
+    plain_backup: Annotated[
+        bool, "With --daily-backup: do not encrypt the archives, which hold every key and Secret."
+    ] = False,
     firewall: Annotated[
         bool | None,
         "Add the cluster's rules to an active ufw or firewalld.  [default: as before, or yes]",
@@ -157,29 +155,35 @@ def command(
     if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _read_join_token(server, token, token_file)
-    recovery = _load_recovery_file(recovery_file, server, has_flags=keep_nodes or force or rehearse)
-    if etcd_objects and (recovery is None or rehearse):
-        raise click.UsageError("--etcd-objects needs --restore FILE, without --rehearse")
-    reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
-    if rehearse and (keep_nodes or force or daily_backup or reaches_out):
+    if source is None and (keep_nodes or force or rehearse or recovery_file or etcd_objects):
         raise click.UsageError(
-            "--rehearse takes none of --keep-nodes, --force, --daily-backup, --enable, "
-            "--api-address and --datastore-endpoint"
+            "--rehearse, --keep-nodes, --force, --recovery-file and --etcd-objects need --restore "
+            "SOURCE"
+        )
+    if source is not None and server is not None:
+        raise click.UsageError("--restore creates the first master, and the others --join it")
+    if plain_backup and not daily_backup:
+        raise click.UsageError("--plain-backup needs --daily-backup DIR")
+    reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
+    if rehearse and (keep_nodes or force or etcd_objects or daily_backup or reaches_out):
+        raise click.UsageError(
+            "--rehearse takes none of --keep-nodes, --force, --etcd-objects, --daily-backup, "
+            "--enable, --api-address and --datastore-endpoint"
         )
     if registry_mirror:
         file_templates.render_mirror_hosts(registry_mirror)
-    installer = _Installer(
+    installer = Installer(
         # The saved master may have run no pods.
-        given=given if recovery is None else {**given, "role": ["master", "node"]},
+        given=given if source is None else {**given, "role": ["master", "node"]},
         mirror=registry_mirror,
         daily_backup=daily_backup and _validate_backup_directory(daily_backup),
+        plain_backup=plain_backup,
         firewall=firewall,
         snapshot=snapshot,
         trial=trial,
         ignored_checks=ignore_check,
         timeout_s=timeout_s,
-        consent=consent,
-        restores=recovery is not None,
+        installs=source is not None,
     )
     request = RestoreRequest(
         name=str(given.get("name", "")),
@@ -187,74 +191,39 @@ def command(
         force=force or rehearse,
         datastore=Datastore.from_flags(given) if ENDPOINT in given else None,
         etcd_objects=etcd_objects,
+        recovery_file=recovery_file,
     )
     with as_root("install"):
         if server is not None:
             refuse_own_cluster(installer.data_dir, token)
+        elif daily_backup and not (plain_backup or source):
+            key_for_backup(installer.data_dir, plain_flag="--plain-backup")
+        if source is not None:
+            # The real cluster loses nothing by a rehearsal, so nobody is asked.
+            agreed = replace(consent, yes=True) if rehearse else consent
+            restore_machine(
+                source,
+                installer.data_dir,
+                request,
+                agreed,
+                click.echo,
+                installer=installer,
+                rehearse=rehearse,
+                keep_nodes=keep_nodes,
+            )
         if consent.dry_run:
-            _print_dry_run(installer, server, recovery, request, rehearse=rehearse)
-        elif recovery is not None and rehearse:
-            _rehearse_restore(installer, recovery, request)
-        elif recovery is not None:
-            _restore_from_backup(installer, recovery, request, keep_nodes=keep_nodes)
+            _print_dry_run(installer, server)
+        elif source is not None:
+            click.echo("\n".join(_next_steps_lines(*installer.inspect_machine(checks=False))))
         elif server is not None:
             _join(installer, server, token)
         else:
             _install(installer)
 
 
-@dataclass(frozen=True, kw_only=True)
-class _Installer:
-    """The flags and steps that all modes share; `given` has the flags of `wherry up`."""
-
-    given: Values
-    mirror: str | None
-    daily_backup: str | None
-    firewall: bool | None
-    snapshot: bool
-    trial: bool
-    ignored_checks: tuple[str, ...]
-    timeout_s: float
-    consent: ConsentFlags
-    restores: bool
-    warned: set[str] = field(default_factory=set)
-
-    @cached_property
-    def data_dir(self) -> Path:
-        return data_directory(self.given)
-
-    @cached_property
-    def step_runner(self) -> StepRunner:
-        return StepRunner(
-            Record(data_dir=str(self.data_dir)), click.echo, SystemClock(), self.timeout_s
-        )
-
-    def inspect_machine(self, *, joining: bool = False) -> tuple[DesiredInstallation, MachineFacts]:
-        """Return the desired installation and the machine's state, once the checks have passed."""
-        wanted = wanted_from(self.given, joining=joining)
-        inherited = inherited_mirror(self.data_dir, paths.MIRROR)
-        wanted = replace(
-            wanted,
-            mirror=inherited if self.mirror is None else self.mirror,
-            firewall=self.firewall,
-            snapshot=self.snapshot,
-            daily_backup=self.daily_backup,
-            trial=wanted.trial if self.trial else None,
-        )
-        facts = observe_machine(wanted, SystemClock().now())
-        if not self.restores:
-            refuse_skipped_release(wanted, facts, joining=joining)
-        _run_preflight_checks(wanted, facts, self.ignored_checks, self.warned)
-        return wanted, facts
-
-
-def _install(installer: _Installer, *, joining: bool = False) -> None:
+def _install(installer: Installer, *, joining: bool = False) -> None:
     """Install or upgrade this machine, also after a `wherry restore`."""
-    wanted, facts = installer.inspect_machine()
-    if restored := recovered.runtime_steps(wanted, facts):
-        installer.step_runner.perform(restored)
-        wanted, facts = installer.inspect_machine()
-    installer.step_runner.perform(plan_install(wanted, facts))
+    wanted, facts = installer.start()
     forget_inherited_mirror(wanted.data_dir)
     # The first installation on a machine that `wherry join` has prepared ends a join, too.
     is_worker_new = not wanted.master and not facts.installed.has_run_pods
@@ -296,7 +265,7 @@ def _check_peers(wanted: DesiredInstallation, *, joining: bool) -> bool:
     return True
 
 
-def _join(installer: _Installer, server: str, token: str) -> None:
+def _join(installer: Installer, server: str, token: str) -> None:
     """Join before installing, so that a wrong token changes nothing and the ranges are known."""
     given = installer.given
     (wanted, _) = installer.inspect_machine(joining=True)
@@ -313,84 +282,12 @@ def _join(installer: _Installer, server: str, token: str) -> None:
     _install(installer, joining=True)
 
 
-def _restore_from_backup(
-    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest, *, keep_nodes: bool
-) -> None:
-    """Make this machine the cluster of a backup location."""
-    if prepared := _confirm_archive_restore(installer, recovery, request, rehearse=False):
-        recovered.restore_master(recovery, prepared, click.echo)
-    _start_with_volumes(installer, recovery, keep_nodes=keep_nodes)
-
-
-def _rehearse_restore(
-    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest
-) -> None:
-    """Make this machine an isolated copy. The real cluster loses nothing, so nobody is asked."""
-    if prepared := _confirm_archive_restore(installer, recovery, request, rehearse=True):
-        recovered.restore_master(recovery, prepared, click.echo)
-    _start_with_volumes(installer, recovery, keep_nodes=False)
-
-
-def _print_dry_run(
-    installer: _Installer,
-    server: str | None,
-    recovery: RecoveryFile | None,
-    request: RestoreRequest,
-    *,
-    rehearse: bool,
-) -> None:
-    """Print what the other modes would do."""
-    if recovery is not None:
-        _confirm_archive_restore(installer, recovery, request, rehearse=rehearse)
-        click.echo(f"restore the cluster and its volumes from {redact_location(recovery.location)}")
+def _print_dry_run(installer: Installer, server: str | None) -> None:
+    """Print the steps that an installation would take."""
     wanted, facts = installer.inspect_machine(joining=server is not None)
     if server is not None:
         click.echo(_describe_join(server, wanted))
     click.echo("\n".join([*map(steps.describe, plan_install(wanted, facts)), NOTHING_CHANGED]))
-
-
-def _confirm_archive_restore(
-    installer: _Installer, recovery: RecoveryFile, request: RestoreRequest, *, rehearse: bool
-) -> PreparedRestore | None:
-    """Return the agreed restore of the masters' archive; None if an earlier run completed that."""
-    if not recovered.needs_store_restore(recovery, installer.data_dir, rehearse=rehearse):
-        return None
-    (wanted, facts) = installer.inspect_machine()
-    dry_run = installer.consent.dry_run
-    if not dry_run:
-        installer.step_runner.perform(recovered.restic_steps(wanted, facts))
-    elif "restic" not in facts.programs:
-        click.echo(
-            "warning: cannot tell what is lost or restored: install restic to see it", err=True
-        )
-        return None
-
-    def make_plan() -> tuple[StepBackPlan, PreparedRestore]:
-        prepared = recovered.prepare_master(
-            recovery, wanted, facts, request, click.echo, rehearse=rehearse, dry_run=dry_run
-        )
-        return prepared.plan, prepared
-
-    consent = replace(installer.consent, yes=True) if rehearse else installer.consent
-    return consent.confirm_plan(make_plan, force=request.force)
-
-
-def _start_with_volumes(installer: _Installer, recovery: RecoveryFile, *, keep_nodes: bool) -> None:
-    performer = installer.step_runner
-    performer.perform(runtime_settings.restore_settings_steps(installer.data_dir))
-    wanted, facts = installer.inspect_machine()
-    performer.perform(plan_install(wanted, facts))
-    asyncio.run(
-        restore_volumes(
-            recovery,
-            wanted.data_dir,
-            click.echo,
-            keep_nodes=keep_nodes,
-            pulls_images=performer.pulls_images,
-        )
-    )
-    life_cycle.end_stage(wanted.data_dir, Stage.RECOVERING)
-    click.echo("\n".join(_next_steps_lines(wanted, facts)))
 
 
 def _describe_join(server: str, wanted: DesiredInstallation) -> str:
@@ -438,20 +335,6 @@ def _hand_over_firewall_rules() -> None:
         paths.FIREWALL.unlink()
 
 
-def _load_recovery_file(
-    file: Path | None, server: str | None, *, has_flags: bool
-) -> RecoveryFile | None:
-    if file is None:
-        if has_flags:
-            raise click.UsageError("--rehearse, --keep-nodes and --force need --restore FILE")
-        return None
-    if server is not None:
-        raise click.UsageError("--restore creates the first master, and the others --join it")
-    recovery = read_config(file, RecoveryFile)
-    parse_location(recovery.location)
-    return recovery
-
-
 def _read_join_token(server: str | None, token: str | None, file: Path | None) -> str:
     if server is None:
         if token is not None or file is not None:
@@ -463,22 +346,6 @@ def _read_join_token(server: str | None, token: str | None, file: Path | None) -
     parse_address(server)
     parse_token(text)
     return text
-
-
-def _run_preflight_checks(
-    wanted: DesiredInstallation, facts: MachineFacts, ignored: tuple[str, ...], printed: set[str]
-) -> None:
-    failed = []
-    for finding in checks.run_preflight_checks(wanted, facts):
-        if finding.fatal and finding.check not in ignored:
-            failed.append(f"\n  [{finding.check}] {finding.message}")
-        elif finding.check not in printed:
-            printed.add(finding.check)
-            click.echo(f"warning: {finding.message}", err=True)
-    if failed:
-        raise ConfigError(
-            f"nothing was installed:{''.join(failed)}\nto continue anyway: --ignore-check NAME"
-        )
 
 
 def _next_steps_lines(

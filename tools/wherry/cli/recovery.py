@@ -15,11 +15,10 @@ from wherry.api.volumes import backup
 from wherry.cli.cluster_access_flags import ClusterAccessFlags
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
-from wherry.machine.recovery.file import RecoveryFile, parse_location, redact_location
-from wherry.machine.recovery.master_restore import list_snapshots, newest_archive
+from wherry.machine.recovery.file import parse_location, read_recovery_file, redact_location
+from wherry.machine.recovery.location import list_archives, list_snapshots
 from wherry.machine.recovery.setup import set_up_backups as set_up
-from wherry.process.config_file import read_config
-from wherry.process.flags import FILE, File, Flag, Group, Word
+from wherry.process.flags import FILE, Argument, File, Flag, Group
 from wherry.system.text_decoding import read_text
 
 _S3_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -41,8 +40,7 @@ def command() -> None:
 @command.command()
 def setup(
     *,
-    location: Word,
-    file: File,
+    words: Annotated[tuple[str, ...], Argument(metavar="[LOCATION] FILE")],
     cacert: Annotated[
         Path | None, FILE, "The CA of an S3 or REST server, if it is private."
     ] = None,
@@ -65,13 +63,19 @@ def setup(
     ] = None,
     access: ClusterAccessFlags,
 ) -> None:
-    """Send the cluster's backups to LOCATION, and write the recovery FILE.
+    """Write the recovery FILE, which opens all backups, and send the add-on's backups to LOCATION.
 
     LOCATION is s3:https://HOST/BUCKET (with $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY),
     sftp:USER@HOST:/PATH, rest:https://USER:PASSWORD@HOST/PATH, or the path of a share that every
-    machine has mounted. Run it again to change anything; the passwords stay.
+    machine has mounted. Run it again to change anything; the passwords stay. Without a
+    LOCATION, FILE has the key for the archives of 'wherry backup', and the present location.
     """
-    location = parse_location(location)
+    if len(words) not in (1, 2):
+        raise click.UsageError("give FILE, or LOCATION and FILE")
+    file = Path(words[-1])
+    location = parse_location(words[0]) if len(words) == 2 else ""
+    if file.is_dir() or re.match("(s3|sftp|rest):", words[-1]):
+        raise click.UsageError("give the recovery FILE to write, after the LOCATION")
     if time and not re.fullmatch(r"([01]\d|2[0-3]):[0-5]\d", time):
         raise click.BadParameter("write it as 03:00", param_hint="--time")
     if location.startswith("/") and not Path(location).is_dir():
@@ -92,7 +96,13 @@ def setup(
 
     async def run(api: RestApi) -> None:
         done = await set_up(api, location, file, login, given)
-        click.echo(f"backups go to {redact_location(location)}")
+        if not done.location:
+            click.echo(
+                f"{file} decrypts the archives of 'wherry backup': keep it safe, away from the "
+                "cluster's machines"
+            )
+            return
+        click.echo(f"backups go to {redact_location(done.location)}")
         click.echo(f"{file} decrypts all of them: keep it safe, away from the cluster's machines")
         click.echo(_VERIFIES if done.verifies else _DOES_NOT_VERIFY)
         if done.unsaved:
@@ -121,8 +131,8 @@ def check(file: File) -> None:
 
     This needs no running cluster.
     """
-    recovery = read_config(file, RecoveryFile)
-    archive = asyncio.run(newest_archive(recovery))
+    recovery = read_recovery_file(file)
+    archive = asyncio.run(list_archives(recovery))[-1]
     now = SystemClock().now()
     found = group_into_runs(asyncio.run(list_snapshots(recovery.volumes_secret_data)), now)
     rows = [(archive.at, archive.is_future(now), "the masters' archive")]

@@ -1,45 +1,46 @@
-"""`wherry restore`: makes this machine a lone master, from a backup."""
+"""`wherry restore SOURCE`: makes this machine the cluster's only master, with an earlier state."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Annotated
 
 import click
 from click.core import ParameterSource
 
-from wherry.api.times import format_time
-from wherry.cli.confirmation_flags import NOTHING_CHANGED, ConsentFlags, EtcdObjectsFlag
-from wherry.machine.backup.prepare import (
-    PreparedRestore,
-    RestoreRequest,
-    prepare_restore,
-    require_directory_unused,
+from wherry.cli.confirmation_flags import (
+    NOTHING_CHANGED,
+    ConsentFlags,
+    EtcdObjectsFlag,
+    RecoveryFileFlag,
 )
-from wherry.machine.backup.restore import perform_restore
+from wherry.machine.backup.prepare import RestoreRequest
+from wherry.machine.backup.steps import recovery_file_at, restore_machine
 from wherry.machine.datastore.flags import Datastore
-from wherry.machine.default_directory import default_directory, installed_directory
+from wherry.machine.default_directory import default_directory, installed_directory, is_installed
 from wherry.machine.install import paths
+from wherry.machine.install.system_commands import as_root
+from wherry.machine.installer import Installer
+from wherry.machine.life_cycle import Stage, stage_of
 from wherry.machine.settings.last_start import last_settings
-from wherry.machine.step_back.consequences import StepBackPlan
-from wherry.process.flags import DIRECTORY, FILE, Command, File
+from wherry.process.flags import DIRECTORY, Argument, Command
 
 
 @click.command("restore", cls=Command)
 def command(
     *,
-    file: File,
+    source: Annotated[Path, click.Path(path_type=Path), Argument()],
     data_dir: Annotated[
         Path | None,
         DIRECTORY,
-        "An empty directory, or a stopped master's.  [default: ~/.wherry, /var/lib/wherry for "
-        "root]",
+        "A master's directory, or an empty one.  [default: ~/.wherry, /var/lib/wherry for root]",
     ] = None,
-    name: Annotated[str, "This master's name.  [default: that of the saved one]"] = "",
-    address: Annotated[str, "The address others reach it at.  [default: the saved one]"] = "",
+    recovery_file: RecoveryFileFlag = None,
+    name: Annotated[str, "This master's name.  [default: its own, or else the saved one]"] = "",
+    address: Annotated[
+        str, "The address others reach it at.  [default: its own, or else the saved one]"
+    ] = "",
     datastore: Datastore,
     etcd_objects: EtcdObjectsFlag = None,
-    snapshot: Annotated[
-        Path | None, FILE, "Restore this snapshot's objects, with the keys and settings of FILE."
-    ] = None,
     keep_credentials: Annotated[
         bool,
         (
@@ -53,49 +54,50 @@ def command(
     ] = False,
     consent: ConsentFlags,
 ) -> None:
-    """Restore a FILE of 'wherry backup', making this machine the cluster's only master.
+    """Go back to the state in SOURCE, with this machine as the cluster's only master.
 
-    Stop all masters of the cluster first: the command refuses while a majority of them answers. The
-    replaced files are kept in the data directory, and volumes are not touched. It first prints
-    what is lost and which access returns.
+    SOURCE is an archive of 'wherry backup', a snapshot, a recovery file, or a store's directory:
+    this master's own if the majority is lost. The command first prints what is lost and which
+    access returns. It stops and starts an installed master, and keeps what it replaces. The other
+    masters come back with 'wherry join --again'.
     """
     directory = (data_dir or default_directory()).absolute()
-    source = click.get_current_context().get_parameter_source("datastore_endpoint")
-    if snapshot and etcd_objects == "keep":
-        raise click.UsageError("--etcd-objects keep restores no objects, so it takes no --snapshot")
+    given = click.get_current_context().get_parameter_source("datastore_endpoint")
     request = RestoreRequest(
         name=name,
         address=address,
         force=force,
         keep_credentials=keep_credentials,
-        datastore=None if source is ParameterSource.DEFAULT else datastore,
+        datastore=None if given is ParameterSource.DEFAULT else datastore,
         etcd_objects=etcd_objects,
-        snapshot=snapshot,
+        recovery_file=recovery_file,
     )
-
-    def make_plan() -> tuple[StepBackPlan, PreparedRestore]:
-        if not consent.dry_run:
-            require_directory_unused(directory)
-        prepared = prepare_restore(file, directory, request)
-        return prepared.plan, prepared
-
-    prepared = consent.confirm_plan(make_plan, force=force)
+    installer = _installer_for(source, directory)
+    with as_root("restore") if installer else nullcontext():
+        restore_machine(source, directory, request, consent, click.echo, installer=installer)
     if consent.dry_run:
         click.echo(NOTHING_CHANGED)
-        return
-    done = perform_restore(prepared)
-    click.echo(
-        f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "
-        f"saved at {format_time(done.saved_at)}. The file holds no volumes."
-    )
-    for note in done.notes:
-        click.echo(note)
-    if done.kept:
-        click.echo(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
-    start = f"wherry up --data-dir {directory}"
+    elif installer:
+        click.echo("The cluster is ready.")
+    else:
+        click.echo(f"No volume was restored. Start the master: {_start_command(directory)}")
+
+
+def _installer_for(source: Path, directory: Path) -> Installer | None:
+    """Return what stops and starts this master; None if the owner runs `wherry up`."""
+    if is_installed(directory):
+        return Installer(repairs=True, snapshot=False)
+    is_empty = stage_of(directory) in (Stage.NEW, Stage.RESTORING, Stage.RECOVERING)
+    if is_empty and recovery_file_at(source):  # only a running cluster gets its volumes back
+        return Installer(
+            given={"role": ["master", "node"], "data-dir": str(directory)}, installs=True
+        )
+    return None
+
+
+def _start_command(directory: Path) -> str:
+    is_default = directory == (installed_directory() or paths.DATA)
     was_installed = last_settings(directory).runtime_endpoint == paths.OWN_ENDPOINT
-    if was_installed and directory != (installed_directory() or paths.DATA):
-        start = f"sudo wherry install --data-dir {directory}"
-    elif was_installed or directory == installed_directory():
-        start = "sudo wherry install"
-    click.echo(f"Start it with the saved flags: {start}")
+    if not (was_installed or directory == installed_directory()):
+        return f"wherry up --data-dir {directory}"
+    return "sudo wherry install" if is_default else f"sudo wherry install --data-dir {directory}"

@@ -20,7 +20,7 @@ from wherry.machine.install.removal import plan_removal
 from wherry.machine.install.step_runner import StepRunner
 from wherry.machine.install.system_commands import as_root
 from wherry.machine.masters.address_files import read_masters
-from wherry.machine.masters.leave import leave_store_members, set_store_aside
+from wherry.machine.masters.leave import leave_store_members, retire_store
 from wherry.machine.step_back.purge import plan_purge
 from wherry.process.flags import Command
 
@@ -68,7 +68,7 @@ def command(
         )
         if left and not dry_run:
             performer.perform([steps.StopService(paths.SERVICE)])
-            click.echo(f"move the store to {set_store_aside(data)}")
+            click.echo(f"move the store to {retire_store(data)}")
         installed = observe_installed(data)
         planned = [*first, *plan_removal(record, installed, purge=purge)]
         if dry_run:

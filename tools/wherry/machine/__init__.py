@@ -10,6 +10,7 @@ Setting up and running a machine:
     init, join/            create a cluster's CA and credentials, or join an existing cluster
     install/               installs Wherry as a service; `kubectl/` adds kubectl, and `trial/` tries
                            a pod
+    installer              performs those steps, also around a restore
     settings/, shared/     this machine's flags, and the settings that all masters must share
     preflight              the checks before a start
     addons, addon_process  the manifests and processes of add-ons

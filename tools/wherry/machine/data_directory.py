@@ -26,6 +26,12 @@ START_EMPTY: Final = "start-empty"
 """Allows a lone master to start without a store, once (`up/lost_store.py`)."""
 INHERITED_MIRROR: Final = "inherited-mirror"
 """On a master that has joined: the token's `--registry-mirror`, until it is installed."""
+REPLACED_STORE: Final = "store.replaced-"
+"""With a number: a store that a restore, a join or a move has set aside."""
+NO_PLAIN_BACKUPS: Final = "pki/no-plain-backups"
+"""Is made with a new CA. Clusters from before 0.7.0 lack it (`backup/archive_key.py`)."""
+BACKUP_MOUNTS: Final = "backup-mounts.json"
+"""Lists the mount points below which this master has saved archives (`backup/shares.py`)."""
 LAST_RESTORE: Final = "last-restore.json"
 """Lists the files that restores have written for flags and for `wherry backup --include`."""
 
@@ -66,7 +72,7 @@ ENTRIES: Final = (
         saved=True,
     ),
     DataDirectoryEntry(
-        "rehearsal", "marks a [rehearsal](backup.md#rehearse-it), which saves nothing", saved=True
+        "rehearsal", "marks a [rehearsal](restore.md#rehearse-it), which saves nothing", saved=True
     ),
     DataDirectoryEntry("cluster.yaml", "on masters: the list of all masters", saved=True),
     DataDirectoryEntry(
@@ -133,9 +139,11 @@ ENTRIES: Final = (
         own_files=("etc/wherry",),  # earlier releases wrote no LAST_RESTORE
     ),
     DataDirectoryEntry(
-        "before-restore-* store.before-restore-* store.before-recovery-* store.before-rejoin-* "
-        f"store.before-move-* {DIVERGED}",
-        "what a restore, a recovery or a move has replaced; only a purge deletes them",
+        f"{REPLACED_STORE}* before-restore-* {DIVERGED}",
+        "what a [restore](restore.md), a join or a move has replaced; only a purge deletes them",
+    ),
+    DataDirectoryEntry(  # the replaced stores of releases before 0.7.0
+        "store.before-restore-* store.before-recovery-* store.before-rejoin-* store.before-move-*"
     ),
     DataDirectoryEntry(
         "before-upgrade.tar", "the backup that the last [upgrade](upgrades.md) has saved"
@@ -150,7 +158,9 @@ ENTRIES: Final = (
     DataDirectoryEntry(
         f"last-start.json last-backup.json {LAST_RESTORE} {ARCHIVE_FOLDER} .*.[0-9]*.tmp"
     ),
-    DataDirectoryEntry(f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS} {MOVE}"),
+    DataDirectoryEntry(
+        f".before-upgrade.tar.*.wherry-part {FORMER_MASTERS} {MOVE} {BACKUP_MOUNTS}"
+    ),
 )
 SAVED: Final = tuple(name for e in ENTRIES if e.saved for name in e.patterns.split())
 REPLACED: Final = tuple(name for e in ENTRIES if e.replaced for name in e.patterns.split())

@@ -21,6 +21,7 @@ from wherry.api.families import parse_ranges
 from wherry.machine import addons
 from wherry.machine.certificates.key_pairs import KeyPairFiles
 from wherry.machine.certificates.validity_period import validity_problem
+from wherry.machine.data_directory import NO_PLAIN_BACKUPS
 from wherry.machine.join import token_files
 from wherry.machine.kubeconfig import AdminAccess, Kubeconfig, update_admin_access
 from wherry.machine.pki_layout import ClusterHost, certificate_subjects
@@ -143,6 +144,9 @@ def _ensure_ca(writer: _InitFileWriter, now_s: float) -> KeyPair:
     )
     if writer.is_missing("pki/ca.crt"):
         if writer.is_missing("pki/ca.key"):
+            writer.write(
+                NO_PLAIN_BACKUPS, b"'wherry backup' needs the recovery file, or --plain.\n"
+            )
             writer.write("pki/ca.key", create_signing_key(), PRIVATE)
         key = (pki / "ca.key").read_bytes()
         if public_key_of(key) is None:

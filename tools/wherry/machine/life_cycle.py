@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine import lock
 from wherry.machine.default_directory import installed_record, is_installed
 from wherry.process.files import sync_directory
 
@@ -54,11 +53,6 @@ class StageRule:
     usable: bool = True
 
 
-def _restored_by_earlier_release(directory: Path) -> bool:
-    """Tell this from the lock file, since a directory that 0.2.0 has restored has no marker."""
-    return lock.last_holder(directory).command == "wherry restore"
-
-
 def _is_upgrading(directory: Path) -> bool:
     """Tell this from `installed.json`, which an earlier release rewrites in a rollback."""
     record = installed_record()
@@ -69,7 +63,7 @@ STAGES: Final = {
     Stage.JOINING: StageRule("join.unfinished", command="wherry join", usable=False),
     Stage.RESTORING: StageRule("restore.unfinished", command="wherry restore", usable=False),
     Stage.RECOVERING: StageRule("recovery.unfinished"),
-    Stage.RESTORED: StageRule("restore.unstarted", _restored_by_earlier_release),
+    Stage.RESTORED: StageRule("restore.unstarted"),
     Stage.UPGRADING: StageRule(holds=_is_upgrading, command="sudo wherry install"),
     Stage.INSTALLED: StageRule(holds=is_installed),
     Stage.MANUAL: StageRule("pki"),

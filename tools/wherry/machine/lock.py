@@ -139,6 +139,12 @@ def current_holder(directory: Path) -> LockHolder | None:
     return LockHolder() if _is_locked(directory) or _is_store_listening(directory) else None
 
 
+def require_unused(directory: Path) -> None:
+    """Raise `ConfigError` if a command runs on `directory`."""
+    if (other := current_holder(directory)) is not None and other.pid:
+        raise ConfigError(in_use_message(directory, other))
+
+
 def in_use_message(directory: Path, other: LockHolder) -> str:
     """Return the error message of a command that needs a directory which `other` holds."""
     find = "" if other.pid else f" ('fuser -v {directory} {directory}/store.sock' lists it)"

@@ -83,7 +83,7 @@ def check_master_files(machine: MachineConfig) -> None:
     if len(masters) == 1 and not has_store and not machine.datastore:
         log.warning(
             "%s holds no store, so the cluster starts empty; if it had objects, stop it and "
-            "restore them (see 'wherry docs backup')",
+            "restore them (see 'wherry docs restore')",
             directory,
         )
 

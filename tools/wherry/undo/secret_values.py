@@ -30,7 +30,7 @@ from wherry.apiserver.encryption.store import decode
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive
+from wherry.machine.backup.archive import open_archive
 from wherry.machine.backup.archive_metadata import BEFORE_UPGRADE
 from wherry.machine.backup.encryption import encryption_config_in_backup
 from wherry.machine.backup.last_backup import read_last_backup
@@ -43,7 +43,6 @@ from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range
 from wherry.store.raft.snapshot import MAGIC
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.framed_connections import SocketNetwork
-from wherry.store.tools import offline_state_copy
 from wherry.store.tools.inspection import load_snapshot
 from wherry.store.tools.snapshot_file import open_parent_directory
 from wherry.undo.object_reader import get_object
@@ -133,10 +132,9 @@ class SecretValueSearch:
             _, state = load_snapshot(*open_parent_directory(file))
         else:
             with open_archive(file) as archive:
-                encryptions.append(encryption_config_in_backup(archive).encryption)
-                header, state = load_snapshot(archive.store, SNAPSHOT)
-                if LOG in archive.store.file_names():
-                    offline_state_copy.replay(state, header.cluster, archive.store, LOG)
+                keys = encryption_config_in_backup(archive.contents, archive.files)
+                encryptions.append(keys.encryption)
+                _, state = archive.load_objects()
         for version, key in list(self._keys.items()):
             self._decrypt_if_matching(
                 version, state.peek_version(key, int(version[1])), encryptions, place or str(file)

@@ -1,7 +1,7 @@
 """Streams a snapshot of a running member, while writes go on.
 
 The bytes are those of a `.snap` file (`raft/snapshot.py`), checksum included, so that
-`wherry store snapshot restore` can put them into a data directory.
+`wherry restore` can put them into a data directory.
 """
 
 import asyncio

@@ -128,7 +128,7 @@ class MaintenanceService(rpc_pb2_grpc.MaintenanceServicer):
     async def Snapshot(
         self, _request: rpc_pb2.SnapshotRequest, send: Send[rpc_pb2.SnapshotResponse]
     ) -> None:
-        """Send a snapshot: the bytes of a `.snap` file, for `wherry store snapshot restore`."""
+        """Send a snapshot: the bytes of a `.snap` file, for `wherry restore`."""
         await self.backend.catch_up()
         header = self.backend.header()
         async with contextlib.aclosing(snapshot_bytes(self.backend.replica)) as pieces:

@@ -67,7 +67,7 @@ async def request_admission(
 ) -> Welcome:
     """Ask the members at `endpoints` to admit this member, until one does; log refusals.
 
-    If members of several clusters accept, as after a recovery, the cluster `prefer` is taken.
+    If members of several clusters accept, as after a restore, the cluster `prefer` is taken.
     """
     said = ""
     while True:

@@ -63,10 +63,9 @@ _BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, 
 def data_lost_error(finding: str) -> CorruptError:
     """Return the error for a directory that lost data, with the finding and the remedy."""
     return CorruptError(
-        f"{finding}; this member's disk lost data. The only master: restore a backup (wherry "
-        "restore FILE) or a snapshot (wherry store snapshot restore), see 'wherry docs "
-        "backup'. One of several members: while a quorum of the others is up, move its data "
-        "directory (store/) aside, and it will rejoin and get all data from the others"
+        f"{finding}; this member's disk lost data. The only master: restore a backup or a "
+        "snapshot with 'wherry restore FILE', see 'wherry docs restore'. One of several: while a "
+        "quorum of the others is up, run 'wherry join --again' to get all data from them"
     )
 
 

@@ -1,6 +1,6 @@
 """Pins a store client to one cluster id, so that it uses no store with another id.
 
-A restore or a recovery makes a new cluster with the old one's certificates and addresses, so TLS
+A restore makes a new cluster with the old one's certificates and addresses, so TLS
 does not tell the two apart. A client that failed over from one to the other would serve objects
 of both, and lose acknowledged writes.
 
@@ -8,7 +8,7 @@ of both, and lose acknowledged writes.
     SOCKET.cluster             has the id while that store is down, also for a client that restarts
     any other store            must have the id; a client that knows none takes the first one's
 
-The store writes the file at each start. `restore`, `recover`, `rejoin` and `wherry join` write it
+The store writes the file at each start. `wherry restore` and `wherry join` write it
 too, so that no client goes back to the old cluster before the new store has started.
 """
 

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from wherry.api.errors import ConfigError
+from wherry.store.members import membership
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, DiskReader
@@ -272,3 +273,41 @@ def replay_to_state(found: Inspection, upto: int | None = None) -> tuple[int, Mv
 def entries(wal: Wal) -> Iterator[tuple[bytes, int, int]]:
     """Yield (command with its type byte, index, term) of the entries that the log keeps."""
     yield from wal.entries
+
+
+def newest_membership(found: Inspection) -> membership.MemberConfiguration | None:
+    """Return a directory's newest membership; None if only the flags named the members."""
+    wal = found.wal
+    if wal is None:
+        return None
+    index = 0
+    payload = wal.base
+    if found.newest is not None:
+        header = snapshot.read_header(ReadOnlyDirectory(found.path), found.newest.name)
+        index = header.members_index
+        payload = header.members or payload
+    if wal.configurations and wal.configurations[-1][0] > index:
+        payload = wal.configurations[-1][1]
+    return membership.decode(payload) if payload else None
+
+
+def load_member(path: Path) -> tuple[SnapshotHeader, MvccState]:
+    """Return the state after a member's whole log, with the header of a snapshot of it.
+
+    Without a quorum it is unknown which entries beyond the commit index were acknowledged, so all
+    are kept. No lock is taken.
+
+    Raises:
+        CorruptError: the directory is damaged, or has not been given the cluster's state yet.
+    """
+    found = inspect(path)
+    if not found.usable or found.meta is None or found.wal is None:
+        why = "; ".join(found.damage) or f"{path} holds no store"
+        older = f"; its newest good snapshot is {path / found.newest.name}" if found.newest else ""
+        raise CorruptError(why + older)
+    index, state = replay_to_state(found)
+    if not state.live_key_count:
+        raise CorruptError(f"{path} is new, and has not received the cluster's state yet")
+    last = [entry[2] for entry in found.wal.entries[-1:]]
+    term = max(1, found.newest.term if found.newest else 0, *last)
+    return SnapshotHeader(index, term, found.meta.cluster), state

@@ -1,27 +1,22 @@
-"""Checks whether the cluster that a restore or recovery would replace still has a majority.
+"""Checks whether the cluster that a restore would replace still has a majority.
 
 If it has, the command would make a second cluster with the same certificates and addresses, and
 without the newest writes.
 
-The stores are asked with a master's certificate, at the port for API servers. Only the data
-directory of `wherry up` tells where certificate and port are. Beside any other store's directory
-the command can merely see whether the members' peer ports are open.
+The stores are asked with a master's certificate, at the port for API servers. Without a readable
+certificate, the command can merely see whether that port is open.
 """
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
-from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.client.endpoints import FILE, expand
 from wherry.http.client import connect
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.store.rpc.cluster_pin import pin_file, write_pin
 from wherry.store.rpc.framed_connections import Network, SocketNetwork, split_host_port
 from wherry.store.rpc.probe import ANSWER_S, ProbedStore, ProbeFailure, probe
 
-FORCE_HELP: Final = "Even if a quorum of the old cluster answers."
 _STRANGERS: Final = (ProbeFailure.REFUSED, ProbeFailure.OTHER_AUTHORITY)
 """A store that shows another authority may be the old cluster after `wherry rotate ca`."""
 PATIENCE_S: Final = 30.0
@@ -30,13 +25,12 @@ Answers = Mapping[str, ProbedStore | ProbeFailure]
 """What probing each store found, by endpoint."""
 
 
-def describe_running_quorum(answers: Answers, size: int, new: str = "") -> str:
+def describe_running_quorum(answers: Answers, size: int) -> str:
     """Return a message naming the stores that still form a majority; "" if there is none.
 
     Args:
         answers: The results of probing the old cluster's stores.
         size: How many members it has, for stores that do not say it.
-        new: The id of the cluster to be made. Its members may run and wait for this one.
     """
     found = [one for one in answers.values() if isinstance(one, ProbedStore)]
     for cluster in sorted({one.status.cluster for one in found}):
@@ -44,11 +38,11 @@ def describe_running_quorum(answers: Answers, size: int, new: str = "") -> str:
         newest = max(stores, key=lambda one: one.status.applied)
         voters = {member.key for member in newest.members if not member.learner}
         names = {one.status.name for one in stores}
-        could_elect = cluster != new and len(names & voters) > len(voters) // 2
+        could_elect = len(names & voters) > len(voters) // 2
         if could_elect or any(one.status.ready for one in stores):
             return f"cluster {cluster} still has a quorum (answers: {', '.join(sorted(names))})"
     unknown = sorted(where for where, one in answers.items() if one in _STRANGERS)
-    others = sum(one.status.cluster != new for one in found)
+    others = len(found)
     if unknown and len(unknown) + others > size // 2:
         return (
             "the old cluster may still have a quorum (something listens at "
@@ -62,16 +56,6 @@ def describe_running_quorum(answers: Answers, size: int, new: str = "") -> str:
             "connections and does not answer, so it hangs and may come back)"
         )
     return ""
-
-
-def running_quorum_error(majority: str) -> ConfigError:
-    """Return the error that refuses a restore or recovery because of the running `majority`."""
-    return ConfigError(
-        f"{majority}: this would create a second cluster without the newest writes; nothing "
-        "was changed. A member that is damaged needs no restore or recovery: move its store "
-        "directory aside and start it. To go back to older data, stop all masters first. "
-        "--force continues anyway"
-    )
 
 
 def build_tls_networks(certificates: Sequence[TlsFiles]) -> list[Network]:
@@ -132,40 +116,3 @@ async def _probe_tcp_port(endpoint: str) -> ProbeFailure:
         return ProbeFailure.SILENT
     writer.transport.abort()
     return ProbeFailure.REFUSED
-
-
-def is_in_master_data_dir(store: Path) -> bool:
-    """Tell whether a store's directory lies in a data directory of `wherry up`."""
-    return (store.absolute().parent / "stores").is_file()
-
-
-def probe_old_quorum(store: Path, peers: Collection[str], new: str = "") -> str:
-    """Probe the old cluster; return a message if a majority of it still runs, otherwise "".
-
-    Args:
-        store: The directory; it need not exist.
-        peers: The peer addresses of the old cluster's voters, this member's included.
-        new: The id of the cluster to be made, whose members may be running already.
-    """
-    endpoints = set(filter(None, peers))
-    certificates = []
-    if is_in_master_data_dir(store):
-        directory = store.absolute().parent
-        certificates.append(TlsFiles.for_identity(directory, "apiserver"))
-        endpoints = {
-            f"{peer.rpartition(':')[0]}:{split_host_port(peer)[1] + 1}" for peer in endpoints
-        }
-        endpoints |= set(expand([f"{FILE}{directory / 'stores'}"]))  # also those that came later
-    answers = asyncio.run(probe_endpoints(endpoints, certificates))
-    return describe_running_quorum(answers, max(len(peers), len(endpoints)), new)
-
-
-def renew_pin(store: Path, cluster: str) -> None:
-    """Write the new `cluster` id where this machine's clients of the store read it.
-
-    This is done before the store starts, so that no client returns to the old cluster.
-    """
-    store = store.absolute()
-    file = pin_file(store.with_name(f"{store.name}.sock"))
-    if is_in_master_data_dir(store) or file.exists():
-        write_pin(file, cluster)

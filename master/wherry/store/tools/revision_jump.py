@@ -23,8 +23,7 @@ from wherry.store.raft.disk import DirectoryDisk
 from wherry.store.raft.snapshotter import check_log_continuity
 from wherry.store.raft.state_machine import RaftConfig
 from wherry.store.raft.wal import Wal
-from wherry.store.tools.inspection import Inspection, replay_to_state
-from wherry.store.tools.recovery import newest_membership
+from wherry.store.tools.inspection import Inspection, newest_membership, replay_to_state
 
 log = logging.getLogger(__name__)
 _LEAST_JUMP: Final = 100_000

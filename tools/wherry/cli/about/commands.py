@@ -74,7 +74,7 @@ HEADINGS: Final = {
             "wherry.cli.maintain.backup", "Save the store and all keys of a master to one file."
         ),
         "restore": SubcommandEntry(
-            "wherry.cli.restore", "Make this machine a master again, from a backup."
+            "wherry.cli.restore", "Go back to a backup, a snapshot or a surviving store."
         ),
         "recovery": SubcommandEntry(
             "wherry.cli.recovery", "Set the backup location; write the recovery file."

@@ -8,7 +8,10 @@ import click
 from wherry.api.quantity import format_size
 from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.save import save_backup
+from wherry.machine.backup.archive_key import TAKE_RECOVERY_FILE, key_for_backup
+from wherry.machine.backup.last_backup import LastBackup, write_last_backup
+from wherry.machine.backup.save import check_master, save_backup
+from wherry.machine.backup.shares import require_share
 from wherry.machine.default_directory import default_directory
 from wherry.process.flags import FILE, Command, File, Flag
 
@@ -24,19 +27,36 @@ def command(
         "An additional file to save; repeat for several.",
         Flag(metavar="FILE"),
     ] = (),
+    plain: Annotated[
+        bool, "Do not encrypt FILE: whoever reads it has every key and Secret."
+    ] = False,
+    force: Annotated[
+        bool, "Even if FILE's folder was on a mounted share before, and is not now."
+    ] = False,
 ) -> None:
     """Save the store and every key, token and setting of this master to FILE.
 
-    The master may be running or stopped. FILE holds all keys of the cluster, and no volumes.
+    The master may be running or stopped. FILE holds no volumes. It is encrypted with the key of the
+    recovery file, which 'wherry recovery setup' writes.
     """
     file = file.resolve()
     directory = (data_dir or default_directory()).absolute()
-    contents = save_backup(file, directory, include, int(SystemClock().now()), _warn)
+    check_master(directory)
+    require_share(file, directory, force=force)
+    key = "" if plain else key_for_backup(directory)
+    now_s = int(SystemClock().now())
+    contents = save_backup(file, directory, include, now_s, _warn, key=key)
+    write_last_backup(directory, LastBackup(str(file), now_s, lacks_key=not (key or plain)))
     click.echo(f"Saved master {contents.name} to {file} ({format_size(file.stat().st_size)}).")
     for path in contents.named:
         click.echo(f"It includes {path}.")
-    click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")
+    if key:
+        click.echo("It is encrypted, and the cluster's recovery file opens it.")
+    else:
+        click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")
     click.echo("It holds no volumes: --enable backup saves those (see 'wherry docs backup').")
+    if not (key or plain):
+        _warn(f"{file} is not encrypted: {TAKE_RECOVERY_FILE}")
 
 
 def _warn(text: str) -> None:

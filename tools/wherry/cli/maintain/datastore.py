@@ -42,7 +42,7 @@ def move_command(
     directory = (data_dir or default_directory()).absolute()
     logging.disable(logging.WARNING)  # the clients warn of each restart
     asyncio.run(move_to_etcd(directory, datastore, click.echo, SystemClock(), timeout))
-    click.echo("the cluster is on etcd; each master keeps its old store in store.before-move-*")
+    click.echo("the cluster is on etcd; each master keeps its old store in store.replaced-N")
 
 
 @command.command("remove-master")

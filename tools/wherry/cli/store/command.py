@@ -2,7 +2,7 @@
 
 import click
 
-from wherry.cli.store import inspection, member, recover, rejoin, snapshot
+from wherry.cli.store import inspection, member, snapshot
 from wherry.store.command import command
 
 __all__ = ["command"]
@@ -12,8 +12,6 @@ for _each in (
     inspection.verify,
     inspection.dump,
     member.member,
-    recover.recover_command,
-    rejoin.rejoin_command,
     snapshot.snapshot,
 ):
     command.add_command(_each)

@@ -3,12 +3,14 @@
     backup.json     `BackupContents`: whose backup it is, and the flags of its `wherry up`
     data/NAME       a file as it belongs into the data directory
     store.snap      a snapshot of the store, as `wherry store snapshot save` writes one
-    store.log       only of a stopped master: the commands of its log after that snapshot
+    store.log       only from before 0.7.0: a stopped master's commands after that snapshot
     sha256          the checksum of all bytes before this member's header
 
-The store is written as it arrives and read where it lies, so neither side needs room for a second
-copy. A reader never extracts: it takes regular files with plain
-relative names, and refuses an archive that holds anything else.
+An encrypted archive is that file in the format of age (https://age-encryption.org/v1). Its plain
+form passes through a temporary file without a name.
+
+The store is written as it arrives and read where it lies. A reader never extracts: it takes regular
+files with plain relative names, and refuses an archive that holds anything else.
 """
 
 import fcntl
@@ -17,22 +19,27 @@ import hashlib
 import os
 import secrets
 import tarfile
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import contextmanager, suppress
+import tempfile
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
 import msgspec
+import pyrage
 
 from wherry.api.errors import ConfigError
 from wherry.machine.backup.archive_metadata import FORMAT, BackupContents
 from wherry.process.files import atomic_file
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
+from wherry.store.tools.inspection import load_snapshot
 from wherry.system.linux_file_syscalls import sync_data
 
 SNAPSHOT: Final = "store.snap"
-LOG: Final = "store.log"
+_LOG: Final = "store.log"
+_AGE: Final = b"age-encryption.org/"
 _CONTENTS: Final = "backup.json"
 _DATA: Final = "data/"
 _BLOCK: Final = tarfile.BLOCKSIZE
@@ -70,30 +77,54 @@ class BackupArchive:
     files: Mapping[str, bytes]
     store: TarMemberReader
 
+    def load_objects(self) -> tuple[snapshot.SnapshotHeader, MvccState]:
+        """Return the saved store's state, with the header of its last entry."""
+        header, state = load_snapshot(self.store, SNAPSHOT)
+        if _LOG in self.store.file_names():  # a stopped master's archive from before 0.7.0
+            snapshot.verify_snapshot(self.store, _LOG)
+            header, commands = snapshot.read_snapshot(self.store, _LOG, header.cluster)
+            for command in commands:
+                state.apply(command)
+                while state.sweep_compacted():
+                    pass
+        return header, state
+
+
+class WrongKeyError(ConfigError):
+    """An archive is encrypted, and the key at hand does not open it."""
+
 
 async def write_archive(
     path: Path,
     contents: BackupContents,
     files: Mapping[str, bytes],
-    store: Mapping[str, AsyncIterator[bytes]],
+    store: AsyncIterator[bytes],
+    key: str = "",
 ) -> None:
     """Write a backup archive with mode 0600, and rename it to `path` once complete and synced.
+
+    `key` is the age identity to which it is encrypted; "" leaves it plain.
 
     Raises:
         ConfigError: writing fails, or the store's snapshot is damaged; `path` is unchanged.
     """
     small = {_CONTENTS: msgspec.json.encode(contents), **{_DATA + n: d for n, d in files.items()}}
     try:
-        with _atomic_output_file(path) as file:
+        with _atomic_output_file(path) as output, ExitStack() as stack:
+            file = stack.enter_context(tempfile.TemporaryFile()) if key else output
             for name, data in small.items():
                 file.write(_tar_member(name, data, contents.saved_at))
-            for name, pieces in store.items():
-                place = await _add_stream(file, name, pieces, contents.saved_at)
-                snapshot.verify_snapshot(TarMemberReader(file, {name: place}), name)
+            place = await _add_stream(file, SNAPSHOT, store, contents.saved_at)
+            snapshot.verify_snapshot(TarMemberReader(file, {SNAPSHOT: place}), SNAPSHOT)
             file.write(_checksum_trailer(file, file.tell()))
-    except OSError as error:
+            if key:
+                file.seek(0)
+                pyrage.encrypt_io(file, output, [pyrage.x25519.Identity.from_str(key).to_public()])
+    except (OSError, pyrage.EncryptError) as error:
+        places = f"{path} or its temporary copy in {tempfile.gettempdir()}" if key else path
+        why = getattr(error, "strerror", None) or error
         raise ConfigError(
-            f"cannot write {path}: {error.strerror}; no backup was saved, and no older one changed"
+            f"cannot write {places}: {why}; no backup was saved, and no older one changed"
         ) from error
 
 
@@ -150,35 +181,59 @@ def _checksum_trailer(file: IO[bytes], end: int) -> bytes:
 
 
 @contextmanager
-def open_archive(path: Path) -> Iterator[BackupArchive]:
-    """Verify the checksum of the backup at `path`, and yield the open `BackupArchive`.
+def open_archive(path: Path, find_key: Callable[[], str] = str) -> Iterator[BackupArchive]:
+    """Open the backup at `path`; `find_key` is asked for the age identity of an encrypted one.
 
     Raises:
         ConfigError: the file is unreadable, damaged, truncated, or not a backup of this format.
+        WrongKeyError: it is encrypted with another key.
     """
-    try:
-        file = path.open("rb")
-    except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
-    with file:
+    with ExitStack() as stack:
         try:
-            _verify_integrity(path, file)
-            found = _read_archive(path, file)
+            file: IO[bytes] = stack.enter_context(path.open("rb"))
+            if os.pread(file.fileno(), len(_AGE), 0) == _AGE:
+                plain = stack.enter_context(tempfile.TemporaryFile())
+                _decrypt(path, file, plain, find_key())
+                file = plain
+            found = read_archive(file, str(path))
         except OSError as error:
             raise ConfigError(f"cannot read {path}: {error.strerror or error}") from error
-        except (tarfile.TarError, msgspec.MsgspecError) as error:
-            raise _not_a_backup_error(path, str(error)) from error
         yield found
 
 
-def _verify_integrity(path: Path, file: IO[bytes]) -> None:
-    first = os.pread(file.fileno(), _BLOCK, 0)
-    if first.startswith(snapshot.MAGIC):
+def _decrypt(path: Path, file: IO[bytes], plain: IO[bytes], key: str) -> None:
+    remedy = "name its cluster's recovery file with --recovery-file FILE"
+    if not key:
+        raise WrongKeyError(f"{path} is encrypted: {remedy}")
+    try:
+        pyrage.decrypt_io(file, plain, [pyrage.x25519.Identity.from_str(key)])
+    except pyrage.DecryptError as error:  # the header; what follows it raises OSError
+        raise WrongKeyError(
+            f"{path} is encrypted with another key, or its beginning is damaged ({error}): {remedy}"
+        ) from error
+    except OSError as error:
         raise ConfigError(
-            f"{path} is a snapshot of the store without the cluster's keys: restore it with "
-            "'wherry store snapshot restore', as 'wherry docs emergencies' says"
-        )
-    if not first.startswith(f"{_CONTENTS}\0".encode()):
+            f"{path} is damaged or truncated, or {tempfile.gettempdir()} has no room for it "
+            f"({error}); copy it again, or take another backup"
+        ) from error
+
+
+def read_archive(file: IO[bytes], path: str) -> BackupArchive:
+    """Verify the checksum of a plain archive, which messages call `path`, and read its small files.
+
+    Raises:
+        ConfigError: it is damaged, truncated, or not a backup of this format.
+    """
+    file.seek(0)
+    _verify_integrity(path, file)
+    try:
+        return _read_members(path, file)
+    except (tarfile.TarError, msgspec.MsgspecError) as error:
+        raise _not_a_backup_error(path, str(error)) from error
+
+
+def _verify_integrity(path: str, file: IO[bytes]) -> None:
+    if not os.pread(file.fileno(), _BLOCK, 0).startswith(f"{_CONTENTS}\0".encode()):
         raise _not_a_backup_error(
             path, f"it is not an uncompressed tar archive that begins with {_CONTENTS}"
         )
@@ -190,7 +245,7 @@ def _verify_integrity(path: Path, file: IO[bytes]) -> None:
         )
 
 
-def _read_archive(path: Path, file: IO[bytes]) -> BackupArchive:
+def _read_members(path: str, file: IO[bytes]) -> BackupArchive:
     with tarfile.open(fileobj=file, mode="r:") as tar:
         first, *others = tar.getmembers()
 
@@ -210,12 +265,12 @@ def _read_archive(path: Path, file: IO[bytes]) -> BackupArchive:
     for name in (*(member.name for member in others), *contents.named.values()):
         if {"", ".", ".."} & set(name.split("/")):
             raise _not_a_backup_error(path, f"{name!r} is not a path below the data directory")
-    store = {m.name: (m.offset_data, m.size) for m in others if m.name in (SNAPSHOT, LOG)}
+    store = {m.name: (m.offset_data, m.size) for m in others if m.name in (SNAPSHOT, _LOG)}
     if SNAPSHOT not in store:
         raise _not_a_backup_error(path, f"{SNAPSHOT} is missing")
     files = {m.name.removeprefix(_DATA): read_member(m) for m in others if m.name.startswith(_DATA)}
     return BackupArchive(contents, files, TarMemberReader(file, store))
 
 
-def _not_a_backup_error(path: Path, why: str) -> ConfigError:
+def _not_a_backup_error(path: str, why: str) -> ConfigError:
     return ConfigError(f"{path} was not written by 'wherry backup': {why}")

@@ -5,7 +5,7 @@ leaked one in use, in a file that is not the owner's, and would fail if both hav
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,7 +14,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import EncryptionPolicy, read_configured_keys
 from wherry.apiserver.encryption.providers import IdentityProvider, encryption_prefix
 from wherry.apiserver.encryption.store import decode
-from wherry.machine.backup.archive import BackupArchive
+from wherry.machine.backup.archive_metadata import BackupContents
 from wherry.machine.join.master_files import ENCRYPTION_FILE
 from wherry.machine.settings.flag_merging import Values, as_list, last_argument_value
 from wherry.machine.shared.own_settings import ENCRYPTION
@@ -62,10 +62,12 @@ def _identify_key(description: str, secret: bytes) -> EncryptionKey:
     return EncryptionKey(name, hashlib.sha256(secret).hexdigest()) if secret else IDENTITY
 
 
-def encryption_config_in_backup(archive: BackupArchive) -> EncryptionConfigFile:
-    """Return the keys in a backup."""
-    path = config_path(archive.contents.flags)
-    return read_key_file(path, archive.files.get(archive.contents.named.get(str(path), ""), b""))
+def encryption_config_in_backup(
+    contents: BackupContents, files: Mapping[str, bytes]
+) -> EncryptionConfigFile:
+    """Return the keys among a backup's files."""
+    path = config_path(contents.flags)
+    return read_key_file(path, files.get(contents.named.get(str(path), ""), b""))
 
 
 def encryption_config_to_keep(

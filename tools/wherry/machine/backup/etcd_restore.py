@@ -47,6 +47,7 @@ async def inspect_etcd(
     *,
     own: str,
     port: int,
+    without: str,
 ) -> TargetEtcd:
     """Return what a plan needs to know of the etcd that is to get `state`.
 
@@ -57,6 +58,7 @@ async def inspect_etcd(
         readers: The encryption keys.
         own: The cluster id of this machine's last start.
         port: Where API servers listen.
+        without: The address of a master that is about to stop.
 
     Raises:
         ConfigError: etcd does not answer.
@@ -65,7 +67,7 @@ async def inspect_etcd(
         async with etcd_key_copy.open_etcd(datastore) as etcd:
             found = await etcd_key_copy.read_record(etcd)
             store = None
-            serving = await _live_api_servers(etcd, port)
+            serving = await _live_api_servers(etcd, port, without)
             if found is not None and found.id:
                 store = await read_store(etcd, readers, found.id, "etcd")
     except ConfigError as error:
@@ -86,23 +88,22 @@ async def inspect_etcd(
     )
 
 
-async def _live_api_servers(etcd: Store, port: int) -> list[str]:
+async def _live_api_servers(etcd: Store, port: int, without: str) -> list[str]:
     """Return the API servers that listen on `port`, or go on renewing their leases in etcd."""
-    listening = []
+    found = set[str]()
     for host in await etcd_key_copy.read_hosts(etcd):
         with suppress(OSError):
             async with asyncio.timeout(_ANSWER_S):
                 (await asyncio.open_connection(host.address, port))[1].transport.abort()
-            listening.append(join_host_port(host.address, port))
-    for _ in range(0 if listening else _LEASE_S):  # those of masters that have just stopped
-        if not (await etcd.range(_LEASES)).kvs:
+            found.add(join_host_port(host.address, port))
+    own = {join_host_port(without, port)}
+    for _ in range(0 if found - own else _LEASE_S):  # those of masters that have just stopped
+        kvs = (await etcd.range(_LEASES)).kvs
+        found = {kv.key.removeprefix(etcd_key_copy.SERVING).decode() for kv in kvs}
+        if not found - own:
             break
         await asyncio.sleep(1)
-    leases = (
-        kv.key.removeprefix(etcd_key_copy.SERVING).decode()
-        for kv in (await etcd.range(_LEASES)).kvs
-    )
-    return sorted({*listening, *leases})
+    return sorted(found - own)
 
 
 async def restore_etcd(

@@ -12,10 +12,14 @@ FILE_NAME: Final = "last-backup.json"
 
 
 class LastBackup(msgspec.Struct, frozen=True, rename="camel"):
-    """The path of the last backup file, and when it was saved, in seconds since 1970."""
+    """The path of the last backup file, and when it was saved, in seconds since 1970.
+
+    `lacks_key` says that it is plain only because the cluster had no recovery file.
+    """
 
     file: str
     saved_at: int
+    lacks_key: bool = False
 
 
 def write_last_backup(directory: Path, backup: LastBackup) -> None:

@@ -17,6 +17,7 @@ from wherry.machine.step_back.plan_inputs import StoreState
 from wherry.machine.step_back.store_state import read_store
 from wherry.pki.tls import TlsFiles
 from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.framed_connections import split_host_port
 from wherry.store.rpc.probe import ProbedStore, ProbeFailure
 from wherry.store.tools import old_cluster
 
@@ -38,7 +39,7 @@ class OldCluster:
     """What the old cluster's masters have answered.
 
     Attributes:
-        majority: The reason to refuse the restore, if the old cluster still has a quorum.
+        majority: Says which masters still have a quorum; "" if none do.
         other_authority: The masters whose CA is neither the backup's nor this machine's.
         stores: The content of the living masters' stores.
     """
@@ -49,9 +50,16 @@ class OldCluster:
 
 
 def ask_old_masters(
-    directory: Path, saved: Mapping[str, bytes], readers: Sequence[EncryptionPolicy], *, force: bool
+    directory: Path,
+    saved: Mapping[str, bytes],
+    readers: Sequence[EncryptionPolicy],
+    *,
+    force: bool,
+    without: str,
 ) -> OldCluster:
     """Ask the masters with the certificates of both the backup and the directory.
+
+    `without` is the address of a master that is about to stop, and so counts as silent.
 
     Raises:
         ConfigError: without `force`, one stops answering.
@@ -64,7 +72,8 @@ def ask_old_masters(
     }
     with _backup_tls_files(saved) as of_backup:
         certificates = [TlsFiles.for_identity(directory, "apiserver"), *of_backup]
-        answers = asyncio.run(old_cluster.probe_endpoints(endpoints, certificates))
+        asked = [each for each in endpoints if split_host_port(each)[0] != without]
+        answers = asyncio.run(old_cluster.probe_endpoints(asked, certificates))
         majority = old_cluster.describe_running_quorum(answers, len(endpoints))
         stores = []
         for endpoint, answer in sorted(answers.items()):
@@ -79,7 +88,7 @@ def ask_old_masters(
                         "nothing was changed. Try again, or stop that master"
                     ) from error
     newer = [where for where, one in answers.items() if one is ProbeFailure.OTHER_AUTHORITY]
-    return OldCluster(majority and str(old_cluster.running_quorum_error(majority)), newer, stores)
+    return OldCluster(majority, newer, stores)
 
 
 async def _read_master(

@@ -1,10 +1,10 @@
 """Decides which files a restore writes, and the store's first revision afterwards. Pure."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -19,6 +19,7 @@ from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, par
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.settings.flag_merging import Values, overlay_flags
 
+T = TypeVar("T")
 _LEAST_BUMP: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = ("ipv6-address", "extra-bind-address")
 _NOT_CARRIED: Final = frozenset({"data-dir", "master", "apiserver", "ephemeral"})
@@ -32,11 +33,10 @@ class RestoredFiles:
     """The files to restore by their name in the data directory, and notes for the administrator."""
 
     files: Mapping[str, bytes]
-    peer_port: int
+    ports: Mapping[str, int]
     notes: tuple[str, ...]
     datastore: Datastore
     flags: Values
-    secure_port: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,9 +121,8 @@ def plan_restored_files(
     flags = overlay_flags(_restored_flags(saved, host, moves), kept.flags)
     before = parse_cluster_file(files.get(cluster_file.FILE_NAME, b"")) or ClusterFile(())
     datastore = Datastore.from_flags(flags) if kept.datastore is None else kept.datastore
-    flags = {**{k: v for k, v in flags.items() if k not in (ENDPOINT, *FILES)}, **datastore.flags}
-    shared = {k: v for k, v in before.flags.items() if k not in (ENDPOINT, *FILES)}
-    cluster = ClusterFile((host,), {**shared, **datastore.flags})
+    flags = {**without_datastore(flags), **datastore.flags}
+    cluster = ClusterFile((host,), {**without_datastore(before.flags), **datastore.flags})
     found[cluster_file.FILE_NAME] = format_cluster(cluster)
     found[machine_file.FILE_NAME] = (_HEAD + encode_all([flags])).encode()
     former = tuple(m for m in old.masters if m.address != host.address) if old else ()
@@ -138,10 +137,38 @@ def plan_restored_files(
         for path, copy in copies.items()
         if outside[path] in written
     ]
-    notes += _restore_notes(saved, files, host, cluster if kept.masters else before)
-    return RestoredFiles(
-        found, cluster.ports["peer"], tuple(notes), datastore, flags, cluster.ports["secure"]
-    )
+    if not kept.masters and old:
+        # A master that the cluster does not know takes the place of the saved one.
+        own = host.name if any(m.name == host.name for m in old.masters) else saved.name
+        if others := [each for each in former if each.name != own]:
+            notes.append(_only_master_note(others))
+    notes += _restore_notes(saved, files, host)
+    return RestoredFiles(found, cluster.ports, tuple(notes), datastore, flags)
+
+
+def plan_lone_master(before: ClusterFile, host: ClusterHost, *, has_keys: bool) -> RestoredFiles:
+    """Return the files that make a master the only one, and leave its keys and settings alone."""
+    others = tuple(each for each in before.masters if each.name != host.name)
+    files = {cluster_file.FILE_NAME: format_cluster(ClusterFile((host,), before.flags))}
+    notes = [_only_master_note(others)] if others else []
+    if others:
+        files = {FORMER_MASTERS: format_cluster(ClusterFile(others, before.flags)), **files}
+    if not has_keys:
+        notes.append(
+            "The source has no keys, so the first start makes new ones, and every node must join "
+            "again. If you have any archive of this cluster, restore that first."
+        )
+    return RestoredFiles(files, before.ports, tuple(notes), before.datastore, {})
+
+
+def without_datastore(flags: Mapping[str, T]) -> dict[str, T]:
+    """Return `flags` without those that name an etcd."""
+    return {name: value for name, value in flags.items() if name not in (ENDPOINT, *FILES)}
+
+
+def _only_master_note(others: Sequence[ClusterHost]) -> str:
+    names = ", ".join(each.name for each in others)
+    return f"It is the only master. To bring back {names}, run there: sudo wherry join --again"
 
 
 def _restored_flags(saved: BackupContents, host: ClusterHost, moves: Mapping[str, str]) -> Values:
@@ -163,20 +190,13 @@ def _replace_moved_paths(text: str, moves: Mapping[str, str]) -> str:
 
 
 def _restore_notes(
-    saved: BackupContents, files: Mapping[str, bytes], host: ClusterHost, before: ClusterFile
+    saved: BackupContents, files: Mapping[str, bytes], host: ClusterHost
 ) -> list[str]:
     notes = []
-    if others := [
-        master.name for master in before.masters if master.name != saved.name and master != host
-    ]:
-        notes.append(
-            f"It is the only master. Keep {', '.join(others)} stopped, or they form a second "
-            "cluster; 'wherry docs emergencies' says how they join again."
-        )
     if host.address != saved.address:
         notes.append(
             f"Nodes and copies of the kubeconfig still use {saved.address}: 'wherry docs "
-            "backup' says how to update them."
+            "restore' says how to update them."
         )
     if not saved.all_flags:
         notes.append("The backup lacks the flags of 'wherry up': give it those that it had.")

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.machine.backup.archive import BackupArchive
+from wherry.machine.backup.source import RestoreSource
 from wherry.machine.data_directory import CREDENTIALS
 from wherry.machine.join.token_files import JOIN, TOKENS
 from wherry.machine.rotation.credential_files import RECORD
@@ -38,20 +38,23 @@ def fingerprints_in(files: Mapping[str, bytes]) -> Fingerprints:
     )
 
 
-def retired_credentials(archive: BackupArchive, cluster: str, directory: Path) -> Fingerprints:
+def retired_credentials(source: RestoreSource, directory: Path) -> Fingerprints:
     """Return the backup's credentials that the master in `directory` has replaced since.
 
     Releases up to 0.2.0 kept no list of them. So a credential counts if `directory` is a master of
-    the same `cluster` (its id), and got another one after the backup.
+    the same cluster, and got another one after the backup.
     """
-    if read_pin(pin_file(directory / "store.sock")) != cluster:
+    if (
+        source.contents is None
+        or read_pin(pin_file(directory / "store.sock")) != source.header.cluster
+    ):
         return {}
     held = held_fingerprints(directory)
-    saved = fingerprints_in(archive.files)
+    saved = fingerprints_in(source.files)
     later = {
         name
         for name in held.values()
-        if (directory / CREDENTIALS[name][0]).stat().st_mtime > archive.contents.saved_at
+        if (directory / CREDENTIALS[name][0]).stat().st_mtime > source.contents.saved_at
     }
     return {key: name for key, name in saved.items() if name in later and key not in held}
 

@@ -5,9 +5,10 @@ The master may be running or stopped.
 
 import asyncio
 import importlib.metadata
+import os
 import shutil
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import suppress
+import tempfile
+from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -18,15 +19,15 @@ from msgspec.structs import replace
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.backup import runtime_settings
-from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
+from wherry.machine.backup.archive import WrongKeyError, open_archive, write_archive
 from wherry.machine.backup.archive_metadata import BackupContents
 from wherry.machine.backup.file_collection import BackupFileCollection
-from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.datastore.startup_store_check import cluster_id, has_store, read_move_order
 from wherry.machine.default_directory import service_of
 from wherry.machine.life_cycle import refuse_unusable
+from wherry.machine.machine_name import name_in_store
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
@@ -40,21 +41,21 @@ from wherry.machine.remedy_messages import StopMachine
 from wherry.machine.settings.last_start import last_known_start, last_settings, read_last_start
 from wherry.pki.request import certificate_matches_key
 from wherry.store.raft.disk import CorruptError
+from wherry.store.raft.snapshot import SnapshotEncoder
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.framed_connections import SocketNetwork
 from wherry.store.tools import snapshot_file
-from wherry.store.tools.offline_state_copy import StoppedMember
+from wherry.store.tools.inspection import load_member
 from wherry.store.tools.read_only_directory import in_use
 from wherry.system.yaml_documents import Warn
 
-_Parts = dict[str, AsyncIterator[bytes]]
 _IDENTITY: Final = ("pki/ca.crt", "pki/sa.key")
 _ENCRYPTED: Final = b"k8s:enc:aes"
 
 
 def save_backup(
-    file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn
+    file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn, *, key: str
 ) -> BackupContents:
     """Write the backup of the master in `directory` to `file`, and return its table of contents.
 
@@ -64,18 +65,17 @@ def save_backup(
         include: Further files to save.
         now_s: The date of the backup.
         warn: Is called with each thing that the backup lacks.
+        key: Encrypts the archive; "" leaves it plain.
 
     Raises:
         ConfigError: `directory` is no master's, or `file` cannot be written.
         UnavailableError: the store runs and does not answer.
     """
-    _keep_other_cluster_backup(file, directory, warn)
-    contents = write_backup(file, directory, include, now_s, warn)
-    write_last_backup(directory, LastBackup(str(file), now_s))
-    return contents
+    _keep_other_cluster_backup(file, directory, key, warn)
+    return write_backup(file, directory, include, now_s, warn, key=key)
 
 
-def _keep_other_cluster_backup(file: Path, directory: Path, warn: Warn) -> None:
+def _keep_other_cluster_backup(file: Path, directory: Path, key: str, warn: Warn) -> None:
     """Rename `file` if it is a backup of another cluster than that in `directory`.
 
     A machine that was installed anew under its old host name would otherwise replace the lost
@@ -86,12 +86,14 @@ def _keep_other_cluster_backup(file: Path, directory: Path, warn: Warn) -> None:
         if not file.is_file() or not has_store(directory):
             return
         ours = {name: (directory / name).read_bytes() for name in _IDENTITY}
-        with open_archive(file) as older:
+        with open_archive(file, lambda: key) as older:
             if any(older.files.get(name) == data for name, data in ours.items()):
                 return
-            saved_at = datetime.fromtimestamp(older.contents.saved_at, UTC)
+    except WrongKeyError:
+        pass
     except (ConfigError, OSError):
         return  # no backup, or a damaged one; `write_backup` names missing keys
+    saved_at = datetime.fromtimestamp(file.stat().st_mtime, UTC)
     stem = f"{file.stem}.{saved_at:%Y%m%dT%H%M%SZ}"
     names = (f"{stem}-{n}{file.suffix}" if n else f"{stem}{file.suffix}" for n in count())
     kept = next(path for path in map(file.with_name, names) if not path.exists())
@@ -106,17 +108,14 @@ def _keep_other_cluster_backup(file: Path, directory: Path, warn: Warn) -> None:
 
 
 def write_backup(
-    file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn
+    file: Path, directory: Path, include: Sequence[Path], now_s: int, warn: Warn, *, key: str = ""
 ) -> BackupContents:
-    """Write a backup archive as `save_backup` does, but do not record it for `wherry status`.
-
-    This is for callers whose `file` may be temporary.
-    """
+    """Write an archive as `save_backup` does, for callers whose `file` is Wherry's own."""
     try:
         check_master(directory)
         _check_output_file(file, directory)
         found = _collect_files(file, directory, include, warn)
-        return asyncio.run(_write_store_and_files(file, directory, found, now_s, warn))
+        return asyncio.run(_write_store_and_files(file, directory, found, now_s, warn, key))
     except OSError as error:
         raise ConfigError(
             f"cannot read {error.filename or directory}: {error.strerror}; run this as the user "
@@ -162,17 +161,20 @@ def _collect_files(
 
 
 async def _write_store_and_files(
-    file: Path, directory: Path, found: BackupFileCollection, now_s: int, warn: Warn
+    file: Path, directory: Path, found: BackupFileCollection, now_s: int, warn: Warn, key: str
 ) -> BackupContents:
     files = found.files
     if datastore := read_masters(directory).datastore:
         name = last_settings(directory).name
-        parts = {SNAPSHOT: _export_etcd(datastore, directory)}
+        pieces = _export_etcd(datastore, directory)
     elif in_use(directory / "store"):
-        name, masters, parts = await _read_running_store(directory, file, warn)
+        name, masters, pieces = await _read_running_store(directory, warn)
+        for folder in (file.parent, *([Path(tempfile.gettempdir())] if key else [])):
+            pieces = _guard_disk_space(pieces, folder, directory / "store")
         files = _with_masters(files, masters)
     else:
-        name, parts = _read_stopped_store(directory, warn)
+        name = name_in_store(directory / "store")
+        pieces = _export_stopped_store(directory, warn)
     addresses = {master.name: master.address for master in read_masters(directory).masters}
     contents = BackupContents(
         release=importlib.metadata.version("wherry"),
@@ -190,14 +192,11 @@ async def _write_store_and_files(
             "the flags of 'wherry up' are recorded at its next start; this backup lacks them, and "
             "the files that they name unless --include gives those"
         )
-    encrypted: set[str] = set()
+    encrypted = asyncio.Event()
     if not any(b"EncryptionConfiguration" in data for data in found.files.values()):
-        parts = {
-            name: _detect_encrypted_objects(pieces, name, encrypted)
-            for name, pieces in parts.items()
-        }
-    await write_archive(file, contents, files, parts)
-    if encrypted:
+        pieces = _detect_encrypted_objects(pieces, encrypted)
+    await write_archive(file, contents, files, pieces, key)
+    if encrypted.is_set():
         warn(
             "the store holds encrypted objects, and the backup no key for them: save it again with "
             "--include and the file of --encryption-provider-config"
@@ -242,34 +241,28 @@ async def _export_etcd(datastore: Datastore, directory: Path) -> AsyncIterator[b
             yield piece
 
 
-def _read_stopped_store(directory: Path, warn: Warn) -> tuple[str, _Parts]:
-    """Return a stopped store member's name, and byte streams of its snapshot and Raft log."""
+async def _export_stopped_store(directory: Path, warn: Warn) -> AsyncIterator[bytes]:
+    """Yield a snapshot of a stopped member. That takes the memory which it has when it runs."""
     try:
-        store = StoppedMember(directory / "store")
-    except CorruptError as error:
+        header, state = load_member(directory / "store")
+    except (CorruptError, OSError) as error:
         raise ConfigError(
             f"cannot save the store: {error}; back up another master, or restore an earlier backup "
-            "(see 'wherry docs backup')"
+            "(see 'wherry docs restore')"
         ) from error
     if len(read_masters(directory).masters) > 1:
         warn("this master is stopped: the backup lacks what the others have written since")
-    return store.member, {
-        SNAPSHOT: _stream_store_pieces(store.stream_snapshot()),
-        LOG: _stream_store_pieces(store.stream_log()),
-    }
-
-
-async def _stream_store_pieces(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
-    try:
-        for piece in pieces:
-            yield piece
-    except OSError as error:
-        raise ConfigError(f"cannot read the store: {error}; no older backup changed") from error
+    encoder = SnapshotEncoder(header)
+    yield encoder.begin()
+    with state.snapshot() as view:
+        for chunk in view.chunks():
+            yield encoder.add(chunk)
+    yield encoder.end()
 
 
 async def _read_running_store(
-    directory: Path, file: Path, warn: Warn
-) -> tuple[str, Sequence[ClusterHost], _Parts]:
+    directory: Path, warn: Warn
+) -> tuple[str, Sequence[ClusterHost], AsyncIterator[bytes]]:
     """Return the running store member's name, the masters that it knows, and its snapshot."""
     endpoint = f"unix://{directory / 'store.sock'}"
     network = SocketNetwork()
@@ -287,34 +280,33 @@ async def _read_running_store(
         await client.close()
     if not await snapshot_file.is_current(endpoint, network, rng):
         warn("the masters have no quorum: the backup may lack what others acknowledged")
-    pieces = snapshot_file.fetch_snapshot(endpoint, network)
-    with suppress(FileNotFoundError):  # `write_archive` says so
-        if file.parent.stat().st_dev == (directory / "store").stat().st_dev:
-            pieces = _guard_disk_space(pieces, file)
-    return name, masters, {SNAPSHOT: pieces}
+    return name, masters, snapshot_file.fetch_snapshot(endpoint, network)
 
 
-async def _guard_disk_space(pieces: AsyncIterator[bytes], file: Path) -> AsyncIterator[bytes]:
-    """Yield `pieces` while the disk that `file` shares with the store has enough space.
+async def _guard_disk_space(
+    pieces: AsyncIterator[bytes], folder: Path, store: Path
+) -> AsyncIterator[bytes]:
+    """Yield `pieces`, which are written to `folder`, while the store's disk has enough space.
 
     Raise `ConfigError` before the store would lack room for its next log segment and snapshot.
     """
+    is_shared = os.stat(folder).st_dev == os.stat(store).st_dev  # noqa: PTH116  # a short call
     size = 0
     async for piece in pieces:
         size += len(piece)
-        if shutil.disk_usage(file.parent).free < SEGMENT_BYTES + size + size // 2:
+        if is_shared and shutil.disk_usage(folder).free < SEGMENT_BYTES + size + size // 2:
             raise ConfigError(
-                f"{file} would leave the store no space on its disk: save it to another disk, or "
-                "make room; no older backup was changed"
+                f"the archive in {folder} would leave the store no space on its disk: choose "
+                "another disk, or make room; no older backup was changed"
             )
         yield piece
 
 
 async def _detect_encrypted_objects(
-    pieces: AsyncIterator[bytes], name: str, encrypted: set[str]
+    pieces: AsyncIterator[bytes], encrypted: asyncio.Event
 ) -> AsyncIterator[bytes]:
-    """Yield `pieces` unchanged; add `name` to `encrypted` if one contains an encrypted object."""
+    """Yield `pieces` unchanged; set `encrypted` if one contains an encrypted object."""
     async for piece in pieces:
         if _ENCRYPTED in piece:
-            encrypted.add(name)
+            encrypted.set()
         yield piece

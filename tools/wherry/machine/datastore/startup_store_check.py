@@ -1,7 +1,6 @@
 """Makes sure that a master starts on the store that has its objects."""
 
 import hashlib
-import itertools
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine.data_directory import MOVE
 from wherry.machine.default_directory import service_of
 from wherry.machine.masters.address_files import read_masters, read_or_empty, write_masters
+from wherry.machine.masters.replaced_stores import set_store_aside
 from wherry.machine.process_plan import MachineConfig
 from wherry.machine.remedy_messages import SetFlags
 from wherry.process.files import sync_directory
@@ -58,9 +58,7 @@ def check_store(machine: MachineConfig) -> None:
         )
     if machine.datastore and order and order.done:
         write_pin(pin_file(directory / "store.sock"), order.id)
-        if store.exists():
-            names = (directory / f"store.before-move-{number}" for number in itertools.count(1))
-            store.rename(next(name for name in names if not name.exists()))
+        set_store_aside(directory)
         # At every moment, either the order or `cluster.yaml` must say that the cluster has moved.
         flags = {**cluster.flags, **machine.datastore.flags}
         write_masters(directory, replace(cluster, flags=flags))

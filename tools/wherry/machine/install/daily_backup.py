@@ -35,7 +35,8 @@ def timer_unit_files(record: Record) -> Iterator[tuple[Path, str, int]]:
     """
     if not record.daily_backup:
         return
-    script = 'exec "$$0" backup --data-dir "$$1" "$$2/%H-$$(date +%%a).tar"'
+    plain = " --plain" if record.plain_backup else ""
+    script = f'exec "$$0" backup{plain} --data-dir "$$1" "$$2/%H-$$(date +%%a).tar"'
     places = [quote_for_unit(Path(each)) for each in (record.data_dir, record.daily_backup)]
     arguments = " ".join(places).replace("$", "$$")
     service = f"""\

@@ -54,6 +54,7 @@ class DesiredInstallation:
         overlay: Wherry's own pod network is used.
         routed_from: The ranges of `--allow-routed-from`.
         mirror, daily_backup: None leaves it as it is, "" removes it.
+        plain_backup: Goes with a `daily_backup` that is given: its archives are not encrypted.
         firewall: None leaves the choice as it was.
         snapshot: An upgrade saves the store first.
         dns: The command-line arguments of the node's DNS server; empty if it runs none.
@@ -80,6 +81,7 @@ class DesiredInstallation:
     trial: SmokeTestSettings | None = None
     mirror: str | None = None
     daily_backup: str | None = None
+    plain_backup: bool = False
     firewall: bool | None = None
     snapshot: bool = True
     dns: tuple[str, ...] = ()

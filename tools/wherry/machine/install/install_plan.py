@@ -198,7 +198,7 @@ def _updated_record(wanted: DesiredInstallation, facts: MachineFacts) -> Record:
     if installed.record is None or installed.record.node is None:
         record = replace(record, nftables=facts.nftables, forwarded=facts.forwards)
     if wanted.daily_backup is not None:
-        record = replace(record, daily_backup=wanted.daily_backup)
+        record = replace(record, daily_backup=wanted.daily_backup, plain_backup=wanted.plain_backup)
     new = () if wanted.data_dir in installed.present else (str(wanted.data_dir),)
     return replace(
         record,

@@ -43,6 +43,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         firewall: The rules that Wherry has added.
         manages_firewall: False after `--no-firewall`.
         daily_backup: The directory of `--daily-backup`; "" if there is none.
+        plain_backup: The owner has asked for plain archives there.
         nftables: The tables and chains that existed before.
         forwarded: `net.ipv4.ip_forward` was on before.
     """
@@ -59,6 +60,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     firewall: tuple[FirewallRule, ...] = ()
     manages_firewall: bool = True
     daily_backup: str = ""
+    plain_backup: bool = False
     nftables: tuple[str, ...] = ()
     forwarded: bool = True
 

@@ -1,7 +1,7 @@
 """Joining a cluster by a token, as a node or as a master.
 
 Begin with `join_entry_point.py`, which checks the request and then calls `node.py` or `master.py`.
-Each of these two lists its steps at the top.
+Each of these two lists its steps at the top. So does `again.py`, for a master that has run before.
 
     join_token    the format of a token
     new_token     creates a token that expires

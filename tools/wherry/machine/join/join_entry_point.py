@@ -3,7 +3,7 @@
 import asyncio
 import ipaddress
 import os
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
 from random import SystemRandom
@@ -32,8 +32,11 @@ def join_cluster(
     name: str,
     address: str,
     timeout_s: float,
+    give_up: Callable[[], None] | None = None,
 ) -> str:
     """Join the cluster, and return the report for the user; the arguments are the command's flags.
+
+    `give_up` is that of `JoinMaster.run`.
 
     Raises:
         ConfigError: a flag, the token or the directory does not fit, or the cluster refuses.
@@ -58,7 +61,9 @@ def join_cluster(
     as_now = have is not None and name in ("", have.host.name)
     wanted = (have.host.name, address or have.host.address) if have and as_now else (name, address)
     if master:
-        return _join_master(directory, reach, parsed, tuple(dict.fromkeys(roles)), *wanted)
+        return _join_master(
+            directory, reach, parsed, tuple(dict.fromkeys(roles)), *wanted, give_up=give_up
+        )
     node = JoinNode(
         directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
     )
@@ -95,6 +100,8 @@ def _join_master(
     roles: tuple[str, ...],
     name: str,
     address: str,
+    *,
+    give_up: Callable[[], None] | None,
 ) -> str:
     # Here: a node need not pay for the store's client.
     from wherry.machine.join.master import JoinMaster
@@ -102,11 +109,12 @@ def _join_master(
 
     stores = partial(make_remote_stores, directory, rng=SystemRandom())
     master = JoinMaster(directory, server, token, stores, clock=SystemClock())
-    if master.is_already_joined(roles, name, address):
-        return f"{directory} is complete; nothing to do"
-    _refuse_in_use(directory, name)
+    if give_up is None:
+        if master.is_already_joined(roles, name, address):
+            return f"{directory} is complete; nothing to do"
+        _refuse_in_use(directory, name)
     _refuse_old_master(server)
-    host = _run_join(master.run(roles, name or _host_name(), address), directory).host
+    host = _run_join(master.run(roles, name or _host_name(), address, give_up), directory).host
     report = f"{host.name} can be a master now; start it: {StartMachine(service_of(directory))}"
     if read_masters(directory).datastore:
         return report

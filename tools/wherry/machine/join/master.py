@@ -13,6 +13,7 @@ cluster of its own. Every step writes the same files again, so a run that was ki
 the next one.
 """
 
+import asyncio
 import base64
 import errno
 import ipaddress
@@ -70,6 +71,7 @@ from wherry.store.raft.wal_format import read_wal_meta
 from wherry.store.tools.read_only_directory import ReadOnlyDirectory
 
 OpenStores = Callable[[TlsFiles], MasterStores]
+_JOIN_AGAIN = "'wherry join --again TOKEN --server MASTER'"
 
 
 class JoinMaster:
@@ -113,10 +115,17 @@ class JoinMaster:
         found = (machine.roles, machine.host.name, machine.host.address)
         return found == wanted and self._token.matches_ca(self._read("pki/ca.crt"))
 
-    async def run(self, roles: Sequence[str], name: str, address: str = "") -> JoinedMachine:
+    async def run(
+        self,
+        roles: Sequence[str],
+        name: str,
+        address: str = "",
+        give_up: Callable[[], None] | None = None,
+    ) -> JoinedMachine:
         """Prepare this machine to be the master `name` at `address`, and write `machine.yaml`.
 
-        By default `address` is the local address of the connection to the server.
+        By default `address` is the local address of the connection to the server. A former master
+        leaves its cluster in `give_up`, which is called once the token has been accepted.
 
         Raises:
             ConfigError: another cluster, a token that is not good (any more), a name or address
@@ -130,6 +139,8 @@ class JoinMaster:
         if "node" in roles and not self._read(f"pki/agent-{name}.crt"):
             await refuse_taken_name(self._server.token_client(ca, self._token.bearer), name)
         files = await self._fetch_shared_files(ca)
+        if give_up:
+            await asyncio.to_thread(give_up)
         cluster = parse_cluster_file(files.pop(CLUSTER))
         if cluster is None:
             raise ConfigError(f"the token {self._token.ident} does not say where the masters are")
@@ -179,7 +190,8 @@ class JoinMaster:
             raise ConfigError(
                 f"{self._directory} belongs to another cluster, or has missed a 'wherry rotate "
                 f"ca': move {self._directory / 'pki'} aside and join again, or choose another data "
-                "directory. The rest of the directory may hold volumes, and can stay"
+                "directory. The rest of the directory may hold volumes, and can stay. A master "
+                f"does that with {_JOIN_AGAIN}"
             )
         self._check_store(files.get(STORE_ID, b"").decode(errors="replace").strip())
         (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -208,8 +220,7 @@ class JoinMaster:
         if meta is not None and meta.cluster != cluster:
             raise ConfigError(
                 f"{store} belongs to cluster {meta.cluster}, and the token to {cluster}; it may "
-                f"hold writes that no other store has: move it aside, as to {store}.old-"
-                f"{meta.cluster}, and join again"
+                f"hold writes that no other store has. To set it aside: {_JOIN_AGAIN}"
             )
 
     def _issue_certificates(

@@ -19,6 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from wherry.api.errors import ConfigError
+from wherry.machine.data_directory import NO_PLAIN_BACKUPS
 
 FIELD: Final = "master-files"
 """The Secret's key."""
@@ -26,7 +27,7 @@ KEY_BYTES: Final = 32
 NONCE_BYTES: Final = 12
 REQUIRED: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "tokens.csv", "join.token")
 ENCRYPTION_FILE: Final = "encryption.yaml"
-OPTIONAL: Final = (ENCRYPTION_FILE,)
+OPTIONAL: Final = (ENCRYPTION_FILE, NO_PLAIN_BACKUPS)
 FURTHER_KEYS_FILE: Final = "pki/sa-further.pub"
 """The public keys of `--service-account-key-file`."""
 SHARED: Final = "shared.json"

@@ -9,6 +9,7 @@ the store. Go on to `learner_promotion.py`, which takes those steps.
     peer_check      asks those stores whether they still belong to this cluster
     node_label      labels the Node of a master as control-plane
     former_masters  the masters of the cluster that a restored master has left
+    replaced_stores sets a store aside, as `store.replaced-N`
     leave           removes this master from the members, for `wherry uninstall`
     skipped_release refuses an upgrade that would run beside a release before the last one
 """

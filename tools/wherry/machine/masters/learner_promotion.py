@@ -213,8 +213,8 @@ class StoreMembership:
     def _raise_if_removed(self, sure: int) -> None:
         if self._missing >= sure:
             raise ConfigError(
-                f"{self._host.name} was removed from the masters; to bring it back, move its store "
-                "directory aside and start it again; to keep it away, see "
+                f"{self._host.name} was removed from the masters; to bring it back, run 'wherry "
+                "join --again'; to keep it away, see "
                 "'wherry docs masters#remove-a-master'"
             )
 

@@ -5,7 +5,6 @@ away would stop the first. The other masters are asked too, so the machine's own
 stopped, or may have been removed by a run that was killed.
 """
 
-import itertools
 from collections.abc import Callable
 from pathlib import Path
 from random import SystemRandom
@@ -17,9 +16,9 @@ from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.startup_store_check import cluster_id
 from wherry.machine.machine_name import name_in_store
 from wherry.machine.masters.address_files import read_masters
+from wherry.machine.masters.replaced_stores import set_store_aside
 from wherry.machine.settings.last_start import last_settings
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.files import sync_directory
 from wherry.store.members.membership import NOT_FOUND, MemberError, MemberInfo, RemoveMember
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.cluster_pin import ClusterPin, pin_file, read_pin
@@ -92,16 +91,12 @@ async def _remove_member(client: StoreClient, own: MemberInfo) -> None:
         )
 
 
-def set_store_aside(directory: Path) -> Path:
+def retire_store(directory: Path) -> Path | None:
     """Move a removed member's store away, so that the next start joins the others as a new one."""
-    names = (directory / f"store.before-rejoin-{number}" for number in itertools.count(1))
-    aside = next(name for name in names if not name.exists())
     try:
-        (directory / "store").rename(aside)
-        sync_directory(directory)
+        return set_store_aside(directory)
     except OSError as error:
         raise ConfigError(
             f"this master has left the store, but {directory / 'store'} cannot be moved aside "
             f"({error.strerror}): empty it, and run the command again with --keep-member"
         ) from error
-    return aside

@@ -40,10 +40,10 @@ async def write_secrets(api: Api, recovery: RecoveryFile, schedule: Mapping[str,
         | recovery.volumes_secret_data
     )
     # The controller begins when it sees the second one.
-    for name, data in (
-        (backup.MASTERS_SECRET, recovery.masters_secret_data),
-        (backup.VOLUMES_SECRET, volumes),
-    ):
+    secrets = {backup.MASTERS_SECRET: recovery.masters_secret_data}
+    if recovery.location:
+        secrets[backup.VOLUMES_SECRET] = volumes
+    for name, data in secrets.items():
         encoded = {key: b64encode(value).decode() for key, value in data.items()}
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": encoded}
         try:

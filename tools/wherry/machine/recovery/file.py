@@ -1,4 +1,4 @@
-"""The recovery file with a cluster's backup location and passwords, and its two Secrets. Pure.
+"""The recovery file with a cluster's backup location and passwords, and its two Secrets.
 
 Any password of a restic repository opens all of it, so a location holds two repositories:
 
@@ -6,19 +6,23 @@ Any password of a restic repository opens all of it, so a location holds two rep
     LOCATION/masters    the masters' archive with all keys; no pod names its Secret
 """
 
+import hmac
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.yaml_text import encode_all
+from wherry.machine.backup.archive_key import archive_key
 from wherry.machine.data_directory import ARCHIVE_FOLDER
+from wherry.process.config_file import read_config
 
 PASSWORD: Final = "RESTIC_PASSWORD"  # noqa: S105
 ARCHIVE: Final = f"{ARCHIVE_FOLDER}/wherry.tar"
-"""Where the masters' archive lies in the data directory while it is sent or fetched."""
+"""Where the masters' archive lies in the data directory while it is sent."""
 _HOST: Final = r"(?:\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 _USER: Final = r"(?:\w[\w.-]*@)?"
 _FORMS: Final = {
@@ -30,6 +34,8 @@ _FORMS: Final = {
 _HEAD: Final = """\
 # Wherry's recovery file. It opens every backup, and so every key and Secret of the cluster.
 # Keep it away from the cluster's machines. On an empty one: sudo wherry install --restore FILE
+# The archives of 'wherry backup' are encrypted with this key, which follows from mastersPassword:
+# {key}
 """
 
 
@@ -38,7 +44,7 @@ class RecoveryFile(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     Attributes:
         cluster: The uid of the namespace kube-system, which a restore keeps.
-        location: As restic names a repository.
+        location: As restic names a repository; "" if the file only opens archives.
         access: Variables and files that the location demands, by their keys in the Secrets.
     """
 
@@ -59,8 +65,23 @@ class RecoveryFile(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         return self._secret_data("volumes", self.volumes_password)
 
     def _secret_data(self, folder: str, password: str) -> dict[str, bytes]:
+        if not self.location:
+            return {PASSWORD: password.encode()}
         own = {"RESTIC_REPOSITORY": f"{parse_location(self.location)}/{folder}", PASSWORD: password}
         return {key: value.encode() for key, value in {**self.access, **own}.items()}
+
+
+def read_recovery_file(path: Path) -> RecoveryFile:
+    """Read a recovery file, or raise `ConfigError`."""
+    recovery = read_config(path, RecoveryFile)
+    if recovery.location:
+        parse_location(recovery.location)
+    return recovery
+
+
+def volumes_password_of(masters_password: str) -> str:
+    """Derive the volumes' password, so that a file from before the first location has it too."""
+    return hmac.new(masters_password.encode(), b"wherry volumes", "sha256").hexdigest()[:40]
 
 
 def parse_location(text: str) -> str:
@@ -94,4 +115,7 @@ def storage_credentials(data: Mapping[str, bytes], files: tuple[str, ...]) -> di
 
 def format_recovery(recovery: RecoveryFile) -> bytes:
     """Return the content of the recovery file: YAML, below a comment that warns of its secrets."""
-    return (_HEAD + encode_all([msgspec.to_builtins(recovery)])).encode()
+    return (
+        _HEAD.format(key=archive_key(recovery.masters_password))
+        + encode_all([msgspec.to_builtins(recovery)])
+    ).encode()

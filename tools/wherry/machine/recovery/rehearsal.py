@@ -11,18 +11,17 @@ The archive is changed before it is restored, so no process ever starts from the
     run the owner's workloads           gives the agent --rehearsal, and has no admission webhooks
 """
 
-import asyncio
-from collections.abc import AsyncIterator
-from pathlib import Path
+import dataclasses
 from typing import Final
 
 from msgspec.structs import replace
 
 from wherry.api import kinds
+from wherry.api.errors import ConfigError
 from wherry.api.volumes.backup import BACKUP_TASK
 from wherry.api.volumes.rehearsal import MARKER
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.machine.backup.archive import LOG, SNAPSHOT, open_archive, write_archive
+from wherry.machine.backup.source import RestoreSource
 from wherry.machine.datastore.flags import ENDPOINT, FILES
 from wherry.machine.masters.cluster_file import (
     FILE_NAME,
@@ -32,12 +31,8 @@ from wherry.machine.masters.cluster_file import (
 )
 from wherry.machine.pki_layout import ClusterHost
 from wherry.machine.settings.flag_merging import Values, as_list
-from wherry.store.mvcc.log_commands import NOBODY, Txn, encode_command
-from wherry.store.mvcc.operation import DeleteOp
-from wherry.store.mvcc.snapshot import new_cluster_snapshot_chunks
-from wherry.store.raft.snapshot import SnapshotEncoder
-from wherry.store.tools import offline_state_copy
-from wherry.store.tools.inspection import load_snapshot
+from wherry.machine.step_back.store_state import apply_writes
+from wherry.store.kv import DeleteRange
 
 _ADDONS: Final = ("backup", "ingress", "mesh")
 _DROPPED_FLAGS: Final = (
@@ -86,28 +81,20 @@ def rehearsal_flags(saved: Values) -> Values:
     return {flag: value for flag, value in flags.items() if value != []}
 
 
-def rewrite_for_rehearsal(file: Path, address: str) -> None:
-    """Replace the archive `file` with that of a rehearsal on the machine that has `address`."""
-    with open_archive(file) as archive:
-        contents = archive.contents
-        files = dict(archive.files)
-        header, state = load_snapshot(archive.store, SNAPSHOT)
-        if LOG in archive.store.file_names():
-            header = offline_state_copy.replay(state, header.cluster, archive.store, LOG)
+def as_rehearsal(source: RestoreSource, address: str) -> RestoreSource:
+    """Return the archive `source` as that of a rehearsal; `address` replaces the saved one."""
+    if (saved := source.contents) is None:
+        raise ConfigError("--rehearse needs a recovery file, or an archive of 'wherry backup'")
     # Each prefix ends with a slash, and "0" is the next character.
-    deletions = tuple(DeleteOp(key.encode(), f"{key[:-1]}0".encode()) for key in _DROPPED_KEYS)
-    state.apply(encode_command(Txn(NOBODY, (), deletions)))
-
-    async def snapshot_chunks() -> AsyncIterator[bytes]:
-        encoder = SnapshotEncoder(header)
-        yield encoder.begin()
-        for chunk in new_cluster_snapshot_chunks(state, next_session=1, bump=0):
-            yield encoder.add(chunk)
-        yield encoder.end()
-
-    cluster = parse_cluster_file(files.get(FILE_NAME, b"")) or ClusterFile(())
+    deletions = [DeleteRange(key.encode(), f"{key[:-1]}0".encode()) for key in _DROPPED_KEYS]
+    apply_writes(source.state, deletions)
+    host = ClusterHost(saved.name, address or saved.address)
+    cluster = parse_cluster_file(source.files.get(FILE_NAME, b"")) or ClusterFile(())
     shared = {flag: value for flag, value in cluster.flags.items() if flag not in _DROPPED_FLAGS}
-    files[FILE_NAME] = format_cluster(ClusterFile((ClusterHost(contents.name, address),), shared))
-    files[MARKER] = b"While this file exists, the add-on backup writes nothing to its location.\n"
-    contents = replace(contents, address=address, flags=rehearsal_flags(contents.flags))
-    asyncio.run(write_archive(file, contents, files, {SNAPSHOT: snapshot_chunks()}))
+    files = {
+        **source.files,
+        FILE_NAME: format_cluster(ClusterFile((host,), shared)),
+        MARKER: b"While this file exists, the add-on backup writes nothing to its location.\n",
+    }
+    contents = replace(saved, address=host.address, flags=rehearsal_flags(saved.flags))
+    return dataclasses.replace(source, contents=contents, files=files)

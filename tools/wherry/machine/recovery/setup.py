@@ -1,4 +1,4 @@
-"""Gives a cluster its backup location, and writes the recovery file.
+"""Writes the recovery file, and gives a cluster its backup location.
 
     1  FILE.unfinished, with the passwords: no repository is ever made with a password that a
        kill would lose
@@ -9,6 +9,7 @@
 
 The passwords of a cluster never change. They come from its Secrets, or from the file of an earlier
 run, so a second run can change location, credentials and schedule, or replace a lost file.
+Without a location, the file only opens archives, and steps 2 and 5 are left out.
 """
 
 import secrets
@@ -35,6 +36,7 @@ from wherry.machine.recovery.file import (
     format_recovery,
     redact_location,
     storage_credentials,
+    volumes_password_of,
 )
 from wherry.process.config_file import read_config
 from wherry.process.files import atomic_write, sync_directory
@@ -46,6 +48,7 @@ _ANSWER_S = 60.0
 class BackupSetupResult:
     """Whether backups are verified, and the claims whose backups are not at the location."""
 
+    location: str
     verifies: bool
     unsaved: list[str]
 
@@ -55,7 +58,8 @@ async def set_up_backups(
 ) -> BackupSetupResult:
     """Set up backups at `location`: restic repositories, the recovery `file` and the Secrets.
 
-    Credentials that `access` lacks keep their old values, unless the location is new.
+    The location "" is the present one, if any. Credentials that `access` lacks keep their old
+    values, unless the location is new.
 
     Raises:
         ConfigError: `file` is another cluster's or cannot be written, or the location refuses.
@@ -64,16 +68,23 @@ async def set_up_backups(
     recovery = await _desired_recovery(
         api, location, access, _read_existing_recovery_files(file, unfinished)
     )
-    if location.startswith("sftp:") and not {"ssh-key", "known_hosts"} <= recovery.access.keys():
+    if (
+        recovery.location.startswith("sftp:")
+        and not {"ssh-key", "known_hosts"} <= recovery.access.keys()
+    ):
         raise ConfigError("SFTP needs --ssh-key and --known-hosts: pods cannot read your ~/.ssh")
     try:
         atomic_write(unfinished, format_recovery(recovery), mode=0o600)
         for data in (recovery.masters_secret_data, recovery.volumes_secret_data):
-            await _open_or_init_repository(Restic(data))
+            if recovery.location:
+                await _open_or_init_repository(Restic(data))
         unfinished.replace(file)
         sync_directory(file.parent)
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
+    if not recovery.location:
+        await write_secrets(api, recovery, {})
+        return BackupSetupResult("", verifies=False, unsaved=[])
     before = await read_secret(api, backup.VOLUMES_SECRET)
     claims = [Decoder(Meta)(raw) for raw in (await api.list(PERSISTENT_VOLUME_CLAIM)).items]
     found = group_into_runs(
@@ -101,7 +112,7 @@ async def set_up_backups(
                 await api.patch(PERSISTENT_VOLUME_CLAIM, meta.name, patch, meta.namespace)
         if is_noted and run is None:
             unsaved.append(meta.key)
-    return BackupSetupResult(verify == "true", unsaved)
+    return BackupSetupResult(recovery.location, verify == "true", unsaved)
 
 
 def _backup_annotations(run: BackupRun | None) -> dict[str, str | None]:
@@ -137,12 +148,18 @@ async def _desired_recovery(
                 f"{path} belongs to another cluster's backups: name a new file. To get that "
                 "cluster back, run 'wherry install --restore FILE' on an empty machine"
             )
-    same = volumes.get("RESTIC_REPOSITORY") == f"{location}/volumes".encode()
+    present = volumes.get("RESTIC_REPOSITORY", b"").decode().removesuffix("/volumes")
+    if not (location or present) and any(old.location for old in earlier.values()):
+        raise ConfigError(
+            "the recovery file names a location that the cluster lacks: give LOCATION"
+        )
+    same = location in ("", present)
+    masters_password = passwords[0] or secrets.token_hex(20)
     return RecoveryFile(
         cluster=cluster,
-        location=location,
-        masters_password=passwords[0] or secrets.token_hex(20),
-        volumes_password=passwords[1] or secrets.token_hex(20),
+        location=location or present,
+        masters_password=masters_password,
+        volumes_password=passwords[1] or volumes_password_of(masters_password),
         access={**(storage_credentials(volumes, FILES) if same else {}), **access},
     )
 

@@ -6,11 +6,11 @@ A plan compares two states: the cluster as it is, and as the command would leave
     current_state      reads the present state, as far as it can be read
     store_state        reads a store into a state, and writes revocations into a store
     stateful_features  what a step back does to each setting, add-on and key of Wherry's own
-    operator_status    finds the custom objects whose status a restore takes back
+    operator_status    finds the custom objects whose status differs, and those that keep theirs
     kept_volumes       names the kept volumes on this machine
     revocations        the writes that keep removed users out of a restored store
     plan_format        formats a plan and its refusals as text
 
-Each command builds its two states in a module of its own: `snapshot_restore_plan.py`,
-`rollback.py`, `purge.py` and `../backup/prepare.py`.
+Each command builds its two states in a module of its own: `rollback.py`, `purge.py` and
+`../backup/prepare.py`.
 """

@@ -18,7 +18,7 @@ from wherry.machine.settings.flag_merging import as_list, is_same_list
 from wherry.machine.shared.encryption_key_mismatch import keys_for
 from wherry.machine.shared.settings import IDENTITY
 from wherry.machine.step_back import stateful_features
-from wherry.machine.step_back.operator_status import ClaimLocation, find_reverted_statuses
+from wherry.machine.step_back.operator_status import changed_statuses
 from wherry.machine.step_back.plan_inputs import (
     ACCOUNTS,
     BINDINGS,
@@ -56,6 +56,7 @@ class PlanEffect(Enum):
     HAS_ACCESS = auto()
     ACCESS_RETURNS = auto()
     STAYS_REVOKED = auto()
+    STAYS = auto()
     PROTECTION_ENDS = auto()
     UNSUPPORTED = auto()
     UNREADABLE = auto()
@@ -69,6 +70,7 @@ class PlanTopic(Enum):
 
     PRESENT = auto()
     ETCD_QUOTA = auto()
+    LAST_WRITES = auto()
     USER = auto()
     STATIC_TOKEN = auto()
     CREDENTIAL = auto()
@@ -78,7 +80,6 @@ class PlanTopic(Enum):
     POD_SECURITY = auto()
     VOLUME = auto()
     KEPT_VOLUME = auto()
-    STATUS_WITH_VOLUMES = auto()
     SETTING = auto()
     ADDON = auto()
     OBJECT = auto()
@@ -92,13 +93,13 @@ class Consequence:
     effect: PlanEffect
     topic: PlanTopic
     name: str = ""
-    volumes: tuple[ClaimLocation, ...] = ()
 
 
 class RefusalReason(Enum):
     """Why a command refuses; `plan_format.py` has the messages."""
 
     OLD_MAJORITY = auto()
+    NEWER_SURVIVOR = auto()
     OTHER_AUTHORITY = auto()
     FOREIGN_ETCD = auto()
     RETIRED_CREDENTIALS = auto()
@@ -108,13 +109,13 @@ class RefusalReason(Enum):
     MISSING_KEY = auto()
     ETCD_ALARM = auto()
     ETCD_TOO_SMALL = auto()
-    UNUSED_STORE = auto()
     UNSUPPORTED_SETTINGS = auto()
 
 
 FORCIBLE: Final = frozenset(
     {
         RefusalReason.OLD_MAJORITY,
+        RefusalReason.NEWER_SURVIVOR,
         RefusalReason.OTHER_AUTHORITY,
         RefusalReason.FOREIGN_ETCD,
         RefusalReason.RETIRED_CREDENTIALS,
@@ -151,7 +152,7 @@ class StepBackPlan:
     @property
     def needs_consent(self) -> bool:
         """Tell whether data is lost, access returns or a protection ends, or that may be so."""
-        harmless = (PlanEffect.STAYS_REVOKED, PlanEffect.UNDELETED)
+        harmless = (PlanEffect.STAYS_REVOKED, PlanEffect.STAYS, PlanEffect.UNDELETED)
         return any(each.effect not in harmless for each in self.consequences)
 
 
@@ -167,7 +168,12 @@ def plan_step_back(
         *_compare_settings(present, result),
         *_find_missing_features(result),
         *(_object_consequence(PlanEffect.STAYS_REVOKED, key) for key in around.revoked),
+        *(_status_consequence(PlanEffect.STAYS, key) for key in around.kept_statuses),
     }
+    if around.lost_masters:
+        found.add(
+            Consequence(PlanEffect.LOST, PlanTopic.LAST_WRITES, ", ".join(around.lost_masters))
+        )
     if around.etcd and around.etcd_objects != "keep" and around.etcd.room.quota_bytes is None:
         found.add(Consequence(PlanEffect.UNKNOWN, PlanTopic.ETCD_QUOTA))
     plan = StepBackPlan(tuple(sorted(found, key=lambda c: (c.effect.value, c.topic.value, c.name))))
@@ -203,9 +209,12 @@ def _compare_stores(present: ClusterState, result: ClusterState) -> Iterator[Con
             yield _object_consequence(PlanEffect.UNREADABLE, key)
     if now is not None:
         yield from _compare_objects(now, StoreState() if is_other else then)
-        for key, volumes in find_reverted_statuses(now, then):
-            topic = PlanTopic.STATUS_WITH_VOLUMES if volumes else PlanTopic.STATUS
-            yield Consequence(PlanEffect.REVERTED, topic, key.removeprefix("/registry/"), volumes)
+        for key in changed_statuses(now, then):
+            yield _status_consequence(PlanEffect.REVERTED, key)
+
+
+def _status_consequence(effect: PlanEffect, key: str) -> Consequence:
+    return Consequence(effect, PlanTopic.STATUS, key.removeprefix("/registry/"))
 
 
 def _compare_objects(now: StoreState, then: StoreState) -> Iterator[Consequence]:
@@ -308,10 +317,10 @@ def _find_missing_features(result: ClusterState) -> Iterator[Consequence]:
 def _restore_refusals(
     plan: StepBackPlan, result: ClusterState, around: RestoreEnvironment
 ) -> Iterator[Refusal]:
-    if around.fills_unused_store:
-        yield Refusal(RefusalReason.UNUSED_STORE)
     if around.majority:
         yield Refusal(RefusalReason.OLD_MAJORITY, (around.majority,))
+    if around.newer_survivors:
+        yield Refusal(RefusalReason.NEWER_SURVIVOR, tuple(around.newer_survivors))
     if around.other_authority:
         yield Refusal(RefusalReason.OTHER_AUTHORITY, tuple(around.other_authority))
     etcd = around.etcd or TargetEtcd()

@@ -15,6 +15,7 @@ from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.machine.backup.encryption import EncryptionConfigFile, config_path, read_key_file
+from wherry.machine.data_directory import REPLACED_STORE
 from wherry.machine.datastore import etcd_key_copy
 from wherry.machine.datastore.flags import Datastore
 from wherry.machine.join.token_files import TOKENS
@@ -72,14 +73,21 @@ def parse_static_tokens(data: bytes) -> dict[bytes, str] | None:
     }
 
 
-def read_objects(directory: Path, encryptions: Sequence[EncryptionPolicy]) -> StoreState | None:
-    """Read the objects of the master in `directory`, from its etcd or its own store."""
+def read_objects(
+    directory: Path, encryptions: Sequence[EncryptionPolicy], only: str = ""
+) -> StoreState | None:
+    """Read the objects of the master in `directory`, from its etcd or its own store.
+
+    `only` names the one key that is needed; the result may have others too.
+    """
     if datastore := read_masters(directory).datastore:
-        return read_etcd(datastore, encryptions)
-    return read_member(directory / "store", encryptions)
+        return read_etcd(datastore, encryptions, only)
+    return read_member(directory / "store", encryptions, only)
 
 
-def read_etcd(datastore: Datastore, encryptions: Sequence[EncryptionPolicy]) -> StoreState | None:
+def read_etcd(
+    datastore: Datastore, encryptions: Sequence[EncryptionPolicy], only: str = ""
+) -> StoreState | None:
     """Read an etcd, unless it is empty or half filled."""
 
     async def read_etcd_state() -> StoreState | None:
@@ -87,21 +95,25 @@ def read_etcd(datastore: Datastore, encryptions: Sequence[EncryptionPolicy]) -> 
             record = await etcd_key_copy.read_record(etcd)
             if record is None or not record.id:
                 return None
-            return await read_store(etcd, encryptions, record.id, "etcd")
+            return await read_store(etcd, encryptions, record.id, "etcd", only=only)
 
     with suppress(WherryError):
         return asyncio.run(read_etcd_state())
     return None
 
 
-def read_member(store: Path, encryptions: Sequence[EncryptionPolicy]) -> StoreState | None:
+def read_member(
+    store: Path, encryptions: Sequence[EncryptionPolicy], only: str = ""
+) -> StoreState | None:
     """Read a running or stopped member's directory, or a snapshot file."""
 
     async def read_running_member() -> StoreState:
         client = StoreClient([f"unix://{store}.sock"], SocketNetwork(), SystemRandom())
         try:
             cluster = (await client.status()).cluster
-            return await read_store(client, encryptions, cluster, str(store), serializable=True)
+            return await read_store(
+                client, encryptions, cluster, str(store), serializable=True, only=only
+            )
         finally:
             await client.close()
 
@@ -118,16 +130,20 @@ def read_newest_store_copy(
 ) -> StoreState | None:
     """Read the newest copy of a store that is gone or damaged.
 
-    The owner moves it to `store.old`; a plain `mv` puts it into that directory if it exists. An
-    interrupted restore has set it aside too. A scheduled snapshot knows at least a part. Only
-    copies with the cluster id of the last start count.
+    The owner may have moved it to `store.old`, and an interrupted restore has set it aside. A
+    scheduled snapshot knows at least a part. Only copies with the cluster id of the last start
+    count.
     """
     directory = store.parent
     cluster = read_pin(pin_file(f"{store}.sock"))
     patterns = [f"{store.name}.old*", f"{store.name}.old*/{store.name}"]
     with suppress(OSError):
         if is_in_stage(directory, Stage.RESTORING):
-            patterns += ["store.before-restore-*", "before-restore-*/etcd.snap"]
+            patterns += [
+                f"{REPLACED_STORE}*",
+                "store.before-restore-*",
+                "before-restore-*/etcd.snap",
+            ]
         moved = (
             read_member(path, encryptions) for each in patterns for path in directory.glob(each)
         )

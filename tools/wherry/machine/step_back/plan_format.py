@@ -14,7 +14,6 @@ from wherry.machine.step_back.consequences import (
     RefusalReason,
     StepBackPlan,
 )
-from wherry.machine.step_back.operator_status import ClaimLocation
 
 MAX_OBJECTS: Final = 10
 """How many lost, reverted, undeleted or unreadable objects are named without `--dry-run`."""
@@ -31,7 +30,7 @@ _SUBJECTS: Final = {
     PlanTopic.ADDON: "add-on",
     PlanTopic.OBJECT: "",
     PlanTopic.STATUS: "status of",
-    PlanTopic.STATUS_WITH_VOLUMES: "status of",
+    PlanTopic.LAST_WRITES: "any write that reached only",
 }
 _RESOURCES: Final = {"minions/": "nodes/", "services/specs/": "services/"}
 _EXPLANATIONS: Final = {
@@ -53,7 +52,8 @@ _EXPLANATIONS: Final = {
     (PlanEffect.UNDELETED, PlanTopic.VOLUME): (
         "the PVC is restored, but its deleted files only while their node keeps them"
     ),
-    (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its encryption key before the start",
+    (PlanEffect.UNREADABLE, PlanTopic.OBJECT): "add its key to the encryption configuration first",
+    (PlanEffect.STAYS, PlanTopic.STATUS): "it describes volumes, whose files do not go back",
 }
 _NEWER: Final = "; the one created since"
 _OLDER: Final = "; the deleted one of that name, with another uid"
@@ -65,7 +65,16 @@ _INCARNATIONS: Final = {
 }
 """Which of two objects with one name a line is about."""
 _MESSAGES: Final = {
-    RefusalReason.OLD_MAJORITY: "{0}",
+    RefusalReason.OLD_MAJORITY: (
+        "{0}: this would create a second cluster without the newest writes; nothing was changed. "
+        "To go back to older data, first run 'wherry join --again' on each other master, or stop "
+        "it. If only this master is damaged, run that command here instead. --force continues "
+        "anyway"
+    ),
+    RefusalReason.NEWER_SURVIVOR: (
+        "{all} has later writes than this store; nothing was changed. Run this command there. "
+        "--force continues here, and loses them"
+    ),
     RefusalReason.OTHER_AUTHORITY: (
         "the master at {all} has a different CA than this backup, which would bring back the "
         "certificates that a 'wherry rotate ca' has revoked; nothing was changed. Restore on "
@@ -81,8 +90,8 @@ _MESSAGES: Final = {
         "--force brings the old ones back"
     ),
     RefusalReason.ETCD_IN_USE: (
-        "an API server ({all}) uses this etcd; nothing was changed. Stop all masters first. For a "
-        "drill, add --datastore-endpoint '' to use Wherry's own store"
+        "an API server ({all}) uses this etcd; nothing was changed. Stop the other masters "
+        "first. For a drill, add --datastore-endpoint '' to use Wherry's own store"
     ),
     RefusalReason.NEWER_ETCD: (
         "etcd holds this cluster, and its objects have changed since the backup; nothing was "
@@ -106,10 +115,6 @@ _MESSAGES: Final = {
         "the backup may need {0} bytes in etcd, whose quota is {1}; nothing was changed. Raise "
         "--quota-backend-bytes on every member of etcd, or restore into Wherry's own store with "
         "--datastore-endpoint ''"
-    ),
-    RefusalReason.UNUSED_STORE: (
-        "this master's objects are in etcd, so it would not use that store; nothing was changed. "
-        "Run 'wherry restore BACKUP --snapshot FILE': see 'wherry docs etcd#undo-a-restore'"
     ),
     RefusalReason.UNSUPPORTED_SETTINGS: (
         "Wherry {0} would not start with this machine's settings. Remove them first: "
@@ -153,11 +158,6 @@ def _recreated_objects(plan: StepBackPlan) -> set[tuple[PlanTopic, str]]:
     return newer & older
 
 
-def _format_location(each: ClaimLocation) -> str:
-    place = f"{each.path} on node {each.node}" if each.node else each.path
-    return _escape(f"PVC {each.claim} ({place})" if place else f"PVC {each.claim}")
-
-
 def _format_subject(each: Consequence, *, is_recreated: bool) -> str:
     name = _escape(each.name)
     for stored, resource in _RESOURCES.items():
@@ -167,11 +167,6 @@ def _format_subject(each: Consequence, *, is_recreated: bool) -> str:
     explanation = _EXPLANATIONS.get((each.effect, each.topic))
     if is_recreated:
         subject += _INCARNATIONS.get(each.effect, "")
-    if each.volumes:
-        explanation = (
-            "its operator may then discard newer data, as after a failover: before the masters "
-            f"start, copy the files of {', '.join(map(_format_location, each.volumes))}"
-        )
     return f"{subject}; {explanation}" if explanation else subject
 
 

@@ -9,6 +9,7 @@ import orjson
 
 from wherry.api import Json
 from wherry.api.objects import fence
+from wherry.api.volumes import backup
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.machine.install.facts import InstalledRelease
 from wherry.machine.settings.flag_merging import Values
@@ -23,6 +24,7 @@ VOLUMES: Final = "/registry/persistentvolumes/"
 USERS: Final = f"{ACCOUNTS}{fence.USERS}/"
 USER_TOKENS: Final = f"{SECRETS}{fence.USERS}/"
 JOIN_TOKENS: Final = f"{SECRETS}kube-system/bootstrap-token-"
+RECOVERY_SECRET: Final = f"{SECRETS}{backup.NAMESPACE}/{backup.MASTERS_SECRET}"
 TRANSIENT: Final = (
     *(b"/registry/events/", b"/registry/leases/", b"/registry/masterleases/"),
     *(b"/registry/endpointslices/", b"/registry/services/endpoints/", b"/registry/ipaddresses/"),
@@ -32,7 +34,7 @@ TRANSIENT: Final = (
     *(b"/wherry/", b"compact_rev_key"),
 )
 """Keys that the cluster writes for itself. A plan does not list them."""
-_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES)
+_WITH_BODY: Final = (NAMESPACES, BINDINGS, VOLUMES, RECOVERY_SECRET)
 _SYSTEM: Final = f"{NAMESPACES}kube-system"
 _PODS: Final = "/registry/pods/"
 _BUILT_IN_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
@@ -47,9 +49,10 @@ class StoredObject:
         digest: Of the parts that users write, so a new status or encryption key does not change it.
         readable: False if no known key decrypts it; it has no `uid` then.
         is_token: It is a Secret with a ServiceAccount's token.
-        body: The whole object, for Namespaces, RoleBindings and PersistentVolumes.
+        body: The whole object, for Namespaces, RoleBindings, PersistentVolumes and the Secret with
+            the recovery file's password.
         stored: The bytes in the store, for the objects that a restore may carry over.
-        status_digest: Of the status, for a custom object of an operator.
+        status: The status as JSON, for a custom object of an operator.
         owners: The uids in its ownerReferences.
         claims: The PVCs (`namespace/name`) that a pod mounts; of a PVC, itself.
     """
@@ -60,7 +63,7 @@ class StoredObject:
     is_token: bool = False
     body: Json = field(default_factory=dict)
     stored: bytes = b""
-    status_digest: bytes = b""
+    status: bytes = b""
     owners: tuple[str, ...] = ()
     claims: tuple[str, ...] = ()
 
@@ -92,14 +95,14 @@ def summarize_object(key: str, stored: bytes, clear: bytes | None) -> StoredObje
         is_token=body.get("type") == "kubernetes.io/service-account-token",
         body=body if key.startswith(_WITH_BODY) else {},
         stored=stored if key.startswith((USER_TOKENS, BINDINGS)) else b"",
-        status_digest=_operator_status_digest(body),
+        status=_operator_status(body),
         owners=tuple(each.get("uid", "") for each in meta.get("ownerReferences") or ()),
         claims=_claim_keys(key, body),
     )
 
 
-def _operator_status_digest(body: Json) -> bytes:
-    """Return a digest of a custom object's status.
+def _operator_status(body: Json) -> bytes:
+    """Return a custom object's status as JSON.
 
     The result is b"" for the kinds of Kubernetes and Wherry, whose controllers compute a status
     anew.
@@ -107,7 +110,7 @@ def _operator_status_digest(body: Json) -> bytes:
     group = str(body.get("apiVersion", "")).rpartition("/")[0]
     if group in _BUILT_IN_GROUPS or group.endswith(".wherry.io"):
         return b""
-    return hashlib.sha256(orjson.dumps(body.get("status"), option=orjson.OPT_SORT_KEYS)).digest()
+    return orjson.dumps(body.get("status"), option=orjson.OPT_SORT_KEYS)
 
 
 def _claim_keys(key: str, body: Json) -> tuple[str, ...]:
@@ -215,18 +218,22 @@ class RestoreEnvironment:
     """What a restore has found beside the two states.
 
     Attributes:
-        majority: The refusal of `old_cluster.py` if the old cluster still has a quorum.
+        majority: Says which of the old masters still have a quorum; "" if none do.
+        lost_masters: The other masters, if the source is the store that has outlived them.
+        newer_survivors: Those of them that answer, and have later writes.
         other_authority: The masters whose CA is neither the backup's nor this machine's.
         etcd_objects: The owner's choice between etcd's objects and the backup's.
         key_file: Where the owner can put the encryption keys that etcd's objects need.
-        fills_unused_store: The command would write Wherry's own store for a master on etcd.
         revoked: The keys that `revocations.py` has deleted from the result, or lowered there.
+        kept_statuses: The keys of the objects that keep their present status.
     """
 
     majority: str = ""
+    lost_masters: Sequence[str] = ()
+    newer_survivors: Sequence[str] = ()
     other_authority: Sequence[str] = ()
     etcd: TargetEtcd | None = None
     etcd_objects: EtcdObjects | None = None
     key_file: str = ""
-    fills_unused_store: bool = False
     revoked: Sequence[str] = ()
+    kept_statuses: Sequence[str] = ()

@@ -6,6 +6,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+import orjson
+
 from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
@@ -22,8 +24,7 @@ from wherry.store.kv import DeleteRange, KeyValue, Put, Store
 from wherry.store.mvcc.log_commands import NOBODY, encode_command, transaction_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.paging import iter_pages
-from wherry.store.raft.disk import CorruptError
-from wherry.store.tools.inspection import inspect, load_snapshot, replay_to_state
+from wherry.store.tools.inspection import load_member, load_snapshot
 from wherry.store.tools.snapshot_file import open_parent_directory
 
 Write = Put | DeleteRange
@@ -66,17 +67,8 @@ def read_path(path: Path, encryptions: Sequence[EncryptionPolicy]) -> StoreState
     Raises:
         ConfigError: it is missing or damaged, or has never had the cluster's state.
     """
-    if path.is_file():
-        header, state = load_snapshot(*open_parent_directory(path))
-        return summarize_state(state, encryptions, header.cluster, str(path))
-    found = inspect(path)
-    if (
-        not found.usable
-        or found.meta is None
-        or not (state := replay_to_state(found)[1]).live_key_count
-    ):
-        raise CorruptError(f"{path} holds no usable store")
-    return summarize_state(state, encryptions, found.meta.cluster, str(path))
+    loaded = load_snapshot(*open_parent_directory(path)) if path.is_file() else load_member(path)
+    return summarize_state(loaded[1], encryptions, loaded[0].cluster, str(path))
 
 
 async def read_store(
@@ -86,12 +78,14 @@ async def read_store(
     source: str,
     *,
     serializable: bool = False,
+    only: str = "",
 ) -> StoreState:
-    """Read a running store or an etcd; a `serializable` read needs no quorum."""
+    """Read a running store or an etcd, or `only` one key; a `serializable` read needs no quorum."""
     objects = dict[str, StoredObject]()
     revision = 0
     newest = (0, b"")
-    async for page in iter_pages(partial(store.range, serializable=serializable), b"\0", b"\0"):
+    span = (only.encode(), f"{only}\0".encode()) if only else (b"\0", b"\0")
+    async for page in iter_pages(partial(store.range, serializable=serializable), *span):
         objects.update(_summarize_keys(page.kvs, encryptions))
         revision = page.revision
         newest = max([newest, *((kv.mod_revision, kv.key) for kv in page.kvs)])
@@ -118,6 +112,23 @@ def edit_store(
     if gone != saved.retired:
         writes.append(retired_keys.build_put_op(dict(sorted(gone.items()))))
     return replace(saved, objects=objects, retired=gone), writes
+
+
+def keep_statuses(
+    state: MvccState, saved: StoreState, statuses: Mapping[str, bytes], keys: EncryptionPolicy
+) -> StoreState:
+    """Write `statuses` into the objects of `state`, and return its summary `saved` with them."""
+    objects = dict(saved.objects)
+    for name, status in statuses.items():
+        kv = state.current_version(name.encode(errors="surrogateescape"))
+        if kv and (clear := _decrypt(kv, [keys])):
+            body = {**orjson.loads(clear), "status": orjson.loads(status)}
+            value = orjson.dumps({field: v for field, v in body.items() if v is not None})
+            for writer in keys.providers_for_key(kv.key)[:1]:
+                value = writer.prefix + writer.encrypt(kv.key, value)
+            apply_writes(state, [Put(kv.key, value)])
+            objects[name] = replace(objects[name], status=status)
+    return replace(saved, objects=objects)
 
 
 def apply_writes(state: MvccState, writes: Iterable[Write]) -> None:

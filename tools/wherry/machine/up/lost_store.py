@@ -21,11 +21,9 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.machine.data_directory import START_EMPTY
-from wherry.machine.default_directory import service_of
 from wherry.machine.masters.address_files import read_masters
 from wherry.machine.masters.membership import known_masters
 from wherry.machine.process_plan import MachineConfig
-from wherry.machine.remedy_messages import StartedBy, StopMachine
 from wherry.process.files import atomic_write
 from wherry.store.rpc.cluster_pin import pin_file
 
@@ -41,8 +39,8 @@ def refuse_lost_store(machine: MachineConfig) -> None:
     directory = machine.directory
     if machine.has_store and not _has_log(machine) and any(directory.glob("*.wal")):
         raise ConfigError(
-            f"{directory} has the files of a store, as after 'wherry store snapshot restore' into "
-            f"an empty directory: move its *.wal and *.snap files to {_store_directory(machine)}"
+            f"{directory} has the files of a store that ran by itself: move its *.wal and *.snap "
+            f"files to {_store_directory(machine)}"
         )
     if not _would_start_empty(machine) or (directory / START_EMPTY).exists():
         return
@@ -51,15 +49,13 @@ def refuse_lost_store(machine: MachineConfig) -> None:
         directory.glob("snapshots/*.snap")
     ):
         return
-    service = service_of(directory)
-    # systemd starts it again and again, and each start takes the lock that a restore needs.
-    stop = f"{StopMachine(service)}, and " if service.manager is StartedBy.SYSTEMD else ""
     restore = shlex.join(["wherry", "restore", "FILE", "--data-dir", str(directory)])
     allow = shlex.join(["touch", str(directory / START_EMPTY)])
     raise ConfigError(
         f"{_store_directory(machine)} is missing or empty, and no other master has the cluster's "
-        f"objects: {stop}restore a backup with '{restore}', or a snapshot (see 'wherry docs "
-        f"emergencies#restore-one-master'). To begin again without any objects, run '{allow}'"
+        f"objects: restore a backup or a snapshot with '{restore}' (see 'wherry docs "
+        f"emergencies#one-disk-is-lost-or-damaged'). To begin again without any objects, run "
+        f"'{allow}'"
     )
 
 

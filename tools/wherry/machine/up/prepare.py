@@ -40,6 +40,8 @@ from wherry.machine.unwritable_disk import retry_until_writable
 from wherry.machine.up.floating_api_address import check_api_address, check_certificate
 from wherry.machine.up.node_upkeep import finish_interrupted_renewal
 from wherry.pki.tls import TlsFiles
+from wherry.store.members import membership
+from wherry.store.rpc.cluster_pin import pin_file, read_pin
 
 log = logging.getLogger(__name__)
 
@@ -159,7 +161,11 @@ def _with_masters(machine: MachineConfig) -> MachineConfig:
         return machine
     known = known_masters(machine.masters, read_masters(machine.directory).masters)
     remember_masters(machine, known.masters)
-    return replace(machine, masters=known.masters, joins=known.joins)
+    # After a restore, `--master` still names those who began a cluster that has ended.
+    founded = membership.cluster_id([each.name for each in known.masters])
+    has_followed = read_pin(pin_file(machine.directory / "store.sock")) not in ("", founded)
+    joins = known.joins or (has_followed and len(known.masters) > 1)
+    return replace(machine, masters=known.masters, joins=joins)
 
 
 def remember_masters(machine: MachineConfig, masters: Sequence[ClusterHost]) -> None:
