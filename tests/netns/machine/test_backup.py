@@ -1,5 +1,6 @@
 """`wherry restore` and `wherry join --again` on masters whose owner starts `wherry up`."""
 
+import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -56,7 +57,11 @@ def test_joined_masters_backup_restores_as_a_single_joinable_master(tmp_path: Pa
         first(made)
         made.become_master("m2", "m1")
         assert made.kubectl("m1", "create", "configmap", "before")
-        done(made, "m1", "recovery", "setup", tmp_path / "recovery.yaml")
+        (remedy,) = re.findall(
+            "run 'wherry (.*?)'",
+            made.run("m1", "backup", file, f"--data-dir={made.data('m1')}").stderr,
+        )
+        made.done("m1", *remedy.replace("FILE", str(tmp_path / "recovery.yaml")).split())
         made.done("m2", "backup", file, *data)
         assert Path(file).read_bytes().startswith(b"age-encryption.org")
         assert made.kubectl("m1", "create", "configmap", "after")

@@ -162,7 +162,7 @@ def test_other_masters_rejoin_a_recovered_master_while_one_still_runs(three: Mac
     assert "reached only m1, m2" in three.done("m3", "restore", store, "--yes", *data(three, "m3"))
     three.up("m3")
     assert three.kubectl("m3", "create", "configmap", "after")
-    reported(three, "m3", "m2 (192.168.78.2) runs another cluster")
+    reported(three, "m2", "m3 (192.168.78.3) runs another cluster")
     for name in ("m1", "m2"):
         if name in three.running:
             three.stop(name)

@@ -50,7 +50,12 @@ def joining_again(page: Page, *masters: System) -> Iterator[None]:
         for each in masters:
             state = partial(each.attempt, "systemctl", "is-active", "wherry")
             wait(lambda state=state: state().stdout == "inactive\n", "the stop")
-        yield
+        try:
+            yield
+        except BaseException:
+            for each in masters:  # they would wait for an hour
+                each.attempt("pkill", "-f", "wherry join --again$")
+            raise
         for join in joins:
             join.result()
 

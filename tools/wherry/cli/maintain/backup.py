@@ -8,7 +8,7 @@ import click
 from wherry.api.quantity import format_size
 from wherry.cli.cluster_access_flags import DataDir
 from wherry.client.clock import SystemClock
-from wherry.machine.backup.archive_key import TAKE_RECOVERY_FILE, key_for_backup
+from wherry.machine.backup.archive_key import how_to_take_recovery_file, key_for_backup
 from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.backup.save import check_master, save_backup
 from wherry.machine.backup.shares import require_share
@@ -56,7 +56,7 @@ def command(
         click.echo("It holds all keys, tokens and Secrets of the cluster: keep it safe, elsewhere.")
     click.echo("It holds no volumes: --enable backup saves those (see 'wherry docs backup').")
     if not (key or plain):
-        _warn(f"{file} is not encrypted: {TAKE_RECOVERY_FILE}")
+        _warn(f"{file} is not encrypted: {how_to_take_recovery_file(directory)}")
 
 
 def _warn(text: str) -> None:

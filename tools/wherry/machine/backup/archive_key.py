@@ -10,9 +10,9 @@ never encrypts with a key that only it has.
 """
 
 import hmac
+import shlex
 from base64 import b64decode
 from pathlib import Path
-from typing import Final
 
 import bech32
 
@@ -21,7 +21,14 @@ from wherry.machine.data_directory import NO_PLAIN_BACKUPS
 from wherry.machine.step_back import current_state
 from wherry.machine.step_back.plan_inputs import RECOVERY_SECRET, StoreState
 
-TAKE_RECOVERY_FILE: Final = "run 'wherry recovery setup FILE', and keep FILE away from this machine"
+
+def how_to_take_recovery_file(directory: Path) -> str:
+    """Return the remedy for the master in `directory`, whose cluster has no recovery file."""
+    kubeconfig = shlex.quote(str(directory / "admin.kubeconfig"))
+    return (
+        f"run 'wherry recovery setup FILE --kubeconfig {kubeconfig}', and keep FILE away from this "
+        "machine"
+    )
 
 
 def archive_key(password: str) -> str:
@@ -57,6 +64,6 @@ def key_for_backup(directory: Path, *, plain_flag: str = "--plain") -> str:
             return ""
     raise ConfigError(
         "an archive holds every key and Secret, and this cluster has no recovery file to encrypt "
-        f"it with: while the cluster runs, {TAKE_RECOVERY_FILE}. For an archive that anybody can "
-        f"read, give {plain_flag}"
+        f"it with: while the cluster runs, {how_to_take_recovery_file(directory)}. For an archive "
+        f"that anybody can read, give {plain_flag}"
     )
