@@ -16,6 +16,7 @@ Each line imports only from the lines below it; `lint-imports` checks that.
     real_node, hollow_fleet             assemble one real node, or many simulated ones
     server, network                     port 10250: logs, exec, port-forward, metrics; the repair
                                         of pods' links and host ports
+    moment                              volumes at one moment, for a backup or an export
     node                                `Agent`, heartbeat, admission, eviction, shutdown, and
                                         static pods
     pod, stats                          a pod's worker, life cycle and status; resource usage

@@ -40,13 +40,37 @@ class Progress(msgspec.Struct, tag=True):
     tally: TreeTotals
 
 
+class HeldVolume(msgspec.Struct):
+    """Where a node has a volume as it was at one moment.
+
+    The subdirectories `in_place` are empty below `path`, and are read from the volume itself.
+    """
+
+    path: str
+    in_place: list[str] = []
+
+
 class Done(msgspec.Struct, tag=True):
-    """The volume transfer message that ends a file tree, or the agent's whole job."""
+    """The volume transfer message that ends a file tree, or a step or the whole of an agent's job.
+
+    Attributes:
+        has_more: The tree of another volume follows.
+        held: The answer to the action `hold`, in the order of the request's PVCs.
+        is_one_moment: The files that were sent or held are of one moment. An agent of release 0.6
+            never sets it.
+        why_live: Why they are not.
+        paused_s: For how long the pods were paused.
+    """
 
     tally: TreeTotals = msgspec.field(default_factory=TreeTotals)
     node: str = ""
     directories: list[str] = []
     free_bytes: int = 0
+    has_more: bool = False
+    held: list[HeldVolume] = []
+    is_one_moment: bool = False
+    why_live: str = ""
+    paused_s: float = 0.0
 
 
 class Failed(msgspec.Struct, tag=True):

@@ -16,6 +16,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -195,16 +196,30 @@ class KeptVolumeRoom:
             self._near_since_s = now_s
         return found
 
-    def _read_disk(self) -> tuple[_Measurement, str]:
+    def has_room(self, size_bytes: int, inodes: int) -> bool:
+        """Tell whether so much more fits on the disk without a shortage of any level; it blocks."""
         root = self._kept.root
+        disk = self._measure_disk(next(filter(Path.exists, (root, *root.parents))))
+        filled = replace(
+            disk,
+            bytes=disk.bytes._replace(available=disk.bytes.available - size_bytes),
+            inodes=disk.inodes._replace(available=disk.inodes.available - inodes),
+        )
+        return not any(self._shortages(filled).margin)
+
+    def _shortages(self, disk: Filesystem) -> Shortages:
         store = self._store
-        if not root.exists():
-            return _Measurement(0, Shortages()), ""
-        disk = self._measure_disk(root)
         store_bytes = 0
         if store is not None and store.exists() and store.stat().st_dev == disk.device:
             store_bytes = measure_tree(store)[0]
-        lacking = shortages(disk, self._thresholds, store_bytes)
+        return shortages(disk, self._thresholds, store_bytes)
+
+    def _read_disk(self) -> tuple[_Measurement, str]:
+        root = self._kept.root
+        if not root.exists():
+            return _Measurement(0, Shortages()), ""
+        disk = self._measure_disk(root)
+        lacking = self._shortages(disk)
         matters = self._kept.is_on and any(root.glob("[!.]*"))
         return _Measurement(disk.device, lacking), describe_risk(
             root, disk, lacking
