@@ -11,6 +11,8 @@ from typing import Final
 
 from wherry.agent.images.node_registries import NodeRegistries, RegistryFlags
 from wherry.agent.logs.archive import LogArchive
+from wherry.agent.moment.capture import MomentNode
+from wherry.agent.moment.freezer import Freezer
 from wherry.agent.node.agent import Agent, AgentConfig, AgentDependencies
 from wherry.agent.node.heartbeat import HeartbeatScheduler
 from wherry.agent.node.known_services import ServiceCache
@@ -24,6 +26,7 @@ from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.node.shutdown.logind import Logind
 from wherry.agent.node.static.mirror import MirrorPods, NonMirrorPodSource
 from wherry.agent.node.static.pods import StaticPods
+from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.plugins.policy_gate import PolicyGate
 from wherry.agent.plugins.recovery_rehearsal_gate import RehearsalGate
@@ -34,6 +37,7 @@ from wherry.agent.pod.host_resources import LinuxPodHost
 from wherry.agent.pod.isolation.plugin import has_apparmor
 from wherry.agent.pod.runtime_config import NodePodSettings
 from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.probe.pause_gate import PauseGate
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
@@ -41,6 +45,7 @@ from wherry.agent.resources.cgroups.resource_conversion import pod_memory_limit_
 from wherry.agent.resources.dra.claim_preparation import ResourceClaims
 from wherry.agent.resources.dra.drivers import DraDrivers
 from wherry.agent.resources.machine_info import LinuxMachine, Machine
+from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.server.kept_volumes import KeptVolumeHandler
@@ -55,6 +60,7 @@ from wherry.agent.storage.disk_check import DiskCheck
 from wherry.agent.storage.mounts import LinuxMounter, Mounter
 from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.storage.tokens import TokenSource
+from wherry.agent.storage.volume_import import INCOMING
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD, SERVICE
 from wherry.api.objects import Node, Service
@@ -238,10 +244,11 @@ class NodeAgent:
         self._problem_condition = ProblemCondition(
             self._problems, api, clock, lambda: self._nodes.get(identity.name)
         )
+        probes = PauseGate(LinuxProbeRunner(runtime), clock)
         parts = AgentDependencies(
             runtime=runtime,
             host=host,
-            probes=LinuxProbeRunner(runtime),
+            probes=probes,
             machine=machine,
             offer=lambda: self.resources.resource_status(),
             checkpoint=checkpoint,
@@ -309,12 +316,24 @@ class NodeAgent:
             self._known_pods_by_uid,
             self._pods.synced,
         )
+        self._freezer = Freezer(config.cgroup_root)
+        moments = MomentNode(
+            staging=self.storage.local_path_dir / INCOMING,
+            has_room=self.resources.room.has_room,
+            pods=self.agent.active_pods,
+            freezer=self._freezer,
+            probes=probes,
+            record_pause=self._record_pause,
+            clock=clock,
+            one_pause=asyncio.Lock(),
+        )
         self._files = VolumeFiles(
             identity.name,
             self.storage.local_path_dir,
             config.root / "pods",
             api,
             config.masters.files,
+            moments,
             self.storage.guard.survey.look_for_new,
         )
         kept = KeptVolumeHandler(api, self.storage.guard)
@@ -341,6 +360,10 @@ class NodeAgent:
 
     def _warn(self, reason: str, message: str) -> None:
         self.agent.record_node_event("Warning", reason, message)
+
+    def _record_pause(self, pod: Pod, length_s: float) -> None:
+        message = f"Paused for {length_s:.2f} s, to copy its volumes at one moment"
+        PodEvents(pod_ref(pod), self._recorder.event).record_pod_event("Normal", "Paused", message)
 
     def _reject(self, uid: str, rejection: Rejection) -> None:
         self.agent.reject_pod(uid, rejection)
@@ -392,6 +415,8 @@ class NodeAgent:
 
     async def run(self) -> None:
         """Run all components of the node, until cancelled."""
+        # The last agent may have died during a pause, together with its guard.
+        self._freezer.thaw(self.storage.volumes.pod_uids())
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._ownership.run(), name="ownership")
             await self._ownership.may_start.wait()

@@ -14,5 +14,6 @@ The API server's other connections into the cluster are here too:
                           answer
     resource_metrics_api  serves metrics.k8s.io by asking the agents; `resource_metrics_objects`
                           builds its objects
+    volume_files          decides who may reach the files of PVCs, and on which node
     kept_volumes          asks the agents for a user's kept volumes
 """

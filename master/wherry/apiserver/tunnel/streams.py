@@ -7,12 +7,11 @@ from urllib.parse import quote, urlencode
 
 import orjson
 
-from wherry.api import kinds, local_path
+from wherry.api import kinds
 from wherry.api.errors import BadGatewayError, BadRequestError, NotFoundError
 from wherry.api.log_search import ALL_NAMESPACES, ALL_PODS, LogQuery
 from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.api.objects.pod_network import CONNECT, SOCKETS, WRITTEN
-from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.apiserver.access.gate import AuthGate, require_authorized
 from wherry.apiserver.metrics import RequestMetrics
 from wherry.apiserver.tunnel.agent_dialer import (
@@ -33,6 +32,7 @@ from wherry.apiserver.tunnel.pod_stream_requests import (
     pod_node_name,
     websocket_protocols,
 )
+from wherry.apiserver.tunnel.volume_files import volume_files_target
 from wherry.apiserver.verbs import (
     ApiRequest,
     ListOptions,
@@ -57,8 +57,6 @@ from wherry.kinds.catalogue import BUILT_IN
 _POD = BUILT_IN[kinds.POD]
 _NODE = BUILT_IN[kinds.NODE]
 _NAMESPACE = BUILT_IN[kinds.NAMESPACE]
-_CLAIM = BUILT_IN[kinds.PERSISTENT_VOLUME_CLAIM]
-_VOLUME = BUILT_IN[kinds.PERSISTENT_VOLUME]
 _ALL_LOGS = RequestAttributes("get", version="v1", resource="pods", subresource="log")
 _EPOCH = "1970-01-01T00:00:00Z"
 _CHUNK = 64 * 1024
@@ -71,8 +69,6 @@ class _Metadata(View, frozen=True):
 
 
 _decode_metadata = Decoder(_Metadata)
-_decode_claim = Decoder(PersistentVolumeClaim)
-_decode_volume = Decoder(PersistentVolume)
 
 
 class PodStreams:
@@ -176,7 +172,7 @@ class PodStreams:
         if request.name == ALL_PODS and request.subresource == "exec" and query.text("claim"):
             if not http.upgrade:
                 raise BadRequestError("Upgrade request required")
-            node, target = await self._pvc_files_target(request, query)
+            node, target = await volume_files_target(self._verbs, self._gate, request, query)
             headers = [("Connection", "Upgrade"), ("Upgrade", "tcp")]
         else:
             pod = await self._get_pod(request)
@@ -213,37 +209,6 @@ class PodStreams:
                 self._metrics.long_running_ended("rest", request.attributes)
 
         return Upgrade(run)
-
-    async def _pvc_files_target(
-        self, request: ApiRequest, query: QueryParameters
-    ) -> tuple[str, str]:
-        """Return the node and the agent's path for `pods/-/exec?claim=NAME&action=`.
-
-        The user needs `create` on pods and pods/exec, with which they could read the claim anyway.
-        """
-        user = request.user
-        namespace = request.namespace
-        name = query.text("claim")
-        for subresource in ("", "exec"):
-            asked = RequestAttributes("create", "", "v1", "pods", subresource, namespace)
-            require_authorized(self._gate, user, asked)
-        if query.text("action") not in ("measure", "export", "import"):
-            raise BadRequestError("action must be measure, export or import")
-        check_path_segment("claim", name)
-        raw = await self._verbs.get(ApiRequest("get", _CLAIM, namespace, name, user=user))
-        claim = _decode_claim(raw)
-        if not claim.bound:
-            raise BadRequestError(f"PVC {name} has no volume: no pod has used it yet")
-        check_path_segment("volume", claim.spec.volume_name)
-        raw = await self._verbs.get(
-            ApiRequest("get", _VOLUME, "", claim.spec.volume_name, user=user)
-        )
-        volume = _decode_volume(raw)
-        if why := local_path.why_foreign(claim.metadata, volume):
-            raise BadRequestError(why)
-        parameters = urlencode({key: query.text(key) for key in ("action", "existing")})
-        node = local_path.owner(volume.metadata.annotations)
-        return node, f"/volumes/{volume.metadata.name}?{parameters}"
 
     async def _forward_network_query(self, request: ApiRequest, target: str) -> Reply:
         address = await self._agent_address(

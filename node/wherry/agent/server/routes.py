@@ -6,7 +6,7 @@
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
     POST /sockets/{namespace}/{pod}, /connect/{namespace}/{pod}  ?host port; for `wherry why`
     POST /images  ?bytes; becomes the upload of an image archive
-    POST /volumes/{volume}  ?action; becomes a transfer of a local-path volume's files
+    POST /volumes/{volume}  ?action; becomes a transfer of volumes' files, or their hold
     POST /keptVolumes  ?action; the files of deleted local-path volumes
     GET  /logs/{path}  files below /var/log
     GET  /pods /runningpods /stats/summary /configz /healthz

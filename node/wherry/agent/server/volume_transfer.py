@@ -1,7 +1,10 @@
 """`POST /volumes/{volume}?action=`, the node's side of `wherry volume`.
 
     measure                       the bytes that the volume takes
-    export                        sends its files
+    export  ?also live            sends its files, and those of the volumes `also`, as they were at
+                                  one moment (`wherry.agent.moment`); `live` does not try to
+    hold    ?namespace paths      has the directories of PVCs at one moment, until the client has
+                                  read them on this node; `paths` is a JSON object, by PVC
     import  ?existing             receives files; `overwrite` or `replace`, else none may exist
     fetch   ?id node host port    copies it from another node's agent, and compares the copy
     send                          what that agent is asked: an export of a volume that is about
@@ -19,13 +22,14 @@ import shutil
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import msgspec
 
+from wherry.agent.moment.capture import Moment, MomentNode, MomentRequest, NoMomentError, capture
 from wherry.agent.server.streaming import SWITCHED
 from wherry.agent.storage.directory_tree import measure_tree, remove_tree
 from wherry.agent.storage.drivers.local import is_used_by_pod
@@ -94,6 +98,7 @@ class VolumeFiles:
         pods: The directory of its pods.
         api: The API server.
         tls: The cluster's authority, and the agent's key and certificate as a client.
+        moments: For exports and backups of volumes that pods write.
         on_import: Called when a volume has got files.
     """
 
@@ -104,6 +109,7 @@ class VolumeFiles:
         pods: Path,
         api: Api,
         tls: Sequence[Path],
+        moments: MomentNode,
         on_import: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_import = on_import
@@ -112,12 +118,14 @@ class VolumeFiles:
         self._pods = pods
         self._api = api
         self._tls = tls
+        self._moments = moments
         self._locks = NamedLocks()
         self._transfers = 0
         self._tidy = asyncio.Event()
         self._actions: dict[str, Callable[[_Transfer], Awaitable[Done]]] = {
             "measure": self._measure,
             "export": self._export,
+            "hold": self._hold,
             "import": self._import,
             "fetch": self._fetch_from_peer,
             "send": self._send_to_peer,
@@ -153,7 +161,8 @@ class VolumeFiles:
             action and request.method == "POST" and request.upgrade and _NAME.fullmatch(volume)
         ):
             raise BadRequestError("POST with an upgrade, a volume and an action required")
-        if self._transfers >= MAX_TRANSFERS:
+        # The add-on bounds its own, and users' transfers must not keep backups from running.
+        if self._transfers >= MAX_TRANSFERS and parameter("action") != "hold":
             raise TooManyRequestsError(f"node {self._node} copies {MAX_TRANSFERS} volumes already")
 
         async def run(client: Tunnel) -> None:
@@ -217,20 +226,66 @@ class VolumeFiles:
         return Done(TreeTotals(inodes, size_bytes), self._node)
 
     async def _export(self, transfer: _Transfer) -> Done:
-        path = await self._volume_directory(transfer)
-        if not await transfer.run_in_thread(path.exists):
-            raise CopyError(
-                f"{path} is missing: no pod has used the volume, or a different disk is mounted"
-            )
-        reader = TreeReader(path)
-        transfer.progress = Progress("copying", reader.tally)
-        await transfer.channel.send_tree(reader, transfer.thread)
-        return Done(reader.tally, self._node)
+        """Send volumes at one moment; if that cannot be had, send them live, and say why."""
+        names = [transfer.volume, *filter(None, transfer.parameter("also").split(","))]
+        volumes = [await self._get_volume(name) for name in names]
+        paths = [Path(local_path.path_of(volume)) for volume in volumes]
+        await _check_present(transfer, paths)
+        if transfer.parameter("live"):
+            return await self._send_trees(transfer, paths)
+        keys = [volume.claim_key.partition("/") for volume in volumes]
+        request = MomentRequest(
+            namespace=keys[0][0], claims=[key[2] for key in keys], volumes=paths, in_parts=False
+        )
+        async with AsyncExitStack() as stack:
+            transfer.progress = Progress("copying on the node", TreeTotals())
+            try:
+                moment = await stack.enter_async_context(
+                    capture(self._moments, request, transfer.thread)
+                )
+            except NoMomentError as error:
+                done = await self._send_trees(transfer, paths)
+                done.why_live = str(error)
+                return done
+            sending = self._send_trees(transfer, [Path(each.path) for each in moment.volumes])
+            done = await run_with_side_task(sending, moment.watch_room())
+            return await _with_verdict(done, moment)
+
+    async def _hold(self, transfer: _Transfer) -> Done:
+        """Tell the client where to read, wait for its `Done`, and return the verdict."""
+        try:
+            paths = msgspec.json.decode(transfer.parameter("paths"), type=dict[str, str])
+        except msgspec.MsgspecError as error:
+            raise CopyError(f"the parameter paths cannot be read: {error}") from error
+        request = MomentRequest(
+            namespace=transfer.parameter("namespace"),
+            claims=list(paths),
+            volumes=[Path("/", path) for path in paths.values()],
+            in_parts=True,
+        )
+        async with capture(self._moments, request, transfer.thread) as moment:
+            await transfer.channel.send(Done(held=moment.volumes))
+            await run_with_side_task(transfer.channel.done(), moment.watch_room())
+            return await _with_verdict(Done(node=self._node), moment)
+
+    async def _send_trees(self, transfer: _Transfer, paths: Sequence[Path]) -> Done:
+        """Send the files of `paths`, with a `Done` between them; return the last one's."""
+        done = None
+        for path in paths:
+            if done is not None:
+                await transfer.channel.send(Done(done.tally, has_more=True))
+            reader = TreeReader(path)
+            transfer.progress = Progress("copying", reader.tally)
+            await transfer.channel.send_tree(reader, transfer.thread)
+            done = Done(reader.tally, self._node)
+        return done or Done()
 
     async def _send_to_peer(self, transfer: _Transfer) -> Done:
         async with self._locks.lock_for(transfer.volume):  # an import may be ending
             await self._wait_until_unused(transfer)
-        done = await self._export(transfer)
+        paths = [await self._volume_directory(transfer)]
+        await _check_present(transfer, paths)
+        done = await self._send_trees(transfer, paths)
         if next_of((await self._get_volume(transfer.volume)).metadata) is None:
             raise CopyError("the move has expired")
         return done
@@ -331,6 +386,23 @@ class VolumeFiles:
         except (OSError, UnicodeError, OverflowError) as error:
             why = dial_failure(error)
             raise CopyError(f"cannot reach node {node} at {host}:{port}: {why}") from error
+
+
+async def _check_present(transfer: _Transfer, paths: Sequence[Path]) -> None:
+    for path in paths:
+        if not await transfer.run_in_thread(path.exists):
+            raise CopyError(
+                f"{path} is missing: no pod has used the volume, or a different disk is mounted"
+            )
+
+
+async def _with_verdict(done: Done, moment: Moment) -> Done:
+    """Add to `done` whether the files that were read of `moment` are of one moment."""
+    if changed := await moment.changed_directory():
+        done.why_live = f"{changed} has changed while it was read"
+    done.is_one_moment = not changed
+    done.paused_s = moment.paused_s
+    return done
 
 
 async def _request_volume(connection: ClientConnection, node: str, volume: str) -> None:
