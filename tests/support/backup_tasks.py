@@ -11,6 +11,7 @@ from support import virtual_loop
 from support.fake_api import FakeApi
 from support.objects.claims import Json, claim, mounts, volume
 from wherry.addons.backup.copy_pods import CopyStep, PodOutcome, ScriptReport
+from wherry.addons.backup.one_moment import HoldRequest, Verdict
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.task_attempt import TaskAttempt
 from wherry.addons.backup.views import BackupClusterView
@@ -22,6 +23,7 @@ from wherry.api.objects import Node, Pod
 from wherry.api.objects.storage import BIND_COMPLETED, PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes import backup
 from wherry.api.volumes.claim_hold import HOLD
+from wherry.client.interactive.volume_stream import HeldVolume
 from wherry.client.kubeconfig import ClientConfig
 
 
@@ -63,6 +65,8 @@ class Cluster:
         self.has_files = False
         self.report = ScriptReport()
         self.steps: list[str] = []
+        self.copy_steps: list[CopyStep] = []
+        self.verdicts: list[Verdict] = []
 
     async def create(self, kind: Kind, obj: Json) -> Json:
         created: Json = orjson.loads(await self.api.create(kind, orjson.dumps(obj)))
@@ -104,12 +108,20 @@ class Cluster:
         return BackupClusterView(claims, volumes, cache(NODE, Node), users, {})
 
     async def run(self, _name: str, step: CopyStep, *_: Any) -> PodOutcome:
+        self.copy_steps.append(step)
         held = HOLD in self.notes()
         used = bool(self.api.objects(POD))
         self.steps.append(step.variables["STEP"] + ", held" * held + ", in use" * used)
         if self.has_files and step.variables.get("IF_MISSING"):
             return PodOutcome(0, "", ScriptReport(state="present"))
         return PodOutcome(self.exit_code, "", self.report)
+
+    async def hold(self, request: HoldRequest) -> Verdict:
+        """Play the agent: give the next of `verdicts`, after a read unless it is a refusal."""
+        verdict = self.verdicts.pop(0) if self.verdicts else Verdict()
+        if verdict.may_pass or not verdict.why_live:
+            await request.read([HeldVolume(f"/copies/{name}") for name in request.claims])
+        return verdict
 
     async def work(self, action: Any, **spec: Any) -> TaskAttempt:
         task = await self.create(backup.BACKUP_TASK, backup.task_body(action, "db", **spec))
@@ -120,6 +132,7 @@ class Cluster:
             clock=self.clock,
             restic=self.repository,
             pods=pods,
+            holder=self,
             world=self.world,
             task=msgspec.convert(task, backup.BackupTask),
             id=f"task{len(self.api.objects(backup.BACKUP_TASK)):04}try1",

@@ -44,7 +44,7 @@ def test_volume_import_move_and_export_preserve_the_files(volume, tmp_path):
     assert volume.kubectl.json("pvc", "data")["metadata"]["uid"] == uid
     assert re.search(r"\ndata +node-2 +1\.\d MiB +app-\S+ +none +- +- +-\n", volume("list"))
 
-    assert "pods may write during the copy" in volume("export", "data", tmp_path / "out")
+    assert "warning" not in volume("export", "data", tmp_path / "out")
     assert (tmp_path / "out").stat().st_mode & 0o7777 == 0o700
     copied = described(tmp_path / "out")
     del copied["count"]

@@ -8,7 +8,7 @@ The decisions:
     views           the cluster's objects, and which node has the files of a PVC
     schedule        which tasks are created
     task_queue      which tasks run now, and why the others wait
-    replica_turns   when a backup may stop the pods of a PVC that has replicas
+    replica_turns   when a backup may stop or pause the pods of a PVC that has replicas
     restore_target  which PersistentVolume a restore may give to a PVC that has none
     backup_runs     groups the repository's snapshots into runs, and applies retention to them
 
@@ -19,6 +19,7 @@ The work:
     task_attempt           what these three share: the holds that keep pods off a PVC, and the
                            task's status
     claim_binding          creates the PVC of a restore, and has it bound
+    one_moment             has a node hold the volumes of a set at one moment
     copy_pods              runs the pods that copy a directory; their script is `copy.sh`
     periodic_jobs          pruning, `restic check`, and the masters' archive
     restic                 runs the program restic on the master

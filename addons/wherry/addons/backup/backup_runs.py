@@ -3,7 +3,7 @@
 One try to save a claim is a run. Its snapshots share the tag `run=ID`:
 
     kind=dump     the output of a pod's `k8up.io/backupcommand`
-    kind=files    the directory; `copy=live` or `copy=stopped`
+    kind=files    the directory; `copy=crash-consistent`, `copy=stopped` or `copy=live`
     kind=record   the claim's manifest
 
 The record is written last, and only if all else has succeeded. restic also saves a snapshot when it
@@ -11,8 +11,13 @@ could not read some files, so a run without a record is incomplete. A claim whos
 for the copy has two snapshots of its files in a run. The first, made while they ran, only shortens
 the stop.
 
-The claims of a set are copied in one stop. Their runs have the same id, and each snapshot names the
-other claims by tags `with=NAME`. No record is written before the files of all are saved.
+Only the record proves `copy=crash-consistent`, because the node confirms the moment after restic
+has read the files. Without it, the copy counts as live. It is then a last resort, which a restore
+takes only by its id. If the run's dumps have succeeded, they get a record with `copy=dump`, and
+such files form an incomplete run of their own.
+
+The claims of a set are copied at one moment. Their runs have the same id, and each snapshot names
+the other claims by tags `with=NAME`. No record is written before the files of all are saved.
 
 A time in the future comes from a wrong clock. Such a run counts as older than all others.
 
@@ -91,9 +96,20 @@ class BackupRun:
 
     @property
     def companion_claims(self) -> list[str]:
-        """The names of the claims that were copied in the same stop."""
+        """The names of the claims that were copied at the same moment."""
         tags = self.files.tags if self.files else ()
         return [tag.removeprefix("with=") for tag in tags if tag.startswith("with=")]
+
+    @property
+    def copy_kind(self) -> str:
+        """How the files were copied, as far as that is proven; "" if the run has none."""
+        kind = self.files.tag_value("copy") if self.files else ""
+        return "live" if kind == "crash-consistent" and self.record is None else kind
+
+    @property
+    def is_of_one_moment(self) -> bool:
+        """Whether the files are a state that the volume had, and fit those of its set."""
+        return self.copy_kind in ("stopped", "crash-consistent")
 
     @property
     def restorable_snapshots(self) -> tuple[ResticSnapshot, ...]:
@@ -130,16 +146,23 @@ def group_into_runs(snapshots: Iterable[ResticSnapshot], now: float) -> list[Bac
     found = []
     for (uid, _), group in groups.items():
         copies = [each for each in group if each.tag_value("kind") == "files"]
-        files = max(
-            reversed(copies), key=lambda each: each.tag_value("copy") == "stopped", default=None
-        )
-        dumps = tuple(each for each in group if each.tag_value("kind") == "dump")
-        record = next((each for each in group if each.tag_value("kind") == "record"), None)
-        dated = (
-            sort_by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]
-        )
-        found.append(BackupRun(files, dumps, record, uid, dated.at, dated.is_future(now)))
+        if copies and any(each.tag_value("copy") == "dump" for each in group):
+            found.append(_run_of(copies, uid, now))
+            found.append(_run_of([each for each in group if each not in copies], uid, now))
+        else:
+            found.append(_run_of(group, uid, now))
     return sorted(found, key=lambda run: (not run.future, run.at))
+
+
+def _run_of(group: Sequence[ResticSnapshot], uid: str, now: float) -> BackupRun:
+    """Return the run of these snapshots, which are sorted by time."""
+    dumps = tuple(each for each in group if each.tag_value("kind") == "dump")
+    record = next((each for each in group if each.tag_value("kind") == "record"), None)
+    copies = [each for each in group if each.tag_value("kind") == "files"]
+    proven = ("stopped", "crash-consistent") if record else ("stopped",)
+    files = max(reversed(copies), key=lambda each: each.tag_value("copy") in proven, default=None)
+    dated = sort_by_time(group, now)[-1] if record and record.is_future(now) else record or group[0]
+    return BackupRun(files, dumps, record, uid, dated.at, dated.is_future(now))
 
 
 def snapshot_status_entries(snapshots: Iterable[ResticSnapshot], now: float) -> list[Listed]:
@@ -155,7 +178,7 @@ def snapshot_status_entries(snapshots: Iterable[ResticSnapshot], now: float) -> 
                 claim=each.tag_value("claim"),
                 uid=run.uid,
                 dump=dump,
-                content=each.tag_value("copy") or "".join(each.paths).lstrip("/"),
+                content=("" if dump else run.copy_kind) or "".join(each.paths).lstrip("/"),
                 complete=run.record is not None,
                 files=1 if dump else number_of(run.tag_value("files")),
                 bytes=number_of(dumped if dump else run.tag_value("bytes")),
@@ -172,14 +195,16 @@ def expired_snapshot_ids(
 
     Only days with a run count, so a claim that is no longer saved keeps its backups. Complete runs
     with files are counted apart from all others and from those of the future, and none of those can
-    push one out. An incomplete run goes as soon as a complete one is newer. A set stays as a whole.
+    push one out. An incomplete run goes as soon as a complete one is newer, unless that is only
+    the dump of a failed try. A set stays as a whole.
     """
     found = group_into_runs(snapshots, now)
     groups = defaultdict(list)
     complete = set()
     for run in reversed(found):
         if run.record is not None:
-            complete.add(run.uid)
+            if run.record.tag_value("copy") != "dump":
+                complete.add(run.uid)
         elif run.uid in complete:
             continue
         groups[run.uid, run.record is None, run.files is None, run.future].append(run)

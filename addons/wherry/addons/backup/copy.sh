@@ -4,7 +4,7 @@
 #
 #   STEP     /data is            what it does
 #   look     the volume          reports what the volume holds
-#   save     the volume          the same, and saves a snapshot
+#   save     the volume          saves a snapshot
 #   fill     local-path's root   restores SNAPSHOT, which appears as NAME in one step
 #   verify   local-path's root   restores SNAPSHOT, checks it, and removes it
 #   fetch    the volume          restores SNAPSHOT into .wherry-restore
@@ -143,7 +143,6 @@ move() {
 case $STEP in
   look) look ;;
   save)
-    if [ -n "$LOOK" ]; then look; fi
     has_files "$data" || { note state '"empty"'; [ -n "$ALLOW_EMPTY" ] || exit 0; }
     for _ in 1 2; do
       code=0

@@ -6,7 +6,7 @@ that those of a dead leader or of a cancelled task end in the same way as those 
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.resources import files
 from typing import Any, Final, Literal
@@ -38,12 +38,18 @@ _FILES_AT: Final = "/etc/backup"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CopyStep:
-    """The inputs of one backup pod: its script's `variables`, and the `path` mounted at /data."""
+    """The inputs of one backup pod: its script's `variables`, and the `path` mounted at /data.
+
+    If `path` is a local copy of the directory `volume`, the subdirectories `in_place` are mounted
+    from that.
+    """
 
     claim_uid: str
     node: str
     path: str
     variables: Mapping[str, str]
+    volume: str = ""
+    in_place: Sequence[str] = ()
 
 
 class ScriptReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -124,6 +130,13 @@ def render_pod(
 
     data = {"path": step.path, "type": "Directory" if reading else "DirectoryOrCreate"}
     add_volume_mount("data", "/data", {"hostPath": data}, read_only=reading)
+    if step.in_place:  # as subPaths, which the agent keeps from leading out of the volume
+        live = {"path": step.volume, "type": "Directory"}
+        spec["volumes"].append({"name": "in-place", "hostPath": live})
+        container["volumeMounts"] += [
+            {"name": "in-place", "subPath": path, "mountPath": f"/data/{path}", "readOnly": True}
+            for path in step.in_place
+        ]
     if items := [{"key": key, "path": key} for key in FILES if key in restic.data]:
         secret = {"secretName": VOLUMES_SECRET, "items": items, "defaultMode": 0o400}
         add_volume_mount("files", _FILES_AT, {"secret": secret})

@@ -18,6 +18,7 @@ import orjson
 from wherry.addons.backup import periodic_jobs, schedule, task_queue
 from wherry.addons.backup.backup_runs import snapshot_status_entries
 from wherry.addons.backup.copy_pods import BackupPodRunner
+from wherry.addons.backup.one_moment import AgentHolder
 from wherry.addons.backup.replica_turns import overruled_budgets
 from wherry.addons.backup.restic import LIST_S, Restic
 from wherry.addons.backup.restore import restore
@@ -156,7 +157,7 @@ class BackupHealth:
         return ". ".join(said) or None
 
     def databases_problem(self) -> str | None:
-        """Return a line for `wherry status` if databases are copied while they run, else None."""
+        """Return a line for `wherry status` if databases were copied while they ran, else None."""
         return ". ".join(self._finding_lines(databases=True)) or None
 
     def _finding_lines(self, *, databases: bool) -> list[str]:
@@ -326,6 +327,7 @@ class Controller:
             clock=self._clock,
             restic=self._report.open_repository(VOLUMES_SECRET),
             pods=self._pods,
+            holder=AgentHolder(self._master.rest),
             world=self._cluster_snapshot,
             task=task,
             warnings=warnings,

@@ -1,4 +1,4 @@
-"""Decides when a backup may stop the pods of a PVC that has replicas. Pure.
+"""Decides when a backup may stop or pause the pods of a PVC that has replicas. Pure.
 
 Pods are replicas of each other if they share a controller or a PodDisruptionBudget; the uids of
 these are a PVC's *groups*. For a database whose primary has a budget with `minAvailable: 1`:
@@ -10,6 +10,9 @@ these are a PVC's *groups*. For a database whose primary has a budget with `minA
 
 The note outlasts the pod, the task and the leader. So if a restart breaks a replica, no further
 one is stopped. A replica that was down before holds up the others only through a budget.
+
+A pause takes seconds and leaves the pod Ready. So backups that may pause only take turns in the
+queue, and wait for no budget.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,17 +26,26 @@ from wherry.api.volumes.claim_hold import HOLD
 
 def pods_to_stop(world: BackupClusterView, claim: PersistentVolumeClaim) -> list[Pod]:
     """Return the pods that a backup of `claim` and its set would stop."""
-    meta = claim.metadata
-    if not (backup.is_true(meta.annotations, backup.STOP) and world.backs_up_files(claim)):
+    return _pods_of_set(world, claim, "stopped")
+
+
+def _pods_of_set(
+    world: BackupClusterView, claim: PersistentVolumeClaim, *kinds: backup.CopyKind
+) -> list[Pod]:
+    """Return the pods of those claims in the set of `claim` that are copied in one of `kinds`."""
+    if not world.backs_up_files(claim):
         return []
-    keys = (f"{meta.namespace}/{name}" for name in (meta.name, *world.companion_claims(claim)))
+    namespace = claim.metadata.namespace
+    others = (world.claims[f"{namespace}/{name}"] for name in world.companion_claims(claim))
+    metas = (each.metadata for each in (claim, *others))
+    keys = (meta.key for meta in metas if backup.copy_kind(meta.annotations) in kinds)
     pods = {pod.metadata.key: pod for key in keys for pod in world.users.get(key, ()) if pod.active}
     return list(pods.values())
 
 
 def replica_groups(world: BackupClusterView, claim: PersistentVolumeClaim) -> set[str]:
-    """Return the uids of the controllers and budgets of the pods that a backup of `claim` stops."""
-    pods = pods_to_stop(world, claim)
+    """Return the uids of the controllers and budgets of the pods that a backup stops or pauses."""
+    pods = _pods_of_set(world, claim, "stopped", "crash-consistent")
     return {
         *_noted_groups(claim.metadata),
         *(owner.uid for pod in pods if (owner := pod.metadata.controller)),

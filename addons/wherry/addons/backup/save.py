@@ -5,13 +5,14 @@ import re
 import shlex
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 import orjson
 
 from wherry.addons.backup import replica_turns
-from wherry.addons.backup.copy_pods import UNREADABLE, ScriptReport
+from wherry.addons.backup.copy_pods import UNREADABLE, CopyStep, ScriptReport
+from wherry.addons.backup.one_moment import HoldRequest
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.restore_target import STATIC_VOLUME
 from wherry.addons.backup.task_attempt import TaskAttempt
@@ -29,6 +30,7 @@ from wherry.api.quantity import format_size, parse_whole_units
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
 from wherry.client.interactive.pod_streams import terminal
+from wherry.client.interactive.volume_stream import HeldVolume
 from wherry.client.rest import RestApi
 from wherry.control.guarded import warning
 
@@ -41,7 +43,13 @@ _STOPPED_S: Final = 1800.0
 copy."""
 _TURN_S: Final = 600.0
 """How long a stop waits for other replicas to be Ready."""
+_MOMENT_TRIES: Final = 3
+"""A directory that was read in place may have changed; the node then copies it at the next try."""
 _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volume\.wherry\.io/")
+
+
+class _LiveCopyError(TaskError):
+    """The files were saved as a last resort, because they could not be had at one moment."""
 
 
 def claim_manifest(claim: dict[str, Any]) -> dict[str, Any]:
@@ -75,7 +83,7 @@ def claim_manifest(claim: dict[str, Any]) -> dict[str, Any]:
 class _ClaimBackup:
     """One claim of a backup. `volume` is None if it is no directory of a node.
 
-    `copy` is "live", "stopped", or "dump" if its files are left out.
+    `copy` is "dump" if its files are left out.
     """
 
     claim: PersistentVolumeClaim
@@ -83,9 +91,10 @@ class _ClaimBackup:
     dumping: list[Pod]
     record: bytes
     tags: list[str]
-    copy: str
+    copy: backup.CopyKind | Literal["dump"]
     report: ScriptReport = ScriptReport()  # noqa: RUF009 - it is frozen
     dump_bytes: int = 0
+    paused_s: float = 0.0
 
     @property
     def meta(self) -> ObjectMeta:
@@ -129,8 +138,19 @@ async def back_up_claim(work: TaskAttempt) -> str:
         if part.copy != "dump":
             count = f"{part.report.files} file(s), {format_size(part.report.bytes)}"
             saved.append(f"the files of PVC {part.meta.name} ({count})")
-    state = {"stopped": ", whose pods were stopped", "live": ", whose pods were not stopped"}
-    return f"saved {' and '.join(saved)}{state.get(first.copy, '')}"
+    return f"saved {' and '.join(saved)}{_describe_pods(parts)}"
+
+
+def _describe_pods(parts: Sequence[_ClaimBackup]) -> str:
+    """Return the end of the task's message, which says what the copy has done to the pods."""
+    kinds = {part.copy for part in parts}
+    if "stopped" in kinds:
+        return ", whose pods were stopped"
+    if "live" in kinds:
+        return ", whose pods were not stopped"
+    if paused_s := parts[0].paused_s:
+        return f" at one moment, with a pause of {paused_s:.2f} s"
+    return " at one moment, without a pause" if "crash-consistent" in kinds else ""
 
 
 async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
@@ -141,7 +161,6 @@ async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
     volume = world.bound_volume(claim)
     dumping = world.pods_with_dump_command(claim)
     await work.release_earlier_hold(meta)
-    copy = "stopped" if backup.is_true(meta.annotations, backup.STOP) else "live"
     if not (world.backs_up_files(claim) or dumping):
         why = why_not_backed_up(volume) if volume else "it has no volume yet"
         raise TaskError(f"nothing to save: {why or f'the PVC has {backup.INCLUDE}=false'}")
@@ -154,30 +173,44 @@ async def _read_claim(work: TaskAttempt, name: str) -> _ClaimBackup:
         dumping=dumping,
         record=orjson.dumps(claim_manifest(orjson.loads(raw))),
         tags=tags,
-        copy=copy if world.backs_up_files(claim) else "dump",
+        copy=backup.copy_kind(meta.annotations) if world.backs_up_files(claim) else "dump",
     )
 
 
 async def _back_up_parts(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> None:
-    """Save the dumps, files and records. If a dump fails, the files are still saved."""
+    """Save the dumps, files and records.
+
+    If a dump fails, the files are still saved. If the files are only a last resort, the dumps still
+    get their record.
+    """
     await work.report_progress("opening the repository")
     await work.restic.run("unlock", deadline_s=LIST_S)
     failures = [why for part in parts if part.dumping and (why := await _save_dumps(work, part))]
-    if parts[0].copy == "stopped":
-        await _copy_with_pods_stopped(work, parts)
-    elif parts[0].copy == "live":
-        await _copy_files(work, parts[0], "live")
+    try:
+        if any(part.copy == "stopped" for part in parts):
+            await _copy_with_pods_stopped(work, parts)
+        elif parts[0].copy == "crash-consistent":
+            await _copy_at_one_moment(work, parts)
+        elif parts[0].copy == "live":
+            await _copy_files(work, parts[0], "live")
+    except _LiveCopyError:
+        for part in parts:
+            if part.dumping and not failures:
+                await _save_record(work, part, ["copy=dump"])
+        raise
     if failures:
         raise TaskError(failures[0])
+    for part in parts:
+        sizes = [f"files={part.report.files}", f"bytes={part.report.bytes}"]
+        await _save_record(work, part, [] if part.copy == "dump" else sizes)
 
-    async def record_chunks(part: _ClaimBackup) -> AsyncIterator[bytes]:
+
+async def _save_record(work: TaskAttempt, part: _ClaimBackup, tags: Sequence[str]) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
         yield part.record
 
-    for part in parts:
-        sizes = [f"dump-bytes={part.dump_bytes}"] if part.dumping else []
-        if part.copy != "dump":
-            sizes += [f"files={part.report.files}", f"bytes={part.report.bytes}"]
-        await _save_stream(work, part, RECORD, ["kind=record", *sizes], record_chunks(part))
+    dumped = [f"dump-bytes={part.dump_bytes}"] if part.dumping else []
+    await _save_stream(work, part, RECORD, ["kind=record", *dumped, *tags], chunks())
 
 
 async def _annotate_after_backup(work: TaskAttempt, part: _ClaimBackup) -> None:
@@ -185,17 +218,13 @@ async def _annotate_after_backup(work: TaskAttempt, part: _ClaimBackup) -> None:
     meta = part.meta
     report = part.report
     only_dumps = part.copy == "dump"
-    pods = work.world().users.get(meta.key, ())
-    in_use = any(pod.active for pod in pods)
-    exposed = part.copy == "live" and not any(COMMAND in pod.metadata.annotations for pod in pods)
-    database = report.database if exposed and in_use else ""
     notes = {
         backup.UID: meta.uid,
         backup.LAST: format_time(work.clock.now()),
         backup.COPY: part.copy,
         backup.FILES: str(len(part.dumping) if only_dumps else report.files),
         backup.BYTES: str(part.dump_bytes if only_dumps else report.bytes),
-        backup.DATABASE: database or None,
+        backup.DATABASE: None,
         backup.PROBLEM: None,
     }
     if part.volume is not None:
@@ -204,8 +233,6 @@ async def _annotate_after_backup(work: TaskAttempt, part: _ClaimBackup) -> None:
             of_volume |= {backup.SAVED: meta.uid, backup.SEEN: str(report.now)}
         await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, of_volume)
     await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, notes)
-    if database and (live := backup.live_copy(meta, database)):
-        work.warnings.append(f"PVC {meta.key} {live.cause}: {live.remedy}")
     if part.has_shrunk:
         work.warnings.append(
             f"the dump of PVC {meta.key} is less than half as large as the last one: if its "
@@ -310,23 +337,69 @@ async def _save_pod_dump(work: TaskAttempt, part: _ClaimBackup, pod: Pod) -> Non
         await _save_stream(work, part, name, ["kind=dump"], size_checked_chunks(running.output()))
 
 
+async def _copy_at_one_moment(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> None:
+    """Copy claims as they are at one moment; their node pauses the pods if it has to.
+
+    Raises:
+        _LiveCopyError: that could not be had.
+    """
+    nodes = sorted({_locate(work, part)[0] for part in parts})
+    names = [part.meta.name for part in parts]
+    is_saved = False
+
+    async def read(volumes: Sequence[HeldVolume]) -> None:
+        nonlocal is_saved
+        is_saved = False
+        for part, held in zip(parts, volumes, strict=True):
+            await _copy_files(work, part, "crash-consistent", held=held)
+        is_saved = True
+
+    why = f"the PVCs {', '.join(names)} of one pod are on several nodes"
+    for _ in range(_MOMENT_TRIES if len(nodes) == 1 else 0):
+        await work.report_progress(f"taking the files at one moment on node {nodes[0]}")
+        verdict = await work.holder.hold(
+            HoldRequest(work.namespace, names, nodes[0], read, work.renew_holds)
+        )
+        for part in parts:
+            part.paused_s = max(part.paused_s, verdict.paused_s)
+        why = verdict.why_live
+        if not why:
+            return
+        if not verdict.may_pass:
+            break
+    for part in () if is_saved else parts:
+        await _copy_files(work, part, "live", UNREADABLE)
+    raise _LiveCopyError(
+        f"the files could not be copied at one moment: {why}. A live copy is kept as an incomplete "
+        f"backup. If that cannot be mended, annotate the PVC with {backup.STOP}=true to stop its "
+        "pods for the copy, or with =false to accept live copies"
+    )
+
+
 async def _copy_with_pods_stopped(work: TaskAttempt, parts: Sequence[_ClaimBackup]) -> None:
-    """Copy the claims of a set during one stop of their pods."""
+    """Copy the claims of a set during one stop of the pods of those that ask for it.
+
+    Those do not change during the stop, so any moment of the other claims within it fits them.
+    """
+    stopped = [part for part in parts if part.copy == "stopped"]
+    others = [part for part in parts if part.copy != "stopped"]
     # The first copy shows that image and repository work, and leaves little for the second.
     begun = work.clock.monotonic()
     for part in parts:
         await _copy_files(work, part, "live", UNREADABLE)
     limit_s = _STOPPED_S + 2 * (work.clock.monotonic() - begun)
-    await _wait_for_other_replicas(work, parts[0].claim)
+    await _wait_for_other_replicas(work, stopped[0].claim)
     try:
         async with (
-            work.hold_claims([p.meta.name for p in parts], "a backup"),
+            work.hold_claims([p.meta.name for p in stopped], "a backup"),
             asyncio.timeout(limit_s),
         ):
-            await _announce_stop(work, parts[0].claim)
+            await _announce_stop(work, stopped[0].claim)
             await work.stop_pods()
-            for part in parts:
+            for part in stopped:
                 await _copy_files(work, part, "stopped")
+            if others:
+                await _copy_at_one_moment(work, others)
             await work.renew_holds()  # fails if a pod may have started meanwhile
     except TimeoutError:
         raise TaskError(
@@ -367,17 +440,23 @@ async def _announce_stop(work: TaskAttempt, claim: PersistentVolumeClaim) -> Non
         await work.annotate(PERSISTENT_VOLUME_CLAIM, meta, {backup.STOPPED: groups})
 
 
-async def _copy_files(work: TaskAttempt, part: _ClaimBackup, kind: str, *tolerated: int) -> None:
+async def _copy_files(
+    work: TaskAttempt,
+    part: _ClaimBackup,
+    kind: backup.CopyKind,
+    *tolerated: int,
+    held: HeldVolume | None = None,
+) -> None:
     meta = part.meta
     part.report = await _run_script_step(
         work,
         part,
         *tolerated,
+        held=held,
         STEP="save",
         HOST=meta.key,
         TAGS=",".join([*part.tags, "kind=files", f"copy={kind}"]),
         ALLOW_EMPTY="" if part.must_have_files else "yes",
-        LOOK="yes" if part.copy == "live" else "",
     )
     if part.volume is not None and part.report.state != "empty":
         await work.annotate(PERSISTENT_VOLUME, part.volume.metadata, {backup.SAVED: meta.uid})
@@ -389,18 +468,37 @@ async def _copy_files(work: TaskAttempt, part: _ClaimBackup, kind: str, *tolerat
         )
 
 
-async def _run_script_step(
-    work: TaskAttempt, part: _ClaimBackup, *tolerated: int, **variables: str
-) -> ScriptReport:
-    """Run the script on a claim's directory; raise `TaskError` unless it ends well."""
+def _locate(work: TaskAttempt, part: _ClaimBackup) -> tuple[str, str]:
+    """Return the node and the directory of a claim's volume, or raise `TaskError`."""
     volume = part.volume or PersistentVolume()
     source = volume.spec.local or volume.spec.host_path
     node = work.world().node_with_files(volume)
     if source is None or not node:
         raise TaskError("no pod has run with its volume, so its node is not known")
+    return node, source.path
+
+
+async def _run_script_step(
+    work: TaskAttempt,
+    part: _ClaimBackup,
+    *tolerated: int,
+    held: HeldVolume | None = None,
+    **variables: str,
+) -> ScriptReport:
+    """Run the script on a claim's directory or on `held`; raise `TaskError` unless it ends well."""
+    node, path = _locate(work, part)
+    source = held or HeldVolume(path)
     verb = "copying" if variables["STEP"] == "save" else "looking at"
     await work.report_progress(f"{verb} the files of PVC {part.meta.name} on node {node}")
-    outcome = await work.run_copy_pod(part.meta.uid, node, source.path, **variables)
+    step = CopyStep(
+        claim_uid=part.meta.uid,
+        node=node,
+        path=source.path,
+        variables=variables,
+        volume=path,
+        in_place=source.in_place,
+    )
+    outcome = await work.run_copy_step(step)
     if outcome.code == UNREADABLE and UNREADABLE not in tolerated:
         raise TaskError(f"the backup is incomplete: {outcome.said}")
     if outcome.code not in (0, *tolerated):

@@ -11,6 +11,7 @@ import orjson
 
 from wherry.addons.backup.backup_runs import BackupRun, ResticSnapshot, group_into_runs
 from wherry.addons.backup.copy_pods import BackupPodRunner, CopyStep, PodOutcome, ScriptReport
+from wherry.addons.backup.one_moment import VolumeHolder
 from wherry.addons.backup.restic import Restic
 from wherry.addons.backup.views import BackupClusterView, TaskError, is_node_usable
 from wherry.api.clock import Clock
@@ -47,6 +48,7 @@ class TaskAttempt:
     clock: Clock
     restic: Restic
     pods: BackupPodRunner
+    holder: VolumeHolder
     world: Callable[[], BackupClusterView]
     task: BackupTask
     id: str
@@ -117,8 +119,12 @@ class TaskAttempt:
         self, claim_uid: str, node: str, path: str, **variables: str
     ) -> PodOutcome:
         """Run a backup pod on the directory `path` of `node`; `variables` go to its script."""
-        self._steps += 1
         step = CopyStep(claim_uid=claim_uid, node=node, path=path, variables=variables)
+        return await self.run_copy_step(step)
+
+    async def run_copy_step(self, step: CopyStep) -> PodOutcome:
+        """Run the backup pod of `step`."""
+        self._steps += 1
         name = f"wherry-backup-{self.id}-{self._steps}"
         return await self.pods.run(name, step, self.restic, self.renew_holds)
 

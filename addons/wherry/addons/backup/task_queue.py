@@ -24,7 +24,7 @@ def schedule_tasks(
     `running` has the uids of the running tasks, and `blocked` the actions that may not start.
 
     Of the backups and restores of one claim or set, one runs at a time, and a restore goes first.
-    So it is with the backups that stop replicas (`replica_turns.py`).
+    So it is with the backups that stop or pause replicas (`replica_turns.py`).
     The task that saves everything only waits for others, so it takes no place.
     """
     taken: Counter[tuple[str, str]] = Counter()
@@ -94,7 +94,7 @@ def _exclusive_claims(world: BackupClusterView, task: BackupTask) -> set[tuple[s
 
 
 def _stopped_groups(world: BackupClusterView, task: BackupTask) -> set[tuple[str, str, str]]:
-    """Return the groups of replicas of which a backup stops one, as (namespace, uid, use)."""
+    """Return the groups of replicas of which a backup halts one, as (namespace, uid, use)."""
     namespace = task.metadata.namespace
     claim = world.claims.get(f"{namespace}/{task.spec.claim}")
     if claim is None or task.spec.action != "Backup":

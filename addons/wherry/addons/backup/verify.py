@@ -30,9 +30,12 @@ async def verify_backup(work: TaskAttempt) -> str:
 
     try:
         await work.report_progress("reading the repository")
-        run = next((each for each in await work.list_runs(f"uid={meta.uid}") if each.record), None)
+        runs = await work.list_runs(f"uid={meta.uid}")
+        run = next((each for each in runs if each.record), None)
         if run is None:
             raise TaskError(f"the location has no complete backup of PVC {meta.name}")
+        if any(each.files and not each.record and each.at > run.at for each in runs):
+            work.warnings.append(f"PVC {meta.name} has a newer copy that is incomplete")
         message = await _restore_and_check(work, claim, run)
     except WherryError as error:
         if backup.LAST in meta.annotations and not isinstance(error, NO_API):
@@ -81,4 +84,11 @@ async def _restore_and_check(
     files = backup.number_of(run.tag_value("files"))
     size = backup.number_of(run.tag_value("bytes"))
     count = "" if files is None or size is None else f" ({files} file(s), {format_size(size)})"
-    return f"the backup of {format_time(run.at)} of PVC {meta.name}{count} is intact: {how}"
+    when = f"of {format_time(run.at)} of PVC {meta.name}{count}"
+    if run.files is None:
+        return f"the dump {when} is intact: {how}"
+    if run.is_of_one_moment:
+        return f"the backup {when} is intact: {how}"
+    return (
+        f"the backup {when} can be read: {how}. It is a live copy, so a database in it may not open"
+    )

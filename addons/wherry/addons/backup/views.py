@@ -167,18 +167,17 @@ class BackupClusterView:
         return list(found.values())
 
     def companion_claims(self, claim: PersistentVolumeClaim) -> list[str]:
-        """Return the names of the other claims that are copied in the same stop as `claim`.
+        """Return the names of the other claims that are copied at the same moment as `claim`.
 
-        A set is formed by the claims that ask for a stop and share a pod, also through a third.
-        While no pod names a claim, its annotation tells which those were.
+        A set is formed by the claims that share a pod, also through a third, unless they accept a
+        live copy. While no pod names a claim, its annotation tells which those were.
         """
         namespace = claim.metadata.namespace
         unread = [claim]
         found: set[str] = set()
         while unread:
             meta = (one := unread.pop()).metadata
-            stops = backup.is_true(meta.annotations, backup.STOP) and self.backs_up_files(one)
-            if meta.name in found or not stops or meta.deleting:
+            if meta.name in found or not self._joins_sets(one):
                 continue
             found.add(meta.name)
             pods = [pod for pod in self.users.get(meta.key, ()) if not pod.finished]
@@ -187,6 +186,20 @@ class BackupClusterView:
             keys = keys or [f"{namespace}/{name}" for name in noted]
             unread += [self.claims[key] for key in keys if key in self.claims]
         return sorted(found - {claim.metadata.name})
+
+    def _joins_sets(self, claim: PersistentVolumeClaim) -> bool:
+        meta = claim.metadata
+        kind = backup.copy_kind(meta.annotations)
+        if kind == "live" or meta.deleting or not self.backs_up_files(claim):
+            return False
+        if kind == "stopped":
+            return True
+        return not backup.is_ephemeral(meta) and not self._is_shared_by_nodes(claim)
+
+    def _is_shared_by_nodes(self, claim: PersistentVolumeClaim) -> bool:
+        """Tell whether pods of several nodes use a claim; no node could pause all their PVCs."""
+        pods = self.users.get(claim.metadata.key, ())
+        return len({pod.spec.node_name for pod in pods if pod.active} - {""}) > 1
 
     def one_of_each_set(
         self, claims: Iterable[PersistentVolumeClaim]

@@ -38,7 +38,7 @@ STATE: Final = "wherry-backup-state"
 INCLUDE: Final = "k8up.io/backup"
 """On a claim: "false" leaves its files out."""
 STOP: Final = "backup.wherry.io/stop"
-"""On a claim: "true" stops its pods for the copy; "false" accepts a live copy of a database."""
+"""On a claim: "true" stops its pods for the copy; "false" accepts a live copy, without a pause."""
 ALLOW_EMPTY: Final = "backup.wherry.io/allow-empty"
 """On a claim: "true" lets its volume be mounted and saved while it has no file."""
 UID: Final = "backup.wherry.io/uid"
@@ -53,9 +53,10 @@ BYTES: Final = "backup.wherry.io/bytes"
 FILES: Final = "backup.wherry.io/files"
 """On a claim: the number of files in its last backup, or else of dumps; `BYTES` has their size."""
 SET: Final = "backup.wherry.io/set"
-"""On a claim: the other claims that are copied in the same stop, with commas between them."""
+"""On a claim: the other claims that are copied at the same moment, with commas between them."""
 DATABASE: Final = "backup.wherry.io/database"
-"""On a claim: the database whose files its last backup has copied under a running pod."""
+"""On a claim: the database whose files its last backup has copied under a running pod. Only
+releases up to 0.6 wrote it, and the next backup removes it."""
 VERIFIED: Final = "backup.wherry.io/verified"
 VERIFY_PROBLEM: Final = "backup.wherry.io/verify-problem"
 """On a claim: why the verification at the time `VERIFIED` has failed."""
@@ -91,6 +92,9 @@ WORK: Final = ".wherry-restore"
 RECENT_S: Final = 36 * 3600.0
 """A backup counts as recent for this long: a day, plus time for a long run."""
 
+CopyKind = Literal["stopped", "crash-consistent", "live"]
+"""How a claim's files are copied: with its pods stopped; as a power cut would leave them, with a
+short pause if they change; or file by file, while they change."""
 Action = Literal["Backup", "Restore", "List", "Verify"]
 Phase = Literal["", "Running", "Succeeded", "Failed"]
 
@@ -111,8 +115,8 @@ class TaskSpec(View, frozen=True, kw_only=True):
 class Listed(View, frozen=True, kw_only=True):
     """A backup snapshot in a BackupTask's status: the files of a claim, or a dump.
 
-    `content` is `live`, `stopped` or a file name. `files` and `bytes` are None if the backup does
-    not record them. `future` marks a time that only a wrong clock can have given.
+    `content` is a `CopyKind` or a file name. `files` and `bytes` are None if the backup does not
+    record them. `future` marks a time that only a wrong clock can have given.
     """
 
     id: str = ""
@@ -166,9 +170,20 @@ def is_true(annotations: Mapping[str, str], name: str) -> bool:
     return annotations.get(name, "").strip().lower() in ("true", "t", "1")
 
 
+def copy_kind(annotations: Mapping[str, str]) -> CopyKind:
+    """Return how a claim with these annotations is copied."""
+    if is_true(annotations, STOP):
+        return "stopped"
+    return "live" if _is_false(annotations, STOP) else "crash-consistent"
+
+
+def _is_false(annotations: Mapping[str, str], name: str) -> bool:
+    return annotations.get(name, "").strip().lower() in ("false", "f", "0")
+
+
 def left_out(annotations: Mapping[str, str]) -> bool:
     """Tell whether a claim opts out of backups: `k8up.io/backup` is "false", "f" or "0"."""
-    return annotations.get(INCLUDE, "").strip().lower() in ("false", "f", "0")
+    return _is_false(annotations, INCLUDE)
 
 
 def is_ephemeral(claim: ObjectMeta) -> bool:
@@ -292,17 +307,16 @@ def findings(claim: PersistentVolumeClaim, now: float) -> Iterator[Finding]:
 
 
 def live_copy(claim: ObjectMeta, database: str) -> Finding | None:
-    """Return the finding that a database's files are copied while it runs.
+    """Return the finding that an earlier release has copied a database's files while it ran.
 
     Return None if the claim's annotations show that its owner has decided about that.
     """
-    refused = claim.annotations.get(STOP, "").strip().lower() in ("false", "f", "0")
-    if refused or is_true(claim.annotations, STOP) or left_out(claim.annotations):
+    if copy_kind(claim.annotations) != "crash-consistent" or left_out(claim.annotations):
         return None
     return Finding(
         "LiveDatabaseCopy",
-        f"holds files of {database} and is copied while its pod runs, so its backups may be "
+        f"holds files of {database} and was last copied while its pod ran, so its backups may be "
         "unusable",
-        f"kubectl annotate pvc {claim.name} -n {claim.namespace} {STOP}=true --overwrite (stops "
-        "the pod for each copy; =false accepts the risk)",
+        f"wherry volume backup {claim.name} -n {claim.namespace} (it now copies the files as they "
+        "are at one moment)",
     )

@@ -15,7 +15,7 @@ from support.programs import restic_program
 from wherry.addons.backup import copy_pods
 
 SCRIPT = Path(copy_pods.__file__).with_name("copy.sh")
-OPTIONAL = ("LOOK", "ALLOW_EMPTY", "BELOW", "IF_MISSING", "ACCEPT")
+OPTIONAL = ("ALLOW_EMPTY", "BELOW", "IF_MISSING", "ACCEPT")
 pytestmark = pytest.mark.needs("jq")
 
 

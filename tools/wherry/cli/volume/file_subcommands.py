@@ -1,7 +1,7 @@
 """`wherry volume list`, `import`, `export` and `move`: their flags and results."""
 
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -12,6 +12,8 @@ import orjson
 
 from wherry.api.errors import AlreadyExistsError, ConfigError
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM
+from wherry.api.objects import Pod
+from wherry.api.volumes import backup
 from wherry.api.volumes.kept import ALL_NAMESPACES
 from wherry.cli.shared_flags import Yes, print_table
 from wherry.cli.volume import import_export
@@ -21,6 +23,7 @@ from wherry.cli.volume.listing import claim_rows
 from wherry.cli.volume.move import VolumeMove
 from wherry.cli.volume.options import with_cluster
 from wherry.client.claim_hold import pods_of, read_claim
+from wherry.client.interactive.volume_stream import CopyError
 from wherry.client.rest import RestApi
 from wherry.process.flags import Argument, Command, Directory, Duration, Flag, Output, Word
 
@@ -80,7 +83,9 @@ async def import_(
     existing = "replace" if replace else "overwrite" if overwrite else ""
     copy = partial(import_export.import_folder, api, namespace, claim, folder, existing)
     if stop or replace:
-        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an import", timeout_s, copy)
+        copy = partial(
+            _copy_with_pods_stopped, api, namespace, [claim], "an import", timeout_s, copy
+        )
     done = await copy()
     click.echo(f"imported {format_tally(done.tally)} into PVC {claim} on {done.node}")
     if node not in ("", done.node):
@@ -95,42 +100,76 @@ async def export(
     api: RestApi,
     namespace: str,
     *,
-    claim: Word,
+    claims: Annotated[tuple[str, ...], Argument(metavar="CLAIM...")],
     folder: Directory,
     stop: _Stop = False,
     timeout_s: _Timeout = 300,
 ) -> None:
-    """Copy the files of a claim into a new or empty folder."""
+    """Copy the files of claims, as they are at one moment, into a new or empty folder.
+
+    If the files keep changing, their pods are paused for up to 10 seconds. Of several claims, each
+    gets a subfolder of its name.
+    """
+    if not (claims and all(claims)):
+        raise click.UsageError("name a PVC and a folder")
     import_export.check_empty(folder)
-    copy = partial(import_export.export_to_folder, api, namespace, claim, folder)
+    metas = [(await read_claim(api, namespace, name)).metadata for name in dict.fromkeys(claims)]
+    names = [meta.name for meta in metas]
+    folders = {name: folder / name for name in names} if len(names) > 1 else {names[0]: folder}
+    users = [pod for name in names for pod in await pods_of(api, namespace, name)]
+    is_in_use = any(pod.spec.node_name and not pod.finished for pod in users)
+    accepts_live = all(backup.copy_kind(meta.annotations) == "live" for meta in metas)
+    if accepts_live and is_in_use and not stop:
+        print_status(f"warning: pods may write during the copy, as {backup.STOP}=false allows")
+    copy = partial(import_export.export_to_folders, api, namespace, folders, live=accepts_live)
     if stop:
-        copy = partial(_copy_with_pods_stopped, api, namespace, claim, "an export", timeout_s, copy)
-    elif any(pod.spec.node_name for pod in await pods_of(api, namespace, claim)):
-        print_status("warning: pods may write during the copy; a database needs --stop")
-    click.echo(f"exported {format_tally(await copy())} to {folder}")
+        copy = partial(_copy_with_pods_stopped, api, namespace, names, "an export", timeout_s, copy)
+    tallies, done = await copy()
+    is_unproven = is_in_use and not (done.is_one_moment or stop or accepts_live)
+    if done.why_live or is_unproven:
+        why = done.why_live or f"node {done.node} runs an earlier release, which cannot pause pods"
+        raise CopyError(
+            f"the files could not be copied at one moment: {why}. {folder} has a live copy, in "
+            "which a database may not open. Export again, if need be with --stop"
+        )
+    for tally, target in zip(tallies, folders.values(), strict=True):
+        click.echo(f"exported {format_tally(tally)} to {target}")
+    if done.paused_s:
+        print_status(f"the pods were paused for {done.paused_s:.2f} s")
+    _warn_of_other_claims(users, names)
+
+
+def _warn_of_other_claims(users: Sequence[Pod], names: Sequence[str]) -> None:
+    keys = {key for pod in users if not pod.finished for key in pod.claim_keys}
+    if others := sorted({key.partition("/")[2] for key in keys} - set(names)):
+        print_status(
+            f"warning: the same pods also use {', '.join(others)}. Files that must fit together "
+            f"need one export: wherry volume export {' '.join([*names, *others])} FOLDER"
+        )
 
 
 async def _copy_with_pods_stopped(
     api: RestApi,
     namespace: str,
-    claim: str,
+    claims: Sequence[str],
     reason: str,
     timeout_s: float,
     copy: Callable[[], Coroutine[Any, Any, T]],
 ) -> T:
     # No pod is stopped for a copy that the user's rights or the node would refuse.
     path = import_export.claims_path(namespace)
-    holds = create_holds(api, namespace, [claim], reason)
-    async with import_export.open_agent_channel(
-        api, path, action="measure", claim=claim
-    ) as channel:
-        await channel.done()
+    holds = create_holds(api, namespace, claims, reason)
+    for claim in claims:
+        async with import_export.open_agent_channel(
+            api, path, action="measure", claim=claim
+        ) as channel:
+            await channel.done()
 
     async def stop_pods_and_copy() -> T:
         await import_export.stop_pods(holds, timeout_s)
         result = await copy()
-        # The hold has lasted through the copy.
-        await import_export.retry_while_unavailable(holds[0].renew)
+        for hold in holds:  # it has lasted through the copy
+            await import_export.retry_while_unavailable(hold.renew)
         return result
 
     return await run_with_holds(holds, stop_pods_and_copy)

@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -71,7 +71,9 @@ def warn_of_losses(*tallies: TreeTotals) -> None:
 
 
 @asynccontextmanager
-async def open_agent_channel(api: RestApi, path: str, **query: str) -> AsyncIterator[Channel]:
+async def open_agent_channel(
+    api: RestApi, path: str, **query: str | list[str]
+) -> AsyncIterator[Channel]:
     """Open a volume stream to a node's agent at the API path `path`, and yield its channel.
 
     The agent's progress is printed: in place on a terminal, otherwise every 10 s.
@@ -87,7 +89,9 @@ async def open_agent_channel(api: RestApi, path: str, **query: str) -> AsyncIter
             shown_at = monotonic()
             print_status(line)
 
-    async with api.stream("POST", f"{path}?{urlencode(query)}", headers=UPGRADE) as response:
+    async with api.stream(
+        "POST", f"{path}?{urlencode(query, doseq=True)}", headers=UPGRADE
+    ) as response:
         channel = Channel.over(response.connection)
         channel.on_progress = show_progress
         try:
@@ -235,25 +239,51 @@ def check_empty(folder: Path) -> None:
 
 
 async def export_to_folder(api: RestApi, namespace: str, claim: str, folder: Path) -> TreeTotals:
-    """Copy a claim's files into a folder that is missing or empty."""
-    check_empty(folder)
+    """Copy the files of a claim that no pod writes into a folder that is missing or empty."""
+    tallies, _ = await export_to_folders(api, namespace, {claim: folder}, live=True)
+    return tallies[0]
+
+
+async def export_to_folders(
+    api: RestApi, namespace: str, folders: Mapping[str, Path], *, live: bool
+) -> tuple[list[TreeTotals], Done]:
+    """Copy claims into their `folders`, which are missing or empty; unless `live`, at one moment.
+
+    Return the totals of each, and the agent's last message, which tells whether it had the moment.
+    """
+    for folder in folders.values():
+        check_empty(folder)
+    tallies = []
+    done = Done(has_more=True)
     async with open_agent_channel(
-        api, claims_path(namespace), action="export", claim=claim
+        api, claims_path(namespace), action="export", claim=[*folders], live="1" if live else ""
     ) as channel:
-        try:
-            with file_thread() as thread:
-                export_folder.make_private(folder)
-                writer = TreeWriter(folder, keep_top=True)
-                try:
-                    sent = await channel.receive_tree(writer.write, thread)
-                finally:
-                    thread.submit(writer.close)
-        except WherryError as error:
-            raise CopyError(f"the export to {folder} is incomplete: {error}") from error
+        for folder in folders.values():
+            if not done.has_more:
+                raise CopyError(
+                    f"the export to {folder} is missing: the PVCs' node or a master runs an "
+                    "earlier release, which exports one PVC at a time"
+                )
+            tally, done = await _receive_folder(channel, folder)
+            tallies.append(tally)
+    return tallies, done
+
+
+async def _receive_folder(channel: Channel, folder: Path) -> tuple[TreeTotals, Done]:
+    try:
+        with file_thread() as thread:
+            export_folder.make_private(folder)
+            writer = TreeWriter(folder, keep_top=True)
+            try:
+                sent = await channel.receive_tree(writer.write, thread)
+            finally:
+                thread.submit(writer.close)
+    except WherryError as error:
+        raise CopyError(f"the export to {folder} is incomplete: {error}") from error
     if (root := writer.top_metadata) and not export_folder.save_volume_root(folder, root):
         print_status(
             f"warning: {folder} is private. Before you import it, give it the volume's owner "
             f"{root.uid}:{root.gid} and mode {root.mode:o}"
         )
     warn_of_losses(sent.tally, writer.tally)
-    return writer.tally
+    return writer.tally, sent

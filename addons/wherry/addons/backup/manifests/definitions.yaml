@@ -51,7 +51,7 @@ spec:
                   description: Change nothing if the volume has files on that node.
                   type: boolean
                 wholeSet:
-                  description: Also restore the claims that were copied in the same stop.
+                  description: Also restore the claims that were copied at the same moment.
                   type: boolean
                 acceptDamage:
                   description: Use the backup even if some of its files cannot be restored.
