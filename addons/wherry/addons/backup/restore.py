@@ -165,11 +165,10 @@ async def _companion_runs(
         else {}
     )
     for name in names:
-        files = found[name].files if name in found else None
-        if files is None or files.tag_value("copy") != "stopped":
+        if name not in found or not found[name].is_of_one_moment:
             raise TaskError(
-                f"that backup has no copy of PVC {name} made with its pods stopped: choose "
-                "another with --at"
+                f"that backup has no copy of PVC {name} from the same moment: choose another "
+                "with --at"
             )
     return {name: found[name] for name in names}
 
