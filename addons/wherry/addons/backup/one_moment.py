@@ -11,6 +11,7 @@ The agent removes its local copy when the connection ends. `wherry.agent.moment`
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import Final, Protocol
 from urllib.parse import quote, urlencode
 
@@ -100,7 +101,8 @@ class AgentHolder:
         except StatusError as error:
             if is_open:
                 raise
-            return Verdict(why_live=_describe_refusal(request.node, error))
+            is_down = error.code >= HTTPStatus.INTERNAL_SERVER_ERROR
+            return Verdict(why_live=_describe_refusal(request.node, error), may_pass=is_down)
         return Verdict(why_live=done.why_live, may_pass=True, paused_s=done.paused_s)
 
 

@@ -16,7 +16,7 @@ from wherry.addons.backup.one_moment import HoldRequest
 from wherry.addons.backup.restic import LIST_S
 from wherry.addons.backup.restore_target import STATIC_VOLUME
 from wherry.addons.backup.task_attempt import TaskAttempt
-from wherry.addons.backup.views import COMMAND, TaskError, why_not_backed_up
+from wherry.addons.backup.views import COMMAND, TaskError, is_node_usable, why_not_backed_up
 from wherry.api.errors import WherryError
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import ObjectMeta, Pod
@@ -45,6 +45,8 @@ _TURN_S: Final = 600.0
 """How long a stop waits for other replicas to be Ready."""
 _MOMENT_TRIES: Final = 3
 """A directory that was read in place may have changed; the node then copies it at the next try."""
+_RETRY_S: Final = 3.0
+"""Time for an agent or an API server to start again."""
 _OF_THE_BINDING: Final = re.compile(r"(pv|volume(\.beta)?)\.kubernetes\.io/|volume\.wherry\.io/")
 
 
@@ -355,7 +357,10 @@ async def _copy_at_one_moment(work: TaskAttempt, parts: Sequence[_ClaimBackup]) 
         is_saved = True
 
     why = f"the PVCs {', '.join(names)} of one pod are on several nodes"
-    for _ in range(_MOMENT_TRIES if len(nodes) == 1 else 0):
+    for number in range(_MOMENT_TRIES if len(nodes) == 1 else 0):
+        await asyncio.sleep(number * _RETRY_S)
+        if not is_node_usable(work.world().nodes.get(nodes[0])):
+            raise TaskError(f"node {nodes[0]} is not Ready")
         await work.report_progress(f"taking the files at one moment on node {nodes[0]}")
         verdict = await work.holder.hold(
             HoldRequest(work.namespace, names, nodes[0], read, work.renew_holds)

@@ -172,7 +172,6 @@ class BackupClusterView:
         A set is formed by the claims that share a pod, also through a third, unless they accept a
         live copy. While no pod names a claim, its annotation tells which those were.
         """
-        namespace = claim.metadata.namespace
         unread = [claim]
         found: set[str] = set()
         while unread:
@@ -182,10 +181,32 @@ class BackupClusterView:
             found.add(meta.name)
             pods = [pod for pod in self.users.get(meta.key, ()) if not pod.finished]
             keys = [key for pod in pods for key in pod.claim_keys]
-            noted = backup.own_annotations(meta).get(backup.SET, "").split(",")
-            keys = keys or [f"{namespace}/{name}" for name in noted]
             unread += [self.claims[key] for key in keys if key in self.claims]
+            unread += [] if pods else self._noted_companions(one)
         return sorted(found - {claim.metadata.name})
+
+    def _noted_companions(self, claim: PersistentVolumeClaim) -> list[PersistentVolumeClaim]:
+        """Return the claims that last shared a pod with `claim`, which has no pod now.
+
+        Unless it asks for a stop, those are left out that have gone to another pod or node since.
+        Otherwise a PVC from which data was once migrated would stay in its successor's set.
+        """
+        meta = claim.metadata
+        names = backup.own_annotations(meta).get(backup.SET, "").split(",")
+        keys = (f"{meta.namespace}/{name}" for name in names)
+        noted = [self.claims[key] for key in keys if key in self.claims]
+        if backup.copy_kind(meta.annotations) == "stopped":
+            return noted
+        return [
+            other
+            for other in noted
+            if all(pod.finished for pod in self.users.get(other.metadata.key, ()))
+            and self._node_of(other) == self._node_of(claim)
+        ]
+
+    def _node_of(self, claim: PersistentVolumeClaim) -> str:
+        volume = self.bound_volume(claim)
+        return self.node_with_files(volume) if volume else ""
 
     def _joins_sets(self, claim: PersistentVolumeClaim) -> bool:
         meta = claim.metadata

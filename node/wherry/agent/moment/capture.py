@@ -45,6 +45,8 @@ QUIET_NS: Final = 600 * 10**9
 """A directory that has not changed for so long is read in place."""
 MAX_COPIED_INODES: Final = 1_000_000
 """The agent remembers each file of a copy, and looks at each twice during the pause."""
+_STUCK_S: Final = 60.0
+"""After this time, a pause that the guard has long ended no longer holds up probes and others."""
 _SHORT_PASS_S: Final = 1.0
 _MAX_PASSES: Final = 4
 _HOPELESS_FACTOR: Final = 3
@@ -162,7 +164,7 @@ class Moment:
 
     async def changed_directory(self) -> str:
         """Perform step 6: name a directory in place that has changed, or return ""."""
-        return await self._in_thread(self._find_changed_directory)
+        return await self._in_thread(self._find_changed_directory, self._user_uids())
 
     async def watch_room(self) -> None:
         """Raise `NoMomentError` when the local copy has to make room for the node's pods."""
@@ -199,7 +201,11 @@ class Moment:
         async with node.one_pause:
             pods = self._users()
             with node.probes.holding([pod.metadata.uid for pod in pods]):
-                await self._in_thread(self._copy_in_pause, pods)
+                try:
+                    async with asyncio.timeout(_STUCK_S):
+                        await self._in_thread(self._copy_in_pause, pods)
+                except TimeoutError:
+                    raise NoMomentError("the volumes' file system does not answer") from None
         for pod in pods:
             node.record_pause(pod, self.paused_s)
 
@@ -265,6 +271,7 @@ class Moment:
 
     def _copy_in_pause(self, pods: Sequence[Pod]) -> None:
         freezer = self._node.freezer
+        uids = [pod.metadata.uid for pod in pods]
         for pod in pods:
             if pod.status.phase == "Running" and not freezer.files([pod.metadata.uid]):
                 raise NoMomentError(f"pod {pod.metadata.name} has no cgroup with a freezer")
@@ -275,11 +282,12 @@ class Moment:
         def copy_until_unchanged() -> None:
             self._deadline = self._node.clock.monotonic() + MAX_PAUSE_S
             changed = ""
+            mapped = mapped_inodes(freezer.pids(uids))
             for number in range(_MAX_PASSES):
                 changed = self._update_copies(
                     Pass(
                         began_ns=0,
-                        mapped=(),
+                        mapped=mapped,
                         tick=self._tick,
                         is_paused=True,
                         compares_unsettled=number == 0,
@@ -291,9 +299,8 @@ class Moment:
                 f"{changed!r} keeps changing while the pods are paused: another program writes it"
             )
 
-        files = freezer.files(pod.metadata.uid for pod in pods)
         try:
-            length_s = freezer.pause(files, MAX_PAUSE_S, copy_until_unchanged)
+            length_s = freezer.pause(freezer.files(uids), MAX_PAUSE_S, copy_until_unchanged)
         except FreezeError as error:
             raise NoMomentError(f"the pods cannot be paused: {error}") from error
         except _PauseOverError:
@@ -304,11 +311,13 @@ class Moment:
             raise too_long
         self.paused_s = length_s
 
-    def _find_changed_directory(self) -> str:
+    def _find_changed_directory(self, uids: Collection[str]) -> str:
+        mapped = mapped_inodes(self._node.freezer.pids(uids))
         for volume, plan in zip(self._request.volumes, self._plans, strict=True):
             for path, before in plan.in_place.items():
                 try:
-                    is_same = survey(volume, path, (), self._tick).digest == before.digest
+                    after = survey(volume, path, mapped, self._tick)
+                    is_same = after.digest == before.digest and after.changed_ns < math.inf
                 except OSError as error:
                     if error.errno not in REPLACED:
                         raise

@@ -5,8 +5,8 @@
 
 Each FILE is a cgroup's `freezer.state` (v1) or `cgroup.freeze` (v2). The guard prints `frozen`
 when all their processes stand still. It thaws them when its standard input closes, as it does when
-the agent dies, or at the latest after SECONDS, for an agent that hangs. In the first case only, it
-then prints how many seconds the pause has lasted.
+the agent dies, or at the latest after SECONDS, for an agent that hangs. If the pause has lasted
+until its input closed, it then prints the pause's length in seconds.
 
 It imports only the standard library, so that it starts at once.
 """
@@ -43,6 +43,10 @@ def _freeze(file: Path) -> bool:
     return "frozen 1" in file.with_name("cgroup.events").read_text()
 
 
+def _is_thawed(file: Path) -> bool:
+    return file.exists() and file.read_text().strip() in ("THAWED", "0")
+
+
 def _leave_service(root: Path) -> None:
     """Move to the root cgroup: systemd kills all that a dead agent's service has left."""
     for hierarchy in (root, root / "systemd", root / "unified"):
@@ -63,9 +67,10 @@ def _pause(files: Sequence[Path], limit_s: float) -> None:
         sys.stdout.write("frozen\n")
         sys.stdout.flush()
         is_in_time = _is_released(began + limit_s - time.monotonic())
+        has_lasted = is_in_time and not any(map(_is_thawed, files))
     finally:
         thaw(files)
-    if is_in_time:
+    if has_lasted:
         sys.stdout.write(f"{time.monotonic() - began}\n")
 
 

@@ -3,7 +3,7 @@
 A pass notes each file's signature before it reads the file. The next pass skips a file with the
 same signature, unless it was *unsettled*, which means that it could change and keep its signature:
 
-* A process had it mapped (see `survey`).
+* A process had or has it mapped (see `survey`).
 * Its ctime was less than `SETTLE_NS` old. A second write can fall into the same tick of the file
   system's clock, and a write sets the ctime before it copies its data.
 
@@ -182,7 +182,8 @@ class _Walk:
     def _may_differ(self, copied: _Copied, status: os.stat_result) -> bool:
         if copied.signature != signature(status):
             return True
-        return self._pass.compares_unsettled and not copied.is_settled
+        is_unsettled = not copied.is_settled or status.st_ino in self._pass.mapped
+        return is_unsettled and self._pass.compares_unsettled
 
     def _open_and_update(self, directory: _Directory, name: str, copied: _Copied) -> None:
         is_file = copied.children is None
