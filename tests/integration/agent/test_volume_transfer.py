@@ -9,6 +9,7 @@ from pathlib import Path
 import orjson
 import pytest
 
+from support.agent.moments import moment_node
 from support.fake_api import FakeApi
 from support.file_trees import below, described, varied
 from support.pki.certificates import TestPki
@@ -43,7 +44,8 @@ class Nodes:
         tls = self.pki.files(f"system:node:{node}", server=True, name=node)
         root = self.home / node
         clock = SystemClock()
-        files = VolumeFiles(node, root, root / "pods", self.api, (tls.ca, tls.key, tls.cert))
+        identity = (tls.ca, tls.key, tls.cert)
+        files = VolumeFiles(node, root, root / "pods", self.api, identity, moment_node(root))
         await files.run()
         handle = handle or AgentServer([], self.api, clock, None, files).handle
         server = HttpServer(handle, host="127.0.0.1", port=0, clock=clock, tls=server_context(tls))

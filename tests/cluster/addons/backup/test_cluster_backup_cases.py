@@ -41,13 +41,13 @@ def test_restore_of_an_older_backup_keeps_the_replaced_data(volume: Backups) -> 
     volume.shell(FILL)
     files = volume.shell(SUMS)
     pod = volume.pod()["metadata"]["uid"]
-    assert "were not stopped" in volume("backup", "data")
+    assert "at one moment, without a pause" in volume("backup", "data")
     assert volume.pod()["metadata"]["uid"] == pod
     volume.shell("echo two > /data/second")
     volume("backup", "data")
     volume.shell("echo three > /data/third")
     _, first, _ = (line.split() for line in volume("backups").splitlines())
-    assert first[4:] == ["0", "KiB", "3", "files,", "live", "complete"]
+    assert first[4:] == ["0", "KiB", "3", "files,", "crash-consistent", "complete"]
     assert "from before that time" in volume.fails("restore", "data", "--at=1h")
     assert "those that are: node-1, node-2" in volume.fails("restore", "data", "--node=nope")
     old = volume.path()

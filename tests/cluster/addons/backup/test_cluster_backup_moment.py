@@ -58,7 +58,7 @@ def system(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backups]:
 def volume(system: Backups) -> Iterator[Backups]:
     made = system.namespace()
     yield made
-    print(made.kubectl.printed("logs", "deploy/app", "--tail=20"))  # shown with a failure
+    print(made.kubectl.printed("logs", "deploy/app", "--tail=5"))  # shown with a failure
     made.kubectl("delete", "namespace", made.kubectl.namespace, "--wait=false")
 
 
@@ -179,6 +179,18 @@ class PausedBackup:
 
     def is_frozen(self) -> bool:
         return self._state.read_text().strip() in ("FROZEN", "1")
+
+
+@pytest.mark.release
+def test_pvc_without_annotation_is_saved_in_the_stop_that_its_companion_asks_for(
+    volume: Backups,
+) -> None:
+    start_counter(volume, 1)
+    volume.kubectl("annotate", "pvc", "wal", "backup.wherry.io/stop=true")
+    assert "whose pods were stopped" in volume("backup", "data")
+    volume.kubectl("scale", "deploy/app", "--replicas=0")
+    volume("restore", "data", "--whole-set")
+    assert steps_behind(volume.path("data"), volume.path("wal")) in (0, 1)
 
 
 @pytest.mark.release

@@ -195,12 +195,13 @@ def test_verify_finds_backup_damage_and_the_documented_repair_works(
     assert "verification" not in volume.why()
 
 
-def test_backup_warns_of_live_database_files_until_pvc_is_annotated(volume: Backups) -> None:
+def test_live_database_copy_of_release_0_6_is_named_until_the_next_backup(volume: Backups) -> None:
     volume.deploy("node-1")
     assert "holds no file" in volume.warns("backup", "data")
     volume.shell("echo 15 > /data/PG_VERSION")
-    assert "holds files of PostgreSQL" in volume.warns("backup", "data")
-    volume.remedy(volume.why(), "kubectl annotate")
+    volume.kubectl("annotate", "pvc", "data", "backup.wherry.io/database=PostgreSQL")
+    assert "holds files of PostgreSQL" in volume.why()
+    volume.remedy(volume.why(), "wherry volume backup")
     assert "PostgreSQL" not in volume.why()
 
 

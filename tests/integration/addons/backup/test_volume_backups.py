@@ -111,6 +111,13 @@ def test_status_and_why_commands_report_backup_failures(
     assert cluster.ask(BINDINGS, method="POST", body=binding)[0] == 201
     assert "only a task in kube-system" in _everything_from(cluster, "default")
     assert _everything_from(cluster, "kube-system") == "403"
+    hold = "/api/v1/namespaces/default/pods/-/exec?action=hold&claim=disk&node=n"
+    upgrade = {"Connection": "Upgrade", "Upgrade": "tcp"}
+    codes = [
+        cluster.ask(hold, method="POST", headers=upgrade | {"Impersonate-User": user})[0]
+        for user in ("ann", "system:addon:backup")
+    ]
+    assert codes == [403, 400], "the add-on is refused only because the volume is no directory"
 
     # A restic of this machine is killed, and leaves its lock.
     password = yaml.safe_load((tmp_path / "r.yaml").read_text())["mastersPassword"]

@@ -20,6 +20,8 @@ COMPLETE = ("live", "record")
 def run(days_ago: float, *parts: str, uid: str = "u") -> list[ResticSnapshot]:
     """Return one run; the ids are `DAYS-PART`."""
     kinds = {"live": ["kind=files", "copy=live"], "stopped": ["kind=files", "copy=stopped"]}
+    kinds["moment"] = ["kind=files", "copy=crash-consistent"]
+    kinds["of-dump"] = ["kind=record", "copy=dump"]
     return [
         ResticSnapshot(
             f"{days_ago:g}-{part}",
@@ -56,6 +58,21 @@ def test_incomplete_runs_stay_until_a_newer_one_is_complete_and_are_bounded() ->
     assert kept(run(1, "live"), run(0, *COMPLETE)) == ["0-live", "0-record"]
     assert kept(run(1, *COMPLETE), run(0, "live")) == ["1-live", "1-record", "0-live"]
     assert len(kept(*(run(day, "live") for day in range(365)))) == 15
+
+
+def test_copy_without_its_record_is_live_and_never_chosen_or_kept_for_a_consistent_one() -> None:
+    good = run(400, "moment", "record")
+    failed = [run(day, "moment") for day in range(300, 0, -1)]
+    with_dump = run(0, "dump", "live", "of-dump")
+    assert {"400-moment", "400-record", "0-live", "0-dump"} <= set(kept(good, *failed, with_dump))
+    listed = snapshot_status_entries([*good, *failed[-1], *with_dump], NOW)
+    assert [(each.content, each.complete) for each in listed] == [
+        ("crash-consistent", True),
+        ("live", False),
+        ("live", False),
+        ("db.sql", True),
+    ]
+    assert [each.id for each in newest_run_snapshots(listed, NOW + 9, dump=False)] == ["400-mome"]
 
 
 def test_retention_drops_the_pre_stop_copy_and_keeps_user_snapshots() -> None:

@@ -177,14 +177,16 @@ def test_dump_comes_from_one_running_pod_of_each_controller_with_its_first_pvc(p
     ("others", "companions"),
     [
         ([*data("wal", STOP), pod("p", "c", "wal")], ["wal"]),
-        ([*data("wal"), pod("p", "c", "wal")], []),
+        ([*data("wal"), pod("p", "c", "wal")], ["wal"]),
+        ([*data("wal", {backup.STOP: "false"}), pod("p", "c", "wal")], []),
         ([*data("wal", STOP | LEFT_OUT), pod("p", "c", "wal")], []),
         ([*data("wal", STOP, meta=DELETING), pod("p", "c", "wal")], []),
         ([*data("wal", STOP), pod("p", "c", "wal", phase="Failed")], []),
     ],
 )
-def test_pvcs_of_a_running_pod_that_ask_for_a_stop_are_saved_together(others, companions):
-    found = world(*data("c", STOP), *others)
+@pytest.mark.parametrize("notes", [STOP, {}])
+def test_pvcs_of_a_running_pod_are_saved_together(notes, others, companions):
+    found = world(*data("c", notes), *others)
     assert found.companion_claims(first_claim(found)) == companions
 
 

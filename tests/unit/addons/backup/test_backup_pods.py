@@ -18,9 +18,11 @@ SECRET = {
 }
 
 
-def rendered(name: str, secret: dict[str, bytes]) -> dict:
+def rendered(name: str, secret: dict[str, bytes], **more) -> dict:
     text = Path(copy_pods.__file__).with_name("manifests").joinpath("pod.yaml").read_text()
-    step = copy_pods.CopyStep(claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name})
+    step = copy_pods.CopyStep(
+        claim_uid="u", node="n1", path="/s/pv", variables={"STEP": name}, **more
+    )
     return copy_pods.render_pod(yaml.safe_load(text)["template"], "p", step, Restic(secret))["spec"]
 
 
@@ -40,6 +42,14 @@ def test_each_backup_step_gets_write_access_only_to_mounts_it_needs(
     (container,) = rendered(step, SECRET | {"RESTIC_REPOSITORY": b"/mnt/nas"})["containers"]
     assert {m["name"]: m["readOnly"] for m in container["volumeMounts"][3:]} == mounts
     assert (len(container["env"]) == 1) == (step in ("swap", "look"))
+
+
+def test_directories_in_place_are_mounted_into_the_local_copy_as_sub_paths() -> None:
+    spec = rendered("save", SECRET, volume="/s/live", in_place=["a/b"])
+    mount = {"name": "in-place", "subPath": "a/b", "mountPath": "/data/a/b", "readOnly": True}
+    source = {"name": "in-place", "hostPath": {"path": "/s/live", "type": "Directory"}}
+    assert mount in spec["containers"][0]["volumeMounts"]
+    assert source in spec["volumes"]
 
 
 def test_the_container_that_reads_the_volume_cannot_read_the_password() -> None:

@@ -279,7 +279,7 @@ def claims(*names: str, notes: Json, pods: tuple[str, ...] = (), **more: Any) ->
 STOP = {backup.STOP: "true"}
 
 
-def test_stop_annotated_pvcs_of_one_pod_share_one_backup_task() -> None:
+def test_pvcs_of_one_pod_share_one_backup_task() -> None:
     def nightly(of: BackupClusterView) -> str:
         return "".join(
             each.body["spec"]["claim"] for each in schedule.nightly_backup_tasks(of, NIGHT, NIGHT)
@@ -287,11 +287,18 @@ def test_stop_annotated_pvcs_of_one_pod_share_one_backup_task() -> None:
 
     of = claims(*"abcd", notes=STOP, pods=("ab", "bc", "d"))
     assert (of.companion_claims(of.claims["ns/a"]), nightly(of)) == (["b", "c"], "ad")
-    assert nightly(claims(*"ab", notes={}, pods=("ab",))) == "ab"
+    assert nightly(claims(*"ab", notes={}, pods=("ab",))) == "a"
+    assert nightly(claims(*"ab", notes={backup.STOP: "false"}, pods=("ab",))) == "ab"
     assert changes(claims(*"ab", notes=STOP, pods=("ab",))) == {backup.SET: "a"}
     assert nightly(claims(*"ab", notes=STOP | {backup.SET: "a,b"})) == "a", "between two pods"
     both = {name: task(name, claim=name) for name in "ac"}
     assert len(startable(dataclasses.replace(of, tasks=both), (), ())) == 1
+
+
+def test_pvc_without_a_pod_leaves_the_set_of_one_that_has_gone_to_another_pod() -> None:
+    for pods, companions in (((), ["b"]), (("b",), [])):
+        of = claims(*"ab", notes={backup.SET: "a,b"}, pods=pods)
+        assert of.companion_claims(of.claims["ns/a"]) == companions
 
 
 def refilled(of: BackupClusterView, *missing: str) -> tuple[list[str], list[str]]:

@@ -196,22 +196,12 @@ def test_a_dump_has_a_size_limit_that_only_an_administrator_sets(
     play(story)
 
 
-@pytest.mark.parametrize(
-    ("report", "warning"),
-    [
-        (ScriptReport(database="MongoDB"), f"{backup.STOP}=true"),
-        (ScriptReport(state="empty"), "mountPath"),
-    ],
-)
-def test_a_backup_warns_of_a_live_database_and_of_no_files(
-    report: ScriptReport, warning: str
-) -> None:
+def test_a_backup_warns_of_no_files() -> None:
     async def story(c: Cluster) -> None:
         await c.application()
-        c.report, work = report, await c.work("Backup")
+        c.report, work = ScriptReport(state="empty"), await c.work("Backup")
         await back_up_claim(work)
-        assert warning in work.warnings[0]
-        assert c.notes().get(backup.DATABASE, "") == report.database
+        assert "mountPath" in work.warnings[0]
 
     play(story)
 

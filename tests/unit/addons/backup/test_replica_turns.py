@@ -20,6 +20,7 @@ from support.fake_api import FakeApi
 from support.objects.claims import HOSTNAME, Json, claim, mounts, volume
 from support.waiting import eventually
 from wherry.addons.backup.master import BackupHealth, Controller
+from wherry.addons.backup.one_moment import AgentHolder, HoldRequest, Verdict
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import POD, POD_DISRUPTION_BUDGET, Kind
@@ -180,6 +181,29 @@ def test_replicas_stop_in_turn_and_the_primary_last(
         await eventually(lambda: not any(backup.STOPPED in db.annotations(n) for n in ROLES))
         warned = [each["involvedObject"]["name"] for each in db.api.objects(kinds.EVENT)]
         assert warned == (["db-1"] if has_budgets else [])
+
+    play(tmp_path, story)
+
+
+def test_replicas_without_annotations_pause_in_turn(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pauses = []
+
+    async def hold(request: HoldRequest) -> Verdict:
+        pauses.extend(request.claims)
+        await asyncio.sleep(RESTART_S)
+        pauses.extend(request.claims)
+        return Verdict()
+
+    monkeypatch.setattr(AgentHolder, "hold", staticmethod(hold))
+
+    async def story(db: Database) -> None:
+        unannotated = orjson.dumps({"metadata": {"annotations": {backup.STOP: None}}})
+        for name in ROLES:
+            await db.api.patch(kinds.PERSISTENT_VOLUME_CLAIM, name, unannotated, "default")
+        await db.back_up(*ROLES)
+        assert (pauses, db.stops) == (sorted([*ROLES] * 2), [])
 
     play(tmp_path, story)
 
