@@ -2,14 +2,18 @@
 
 Needs root.
 
-One installed system saves to an S3 server on the same machine. Bare restic is the program of the
-pods' image, on the same directory, with an empty repository on that server. A claim of a fiftieth
-of the size goes first, and gives the memory to compare with.
+One installed system saves to an S3 server on the same machine, or with `--folder` to its own disk.
+Bare restic is the program of the pods' image, on the same directory, with an empty repository at
+that place. A claim of a fiftieth of the size goes first, and gives the memory to compare with.
+
+With `--busy`, a pod keeps writing to each claim. All files are new, so the node copies them all
+before it pauses that pod.
 """
 
 import argparse
 import json
 import os
+import re
 import sys
 import time
 from collections import Counter
@@ -30,6 +34,7 @@ from vmlib.layout import MASTER
 
 ADMIN = "KUBECONFIG=/var/lib/wherry/admin.kubeconfig"
 LONG_S = 3600
+FOLDER = "/srv/backups"
 WORKLOAD = """
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -41,9 +46,13 @@ kind: Pod
 metadata: {name: NAME}
 spec:
   restartPolicy: Never
-  containers: [{name: a, image: busybox, command: ["true"], volumeMounts: [{name: a, mountPath: /a}]}]
+  terminationGracePeriodSeconds: 0
+  containers: [{name: a, image: busybox, command: COMMAND, volumeMounts: [{name: a, mountPath: /a}]}]
   volumes: [{name: a, persistentVolumeClaim: {claimName: NAME}}]
 """  # noqa: E501
+
+
+WRITER = '[sh, -c, "while sleep 0.01; do echo >> /a/log; done"]'
 
 
 def directory_of(system: System, claim: str) -> Path:
@@ -53,10 +62,15 @@ def directory_of(system: System, claim: str) -> Path:
     return system.outside((spec.get("local") or spec["hostPath"])["path"])
 
 
+def workload(name: str, command: str) -> str:
+    """Return the manifests of a claim, and of a pod that runs `command` on it."""
+    return WORKLOAD.replace("NAME", name).replace("COMMAND", command)
+
+
 def filled_claim(system: System, name: str, size_bytes: int, files: int) -> Path:
     """Make a claim with files that neither compress nor repeat; return its directory."""
     kubectl = partial(system.run, "env", ADMIN, "kubectl")
-    apply = partial(kubectl, "apply", "-f-", stdin=WORKLOAD.replace("NAME", name))
+    apply = partial(kubectl, "apply", "-f-", stdin=workload(name, '["true"]'))
     until(apply, "the claim", timeout_s=120, interval_s=1)
     until(
         lambda: "Completed" in kubectl("get", "pod", name), "its pod", timeout_s=300, interval_s=1
@@ -100,6 +114,8 @@ def main() -> int:
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--files", type=int, help="default: 40 for each megabyte")
     parser.add_argument("--memory-only", action="store_true", help="without bare restic")
+    parser.add_argument("--folder", action="store_true", help="save to a folder, not to S3")
+    parser.add_argument("--busy", action="store_true", help="a pod writes during the backup")
     parser.add_argument("--json", type=Path)
     flags = parser.parse_args()
     size_bytes = flags.megabytes * 10**6
@@ -111,9 +127,13 @@ def main() -> int:
         system.install("--enable", "backup")
         login = [f"{name}={value}" for name, value in S3_LOGIN.items()]
         wherry = partial(system.run, "env", ADMIN, *login, "wherry", timeout_s=LONG_S)
-        wherry("recovery", "setup", f"s3:{S3}/backups", "/root/recovery.yaml")
+        kubectl = partial(system.run, "env", ADMIN, "kubectl")
+        system.run("mkdir", "-p", FOLDER)
+        location = FOLDER if flags.folder else f"s3:{S3}/backups"
+        wherry("recovery", "setup", location, "/root/recovery.yaml")
         wherry("volume", "backup", "--all")  # no nightly run is then due
-        place = [f"RESTIC_REPOSITORY=s3:{S3}/backups/bare", "RESTIC_PASSWORD=bare"]
+        outside = system.outside(FOLDER) if flags.folder else location
+        place = [f"RESTIC_REPOSITORY={outside}/bare", "RESTIC_PASSWORD=bare"]
         program = ["env", *login, *place, str(restic.program()), "--no-cache", "--quiet"]
 
         def bare(*arguments: str) -> None:
@@ -121,7 +141,17 @@ def main() -> int:
             os.sync()  # Wherry's restore, too, ends when the files are on the disk
 
         def ours(verb: str, claim: str) -> tuple[float, Counter[str]]:
-            return measured(system, partial(wherry, "volume", verb, claim))
+            is_written = flags.busy and verb == "backup"
+            if is_written:
+                kubectl("apply", "-f-", stdin=workload(claim, WRITER))
+                kubectl("wait", "--for=condition=Ready", f"pod/{claim}", "--timeout=300s")
+            result = measured(system, partial(wherry, "volume", verb, claim))
+            if is_written:
+                events = kubectl("get", "events", f"--field-selector=involvedObject.name={claim}")
+                pause_s = float(re.findall(r"Paused for (\S+) s", events)[-1])
+                report.add(f"pause of the {claim} claim's pod", pause_s, "s", "<= 10")
+                kubectl("delete", "pod", claim)
+            return result
 
         bare("init")
         filled_claim(system, "small", size_bytes // 50, max(1, files // 50))
@@ -140,13 +170,16 @@ def main() -> int:
                 os.sync()
                 floor_s, _ = measured(system, floor)
                 report.add(f"{verb} by bare restic", floor_s, "s")
-                report.add(f"{verb}: against bare restic", took_s / floor_s, "x", "<= 1.35")
+                aim = "<= 1.5" if flags.busy else "<= 1.35"
+                report.add(f"{verb}: against bare restic", took_s / floor_s, "x", aim)
             report.add(f"{verb}: peak memory of Wherry's processes", peak["python"], "MB")
             growth = peak["python"] / small[verb][1]["python"]
             report.add(f"{verb}: against that for a fiftieth", growth, "x", "<= 1.1")
             report.add(f"{verb}: peak memory of restic", peak["restic"], "MB")
         restored = directory_of(system, "large")
-        differing = attempt(["diff", "-rq", str(directory), str(restored)], timeout_s=LONG_S)
+        differing = attempt(
+            ["diff", "-rq", "--exclude=log", str(directory), str(restored)], timeout_s=LONG_S
+        )
         report.add(
             "files that differ after the restore",
             len(differing.stdout.splitlines()) or differing.returncode,
