@@ -229,6 +229,7 @@ def test_pod_is_thawed_whatever_dies_during_the_pause(volume: Backups, victim: s
         if paused.agent.is_running():
             paused.agent.resume()
         restart()
+        volume.lab.attempt("start", "master-1", "addon-backup")
         paused.command.wait(300)
     assert "with a pause of" in volume("backup", "data")
     assert volume.pod()["metadata"]["uid"] == pod

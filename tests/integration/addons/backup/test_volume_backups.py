@@ -6,6 +6,8 @@ import os
 import random
 import subprocess
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
@@ -111,13 +113,8 @@ def test_status_and_why_commands_report_backup_failures(
     assert cluster.ask(BINDINGS, method="POST", body=binding)[0] == 201
     assert "only a task in kube-system" in _everything_from(cluster, "default")
     assert _everything_from(cluster, "kube-system") == "403"
-    hold = "/api/v1/namespaces/default/pods/-/exec?action=hold&claim=disk&node=n"
-    upgrade = {"Connection": "Upgrade", "Upgrade": "tcp"}
-    codes = [
-        cluster.ask(hold, method="POST", headers=upgrade | {"Impersonate-User": user})[0]
-        for user in ("ann", "system:addon:backup")
-    ]
-    assert codes == [403, 400], "the add-on is refused only because the volume is no directory"
+    assert "is forbidden" in _hold_as(cluster, "ann")
+    assert "has no directory on a node" in _hold_as(cluster, "system:addon:backup")
 
     # A restic of this machine is killed, and leaves its lock.
     password = yaml.safe_load((tmp_path / "r.yaml").read_text())["mastersPassword"]
@@ -142,6 +139,16 @@ def test_status_and_why_commands_report_backup_failures(
         pack.write_bytes(pack.read_bytes()[::-1])
     jobs_again()
     assert "the check of the repositories has failed" in status()
+
+
+def _hold_as(cluster: HollowCluster, user: str) -> str:
+    """Ask for the action `hold` on the PVC `disk`, and return the refusal."""
+    address = cluster.server.removeprefix("https://")
+    headers = {"Connection": "Upgrade", "Upgrade": "tcp", "Impersonate-User": user}
+    with closing(HTTPSConnection(address, context=cluster.tls("admin"))) as connection:
+        path = "/api/v1/namespaces/default/pods/-/exec?action=hold&claim=disk&node=n"
+        connection.request("POST", path, headers=headers)
+        return connection.getresponse().read().decode()
 
 
 def _everything_from(cluster: HollowCluster, namespace: str) -> str:
