@@ -286,3 +286,4 @@ def test_on_a_small_disk_only_the_directories_that_change_are_copied(
         assert "is intact" not in volume("verify", "data")
     finally:
         call([*there, "umount", "--lazy", root])
+        Path(root).with_name("volume-disks").unlink()  # or the node waits for that disk

@@ -145,6 +145,7 @@ def test_unmounted_disk_does_not_trigger_an_automatic_restore(volume: Backups) -
     assert ("refill" in volume.kubectl("get", "backuptasks"), [*root.iterdir()]) == (False, [])
     root.rmdir()
     disk.rename(root)
+    root.with_name("volume-disks").unlink()  # or node-2 refuses the new volumes of later tests
     assert volume.shell("cat /data/a") == "newer\n"
 
 
