@@ -170,7 +170,7 @@ class Hold:
             if left := await self.stop_pods():
                 raise HoldError(f"pod {left[0]} has not stopped yet")
             await self.delete_misplaced_pods(place.node)
-            await self._patch(PERSISTENT_VOLUME, volume.metadata, volume_move_patch(place))
+            await self._patch(PERSISTENT_VOLUME, volume.metadata, volume_move_patch(volume, place))
         node = local_path.owner(volume.metadata.annotations)
         await provision(self.api, self.namespace, self.claim, node)
 

@@ -40,6 +40,7 @@ from wherry.agent.storage.drivers.local_path_survey import DirectorySurvey
 from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S
 from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.lost_volumes import KnownMountPoints, LostVolumeGuard
+from wherry.agent.storage.mark_writer import MarkWriter
 from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD
@@ -155,6 +156,7 @@ class HollowFleet:
         self._pods.add_listener(self._pod_changed)
         self._nodes.add_listener(self._node_changed)
         self._reclaimer = Reclaimer(api, self._nodes, names, self._directories, rng)
+        self._mark_writer = MarkWriter(api, self._nodes, self.guards)
         self._pods.add_relist_listener(self._statuses.pod_relisted)
         self._nodes.add_relist_listener(self._node_relisted)
         self._heartbeats = HeartbeatScheduler([a.heartbeat for a in self.agents.values()], rng)
@@ -250,6 +252,7 @@ class HollowFleet:
                 self._recorder,
                 self._heartbeats,
                 self._reclaimer,
+                self._mark_writer,
                 *(each.kept for each in self._directories.values()),
                 *(each.survey for each in self.guards.values()),
             )

@@ -410,6 +410,7 @@ class NodeAgent:
             self._checkpoint.trouble,
             self.storage.kept.trouble,
             self.storage.guard.survey.trouble,
+            self.storage.mark_writer.trouble,
         )
         return "; ".join(each.message for each in troubles if each.message) or None
 

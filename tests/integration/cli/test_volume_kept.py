@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from support import ROOT
@@ -31,6 +32,7 @@ from support.clusters.undo import Shop, new_shop
 from support.waiting import until
 from wherry.api.errors import ExpiredError, ForbiddenError, UnavailableError, WherryError
 from wherry.api.objects import fence
+from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.claim_hold import HOLD, NEXT, Next, annotation_patch, volume_move_patch
 from wherry.api.volumes.kept import (
     DISPLACED,
@@ -376,7 +378,8 @@ def test_a_swap_between_nodes_goes_on_after_each_step_of_the_server(shop, hollow
     query = f"action=displace&node={B}&volume={name}&claimUid={name.removeprefix('pvc-')}"
     assert hollow.ask(f"/api/v1/nodes/{B}/proxy/keptVolumes?{query}", method="POST")[0] == 200
     place = Next(kept.id, A, A, f"{hollow.directory}/volumes/{A}/{name}.{kept.id}")
-    for patch in (annotation_patch(NEXT, place), volume_move_patch(place))[: steps - 1]:
+    moved = msgspec.convert(volume_of(shop, "data"), PersistentVolume)
+    for patch in (annotation_patch(NEXT, place), volume_move_patch(moved, place))[: steps - 1]:
         shop.patch(f"pv/{name}", patch)
     assert f"stay on node {B} until you run" in volume(shop, "restore data --kept")
     assert (read_rows(shop, "data"), copies(shop, shop.name)) == ("old", 1)

@@ -190,7 +190,7 @@ class KeptVolumeRequest:
             reply = await self._ask_agent(home, action="displace", **target)
             left = reply or KeptReply(old_directory=path)
             announced = await self._patch_volume(volume.metadata, annotation_patch(NEXT, place))
-            await self._patch_volume(announced, volume_move_patch(place))
+            await self._patch_volume(announced, volume_move_patch(volume, place))
         done = await self._instruct_agent(kept.node, action="restore", id=kept.id, **target)
         old = f"{path} on node {home}" if left.old_directory else ""
         return KeptReply(volumes=left.volumes + done.volumes, old_directory=old)

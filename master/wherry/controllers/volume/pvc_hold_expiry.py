@@ -79,7 +79,7 @@ class DirectorySwitchController:
     """Finishes or cancels a volume's interrupted switch to a new directory.
 
     It acts on a PersistentVolume whose annotation announces the switch, once the hold on its claim
-    is gone.
+    is gone. A volume that follows its files is switched at once.
     """
 
     name = f"{NAME}-switch"
@@ -94,6 +94,8 @@ class DirectorySwitchController:
         volume = env.caches[VOLUME].get(key)
         if volume is None or (place := next_of(volume.metadata)) is None:
             return NOTHING
+        if place.follows is not None:
+            return Result([patch(VOLUME, volume.metadata, volume_move_patch(volume, place))])
         namespace, name = split_key(volume.claim_key)
         claim = await env.fetch(CLAIM, name, namespace) if name else None
         record = record_of(claim.metadata) if claim is not None else None
@@ -106,5 +108,5 @@ class DirectorySwitchController:
             if (its := next_of(first.metadata)) is not None and its.id == place.id:
                 return Result(again_s=1.0)
             if local_path.path_of(first).endswith(f".{place.id}"):
-                body = volume_move_patch(place)
+                body = volume_move_patch(volume, place)
         return Result([patch(VOLUME, volume.metadata, body)])

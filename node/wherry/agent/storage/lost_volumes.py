@@ -10,6 +10,9 @@ if the directory of a used local-path volume is missing:
 An empty directory may be all that a program has left. Its pod waits only if the volume has a
 backup, or its disk is not mounted. The agent knows the disks from /etc/fstab, and from the mount
 points on which it has seen volumes.
+
+A directory that a move or a restore has superseded is never mounted
+(`wherry.api.volumes.superseded`).
 """
 
 import asyncio
@@ -40,6 +43,10 @@ from wherry.process.files import atomic_write
 
 _ANSWER_S: Final = 5.0
 _FSTAB: Final = Path("/etc/fstab")
+
+
+class SupersededError(MountError):
+    """A volume points at a directory whose files have gone on to another one."""
 
 
 class KnownMountPoints:
@@ -122,9 +129,11 @@ class LostVolumeGuard:
         if source is None or (ref := volume.spec.claim_ref) is None:
             return
         path = Path("/", source.path)
-        await self.survey.take_back(volume)
+        await self._refuse_superseded(volume, ref, path)
         await self._threads.call(path, self._disks.remember, path)
         if (state := await self._threads.call(path, _content_state, path)) == "filled":
+            if self._directories.owns(volume):
+                await self._kept.note_owner(volume)
             return
         if state == "half restored":
             restore = f"wherry volume restore {ref.name} -n {ref.namespace}"
@@ -136,6 +145,36 @@ class LostVolumeGuard:
                 await self._api.patch(NODE, self._kept.node, patch)
             if not loss.is_allowed:
                 raise MountError(describe_loss(loss))
+
+    async def check_backup_source(self, path: Path) -> None:
+        """Keep a backup pod off a superseded directory, which would become the newest backup."""
+        if await self._kept.is_superseded(path):
+            # The add-on ends a task at once at these words of the kubelet.
+            raise SupersededError(f"hostPath type check failed: {path} is superseded")
+
+    async def _refuse_superseded(
+        self, volume: PersistentVolume, ref: ObjectReference, path: Path
+    ) -> None:
+        if mark := await self.survey.find_files(volume):
+            message = (
+                f"a move or a restore has taken the files of PVC {ref.name} from {path} to "
+                f"{mark.successor.path} on node {mark.successor.node}. Its volume follows them"
+            )
+            if mark.directory == str(path):
+                raise SupersededError(message)
+            raw = await self._api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
+            notes = msgspec.json.decode(raw, type=Meta).metadata.annotations
+            if not backup.is_true(notes, backup.ALLOW_EMPTY):
+                raise SupersededError(
+                    f"{message}, unless another PVC has them. To start without the files: kubectl "
+                    f"annotate --overwrite pvc {ref.name} -n {ref.namespace} "
+                    f"{backup.ALLOW_EMPTY}=true"
+                )
+        if local_path.owner(volume.metadata.annotations) and await self._kept.is_superseded(path):
+            raise SupersededError(
+                f"a move or a restore has superseded {path}, and the record of where its files "
+                f"went is damaged. Find them with: wherry volume list --kept -n {ref.namespace}"
+            )
 
     async def _find_loss(
         self, volume: PersistentVolume, ref: ObjectReference, path: Path, state: str

@@ -25,6 +25,7 @@ from wherry.agent.storage.interface import VolumeDriver
 from wherry.agent.storage.kept.flags import DEFAULT_KEEP_S, KeepSeconds
 from wherry.agent.storage.kept.volumes import KeptVolumes
 from wherry.agent.storage.lost_volumes import KnownMountPoints, LostVolumeGuard
+from wherry.agent.storage.mark_writer import MarkWriter
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.pod_volume_directories import Volumes
 from wherry.agent.storage.projection import MountError
@@ -104,6 +105,7 @@ class NodeStorage(PodPlugin):
         nodes.add_relist_listener(lambda _: survey.look_again())
         self.guard = LostVolumeGuard(api, survey, KnownMountPoints(root / "volume-disks"))
         self._reclaimer = Reclaimer(api, nodes, [node], {node: directories}, rng)
+        self.mark_writer = MarkWriter(api, nodes, {node: self.guard})
         self._expansion = expansion = VolumeExpander(api, node, clock, self._record_pod_event)
         self._csi = CSIVolumes(
             api,
@@ -160,7 +162,7 @@ class NodeStorage(PodPlugin):
         """Run plugin registration, CSI upkeep, volume expansion and local-path reclaiming."""
         watcher = PluginWatcher(self.kubelet_dir, self.plugin_handlers)
         async with asyncio.TaskGroup() as tasks:
-            local = (self._reclaimer, self.kept, self.guard.survey)
+            local = (self._reclaimer, self.kept, self.guard.survey, self.mark_writer)
             for part in (*local, self._csi, self._csi.plugins, self._expansion, watcher):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
             tasks.create_task(

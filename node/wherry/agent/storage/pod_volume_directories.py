@@ -38,14 +38,16 @@ from wherry.agent.storage.interface import (
     VolumeRequest,
     VolumeUsage,
 )
-from wherry.agent.storage.lost_volumes import LostVolumeGuard
+from wherry.agent.storage.lost_volumes import LostVolumeGuard, SupersededError
 from wherry.agent.storage.metrics import plugin_name, time_operation
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, VolumeFile
-from wherry.agent.storage.pvc_lookup import bound_volume
+from wherry.agent.storage.pvc_lookup import bound_volume, forget_bound_volume
 from wherry.agent.storage.sub_path import bind_sub_path
 from wherry.agent.storage.volume_io_threads import VolumeThreads
 from wherry.api.errors import WherryError
+from wherry.api.objects.storage import PersistentVolume
+from wherry.api.volumes.backup import POD_LABEL
 from wherry.client.api import Api
 
 log = logging.getLogger(__name__)
@@ -139,7 +141,9 @@ class Volumes:
         try:
             request = await self._build_request(pod, volume)
             if request.persistent is not None:
-                await self._guard.admit(request.persistent)
+                await self._admit(request, request.persistent)
+            elif volume.host_path is not None and POD_LABEL in pod.metadata.labels:
+                await self._guard.check_backup_source(Path(volume.host_path.path))
             self._reserve(request)
             driver = self._drivers[request.directory.parent.name]
             self._asked.setdefault(pod.metadata.uid, {})[volume.name] = request
@@ -186,6 +190,14 @@ class Volumes:
             )
         except (MountError, OSError) as error:
             log.warning("backup agents will not find %s: %s", target, _format_error(error))
+
+    async def _admit(self, request: VolumeRequest, volume: PersistentVolume) -> None:
+        try:
+            await self._guard.admit(volume)
+        except SupersededError:
+            state = self.pod_dir(request.pod.metadata.uid) / STATE
+            await forget_bound_volume(request.volume, state)
+            raise
 
     async def _build_request(self, pod: Pod, volume: Volume) -> VolumeRequest:
         bound = None

@@ -14,10 +14,12 @@ import msgspec
 from wherry.agent.spec.views import Pod
 from wherry.agent.spec.volume_views import Volume
 from wherry.agent.storage.projection import MountError
-from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from wherry.api import local_path
+from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from wherry.api.objects import Decoder, Meta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.volumes.claim_hold import why_held
+from wherry.api.volumes.superseded import SWITCHED
 from wherry.client.api import Api
 from wherry.process.files import atomic_write, sync_directory
 
@@ -60,8 +62,25 @@ async def read_bound_volume(api: Api, pod: Pod, volume: Volume) -> bytes:
     if (affinity := found.spec.node_affinity.required) is not None:
         node = msgspec.json.decode(await api.get(NODE, pod.spec.node_name), type=Meta)
         if not affinity.matches(node.metadata):
+            if SWITCHED in found.metadata.annotations:
+                await _leave_for_volume(api, pod, found)
             raise MountError("NodeAffinity check failed: no matching NodeSelectorTerms")
     return raw
+
+
+async def _leave_for_volume(api: Api, pod: Pod, volume: PersistentVolume) -> None:
+    """Delete a pod whose volume has gone to another node, if its controller makes a new one."""
+    meta = pod.metadata
+    if (node := local_path.owner(volume.metadata.annotations)) == pod.spec.node_name:
+        return
+    if meta.controller is not None:
+        await api.delete(POD, meta.name, meta.namespace, uid=meta.uid)
+    raise MountError(f"its volume is on node {node} now, so the pod has to be created again")
+
+
+async def forget_bound_volume(volume: Volume, state: Path) -> None:
+    """Make the next call of `bound_volume` ask the API again."""
+    await asyncio.to_thread((state / f"{volume.name}.json").unlink, missing_ok=True)
 
 
 def _why_claim_unusable(claim: PersistentVolumeClaim, pod: Pod, volume: Volume) -> str:

@@ -4,6 +4,7 @@ Each module describes one agreement between those components. Read `claim_hold.p
 
     claim_hold       keeps a PVC's pods stopped while its volume is moved
     kept             the files that a node keeps of deleted volumes, and how they are restored
+    superseded       keeps a volume from going back to a directory that it has left
     old_directories  tells which of a node's directories no PersistentVolume uses
     backup           the kind BackupTask, and the annotations of the backup add-on
     rehearsal        marks a cluster that was restored as a rehearsal

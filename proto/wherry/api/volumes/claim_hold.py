@@ -7,7 +7,8 @@ live before a pod's first mount, does not mount.
     1. `HOLD` on the claim. The holder changes it every few seconds.
     2. The holder lists the pods that have a node, and deletes them. Any other pod sees the hold.
     3. `NEXT` on the volume names a node and a directory, which the holder fills.
-    4. One patch of the volume writes the new path and node, and removes `NEXT`.
+    4. One patch of the volume writes the new path and node, and removes `NEXT`. It also has
+       the old directory marked (`superseded`).
     5. The holder removes `HOLD`.
 
 The controller manager removes a `HOLD` that has not changed for `EXPIRES_S` by its own clock, and
@@ -28,6 +29,7 @@ from wherry.api import local_path
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.kept import RESTORING
+from wherry.api.volumes.superseded import SWITCHED, Place, Switch, encode, leaving_annotations
 
 HOLD: Final = "volume.wherry.io/hold"
 NEXT: Final = "volume.wherry.io/next"
@@ -50,6 +52,7 @@ class Next(msgspec.Struct, frozen=True, omit_defaults=True):
     """The value of the annotation `volume.wherry.io/next`: where a volume is about to move.
 
     `id` identifies the hold, and `hostname` is the target node's `kubernetes.io/hostname` label.
+    With `follows`, the files are there already, and no hold is needed.
     """
 
     id: str = ""
@@ -57,6 +60,7 @@ class Next(msgspec.Struct, frozen=True, omit_defaults=True):
     hostname: str = ""
     path: str = ""
     first: str = ""
+    follows: Switch | None = None
 
 
 def record_of(claim: ObjectMeta) -> Record | None:
@@ -99,11 +103,15 @@ def annotation_patch(name: str, value: Record | Next | None) -> dict[str, Any]:
     return {"metadata": {"annotations": {name: text}}}
 
 
-def volume_move_patch(place: Next) -> dict[str, Any]:
+def volume_move_patch(volume: PersistentVolume, place: Next) -> dict[str, Any]:
     """Return the patch that moves a volume to its announced directory and node."""
     term = {"key": local_path.HOSTNAME, "operator": "In", "values": [place.hostname]}
+    if place.follows is None:
+        notes = leaving_annotations(volume, Place(place.node, place.hostname, place.path))
+    else:
+        notes = {SWITCHED: encode(place.follows)}
     return {
-        "metadata": {"annotations": {NEXT: None, local_path.OWNER: place.node}},
+        "metadata": {"annotations": {NEXT: None, local_path.OWNER: place.node, **notes}},
         "spec": {
             "local": {"path": place.path},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [term]}]}},

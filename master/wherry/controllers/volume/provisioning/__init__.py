@@ -6,6 +6,7 @@ through Kubernetes' annotations, so other provisioners work beside them.
 
 There are two backends. `local_path.py` makes each volume a directory on a node;
 `local_path_origin.py` and `local_path_use.py` record whose that volume is and whether it has a
-directory. `csi.py` calls a CSI driver with the parameters from `csi_parameters.py`, and
-`attacher.py` carries out that driver's VolumeAttachments.
+directory, and `local_path_marks.py` keeps it off the directories that it has left. `csi.py` calls a
+CSI driver with the parameters from `csi_parameters.py`, and `attacher.py` carries out that driver's
+VolumeAttachments.
 """

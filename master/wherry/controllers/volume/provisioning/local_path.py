@@ -35,6 +35,7 @@ from wherry.controllers.volume.provisioning.backend import (
     ProvisionRequest,
     WrongNodeError,
 )
+from wherry.controllers.volume.provisioning.local_path_marks import MarkCourier, MarkFollower
 from wherry.controllers.volume.provisioning.local_path_origin import (
     OriginRecorder,
     origin_annotation,
@@ -58,6 +59,8 @@ def local_path_controllers() -> tuple[Controller, ...]:
         StorageClassPublisher(),
         OriginRecorder(NAME),
         UseRecorder(NAME),
+        MarkCourier(NAME),
+        MarkFollower(NAME),
     )
 
 

@@ -4,14 +4,16 @@
 * A Bound volume that lacks it gets its own files back, if the node has them. A restore of the store
   brings deleted volumes back. Their files may be kept, or `wherry undo` may have given them to a
   volume that the restored store does not know.
+* A volume whose files have gone on to another directory is reported as stale, and then follows them
+  (`wherry.api.volumes.superseded`).
 
 The survey runs at the agent's start, after a restore, and before a kept volume expires. So a volume
-needs no pod for either.
+needs no pod for any of these.
 """
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,7 +27,9 @@ from wherry.api import local_path
 from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME
 from wherry.api.objects.storage import PersistentVolume
-from wherry.api.volumes.kept import KeptVolume, owner_key
+from wherry.api.volumes import superseded
+from wherry.api.volumes.kept import KeptVolume
+from wherry.api.volumes.superseded import Mark, StaleReport, inherited_mark, own_keys
 from wherry.client.api import Api
 from wherry.process.failure_log import FailureLogger
 
@@ -73,7 +77,12 @@ class DirectorySurvey:
     async def _survey(self) -> None:
         seen = self._seen
         entries = await self._kept.list_volumes(with_directories=True)
-        seen &= {each.id for each in entries}
+        marks = await self._kept.list_marks()
+        seen &= {each.id for each in entries} | {each.directory for each in marks}
+        for mark in marks:
+            if mark.directory not in seen:
+                await self._repair_volumes(mark.owners)
+                seen.add(mark.directory)
         for each in entries:
             if each.id not in seen:
                 volume = await self.read_volume(each.volume) if each.in_place else None
@@ -99,28 +108,50 @@ class DirectorySurvey:
             await self._api.patch(NODE, self._kept.node, patch)
 
     async def _return_to_owners(self, entries: Sequence[KeptVolume]) -> None:
-        owners = {key for each in entries if each.may_return for key in each.owners}
-        for key in sorted(owners):
-            volume = await self.read_volume(key.partition("/")[0])
-            if volume and owner_key(volume) == key and volume.status.phase == "Bound":
-                await self.take_back(volume)
+        await self._repair_volumes(
+            key for each in entries if each.may_return for key in each.owners
+        )
 
-    async def take_back(self, volume: PersistentVolume) -> None:
-        """Give a volume of this node its own files again, if its directory is missing."""
+    async def _repair_volumes(self, owners: Iterable[str]) -> None:
+        for key in sorted(set(owners)):
+            volume = await self.read_volume(key.partition("/")[0])
+            if volume and key in own_keys(volume) and volume.status.phase == "Bound":
+                await self.find_files(volume)
+
+    async def find_files(self, volume: PersistentVolume) -> Mark | None:
+        """See that a volume of this node has its newest files, if its directory lacks them.
+
+        Return the mark that the volume has to follow; it has been reported.
+        """
         path = Path(local_path.path_of(volume))
-        if not self.directories.owns(volume) or await self._kept.threads.call(path, path.exists):
-            return
+        if local_path.owner(volume.metadata.annotations) != self._kept.node:
+            return None
+        mark = await self._kept.read_mark(path)
+        if mark is None and self.directories.owns(volume):
+            if await self._kept.threads.call(path, path.exists) or await self._take_back(volume):
+                return None
+            mark = inherited_mark(volume, await self._kept.list_marks())
+        if mark is not None:
+            report = StaleReport(volume=volume.metadata.name, directory=str(path), mark=mark)
+            key = superseded.annotation_key(superseded.STALE, str(path))
+            patch = {"metadata": {"annotations": {key: superseded.encode(report)}}}
+            await self._api.patch(NODE, self._kept.node, orjson.dumps(patch))
+        return mark
+
+    async def _take_back(self, volume: PersistentVolume) -> bool:
+        """Give a volume its own files again, if this node has them; tell whether it had."""
         entries = await self._kept.list_volumes(with_directories=True)
-        namespace = volume.claim_key.partition("/")[0]
         for each in sorted(entries, key=lambda each: -each.deleted_at):
-            is_own = owner_key(volume) in each.owners and each.namespace == namespace
-            if is_own and each.may_return and await self._is_abandoned(each):
+            if _has_files_of(each, volume) and each.may_return and await self._is_abandoned(each):
                 await self._kept.take_back(each.id, volume)
                 self._due.set()
-                return
+                return True
+        return False
 
     async def _is_abandoned(self, entry: KeptVolume) -> bool:
         """Tell whether no volume has these files. What a living volume has left behind is stale."""
+        if entry.directory and await self._kept.is_superseded(Path(entry.directory)):
+            return False
         if not entry.in_place:
             return True
         return await self.read_volume(entry.volume) is None and not await self.is_in_use(
@@ -132,3 +163,14 @@ class DirectorySurvey:
         return self._pods is not None and await asyncio.to_thread(
             is_used_by_pod, self._pods, volume
         )
+
+
+def _has_files_of(entry: KeptVolume, volume: PersistentVolume) -> bool:
+    if not set(own_keys(volume)) & set(entry.owners):
+        return False
+    if entry.namespace:
+        return entry.namespace == volume.claim_key.partition("/")[0]
+    # A moved directory has no record until a pod or a survey has found it in use. A volume that has
+    # followed a mark to it has the same suffix.
+    suffix = Path(local_path.path_of(volume)).suffix
+    return bool(suffix) and Path(entry.directory).suffix == suffix

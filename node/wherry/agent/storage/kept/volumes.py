@@ -15,6 +15,7 @@ from wherry.agent.plugins.events import Event
 from wherry.agent.storage.directory_tree import measure_tree, remove_tree
 from wherry.agent.storage.kept import retention
 from wherry.agent.storage.kept.directory import KeptDirectory
+from wherry.agent.storage.kept.marks import DirectoryMarks
 from wherry.agent.storage.kept.owners import DirectoryOwners
 from wherry.agent.storage.kept.retention import Shortage, Shortages
 from wherry.agent.storage.kept.uptime import Uptime
@@ -26,13 +27,13 @@ from wherry.api.kinds import PERSISTENT_VOLUME
 from wherry.api.objects.meta import ObjectReference
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.kept import KeptVolume, is_exempt, origin_of, owner_key
+from wherry.api.volumes.superseded import MAX_OWNERS, Mark
 from wherry.process.failure_log import FailureLogger
 
 log = logging.getLogger(__name__)
 P = ParamSpec("P")
 R = TypeVar("R")
 PERIOD_S: Final = 60.0
-_MAX_OWNERS: Final = 16
 _NO_ROOM: Final = "its disk is short of space"
 
 
@@ -77,6 +78,7 @@ class KeptVolumes:
         self._changed = asyncio.Event()
         self.trouble = FailureLogger(log, "kept volumes can be erased again")
         self._owners = DirectoryOwners(root, node)
+        self._marks = DirectoryMarks(root)
         self.uptime = Uptime(self._directory.path / "uptime", clock)
         self.before_expiry: Callable[[Sequence[KeptVolume]], Awaitable[None]] | None = None
 
@@ -181,7 +183,7 @@ class KeptVolumes:
     def _with_former_owners(self, record: KeptVolume, path: Path) -> KeptVolume:
         known = self._owners.read(path)
         former = [key for key in known.owners if key not in record.owners] if known else []
-        return replace(record, former_owners=tuple(former[-_MAX_OWNERS:]))
+        return replace(record, former_owners=tuple(former[-MAX_OWNERS:]))
 
     async def note_owner(self, volume: PersistentVolume, *, is_new: bool = False) -> None:
         """Record whose files a volume's directory has; a full disk is no error."""
@@ -217,7 +219,7 @@ class KeptVolumes:
 
     def _give(self, kept: KeptVolume, volume: PersistentVolume) -> None:
         path = Path(local_path.path_of(volume))
-        former = tuple(each for each in kept.owners if each != owner_key(volume))[-_MAX_OWNERS:]
+        former = tuple(each for each in kept.owners if each != owner_key(volume))[-MAX_OWNERS:]
         self._owners.write(path, replace(self._owner_record(volume), former_owners=former))
         self._directory.move_out(kept, path)
 
@@ -266,10 +268,33 @@ class KeptVolumes:
                 raise ExpiredError(f"the kept volume {kept_id} was restored into another PVC")
             kept = self._adopt(kept_id)
             displaced = self._displace(volume, namespace_uid)
+            self._marks.remove(Path(local_path.path_of(volume)))
             self._give(replace(kept, restored_into=into), volume)
             return displaced
 
         return await self._change(swap)
+
+    # -- superseded directories ------------------------------------------------------------------
+
+    async def mark_superseded(self, mark: Mark) -> None:
+        """Write a mark, with the earlier owners that the directory's record names."""
+
+        def write() -> None:
+            directory = Path(mark.directory)
+            known = self._marks.read(directory) or self._owners.read(directory)
+            former = [key for key in known.owners if key not in mark.owners] if known else []
+            self._marks.write(replace(mark, owners=(*former, *mark.owners)[-MAX_OWNERS:]))
+
+        await self._exclusively(write)
+
+    async def is_superseded(self, directory: Path) -> bool:
+        return await self.threads.call(directory, self._marks.has, directory)
+
+    async def read_mark(self, directory: Path) -> Mark | None:
+        return await self.threads.call(directory, self._marks.read, directory)
+
+    async def list_marks(self) -> list[Mark]:
+        return await self._exclusively(self._marks.scan)
 
     # -- erasing ---------------------------------------------------------------------------------
 
