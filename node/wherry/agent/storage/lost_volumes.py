@@ -37,7 +37,7 @@ from wherry.api.objects import Meta
 from wherry.api.objects.meta import ObjectReference
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes import backup
-from wherry.api.volumes.kept import KeptVolume, origin_of
+from wherry.api.volumes.kept import KeptVolume, origin_of, owner_key
 from wherry.client.api import Api
 from wherry.process.files import atomic_write
 
@@ -160,17 +160,18 @@ class LostVolumeGuard:
                 f"a move or a restore has taken the files of PVC {ref.name} from {path} to "
                 f"{mark.successor.path} on node {mark.successor.node}. Its volume follows them"
             )
-            if mark.directory == str(path):
+            if mark.owners[-1] == owner_key(volume):
                 raise SupersededError(message)
             raw = await self._api.get(PERSISTENT_VOLUME_CLAIM, ref.name, ref.namespace)
             notes = msgspec.json.decode(raw, type=Meta).metadata.annotations
             if not backup.is_true(notes, backup.ALLOW_EMPTY):
                 raise SupersededError(
-                    f"{message}, unless another PVC has them. To start without the files: kubectl "
+                    f"{message}, unless another volume has them. To start without them: kubectl "
                     f"annotate --overwrite pvc {ref.name} -n {ref.namespace} "
                     f"{backup.ALLOW_EMPTY}=true"
                 )
-        if local_path.owner(volume.metadata.annotations) and await self._kept.is_superseded(path):
+            await self._kept.remove_mark(path)
+        elif self._directories.owns(volume) and await self._kept.has_damaged_mark(path):
             raise SupersededError(
                 f"a move or a restore has superseded {path}, and the record of where its files "
                 f"went is damaged. Find them with: wherry volume list --kept -n {ref.namespace}"

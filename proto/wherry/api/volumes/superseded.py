@@ -12,13 +12,16 @@ its disk, which outlasts both the store and the directory:
 A volume that points at a marked directory follows the mark, also over several nodes:
 
     agent:        mounts nothing, and sets `STALE` + key with a `StaleReport` on its Node
-    provisioner:  announces the mark's place as `claim_hold.NEXT`, which needs no hold to take effect
+    provisioner:  announces the mark's place as `claim_hold.NEXT`, which then needs no hold
     agent:        deletes a pod that is now on the wrong node, if a controller replaces it
 
 The files may have changed their volume in between. Take a snapshot with volume X on node-1. X is
 deleted, `wherry undo` gives its files to Y, and Y moves to `pvc-Y.a` on node-2. The restored X has
 no directory, and the mark of `pvc-Y` names X among the owners. So X goes to `pvc-X.a` on node-2,
 and `SWITCHED` tells that node that Y's files are X's own.
+
+`wherry undo` may also give a PVC another volume, and leave the present one Released. The
+provisioner then orders a mark for that one's directory, with the other volume as the last owner.
 
 See docs/adr/0223-volumes-follow-their-files.md.
 """
@@ -54,7 +57,8 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         revision: The store's, at the switch. It orders the marks of different nodes.
-        owners: The `owner_key` of each volume that has had the files. The last one was switched.
+        owners: The `owner_key` of each volume that has had the files. The last one has the
+            successor.
     """
 
     node: str
@@ -74,10 +78,16 @@ class StaleReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Switch(msgspec.Struct, frozen=True, omit_defaults=True):
-    """When a volume got its directory, and the `owner_key` of others whose files are its own."""
+    """When a volume last left a directory.
+
+    Attributes:
+        aliases: The `owner_key` of other volumes whose files are its own.
+        is_displaced: It still points at that directory, and its PVC has another volume.
+    """
 
     revision: int = 0
     aliases: tuple[str, ...] = ()
+    is_displaced: bool = False
 
 
 def annotation_key(prefix: str, directory: str) -> str:
@@ -110,8 +120,13 @@ def own_keys(volume: PersistentVolume) -> tuple[str, ...]:
     return (*last_switch(volume).aliases, owner_key(volume))
 
 
-def leaving_annotations(volume: PersistentVolume, successor: Place) -> dict[str, str]:
-    """Return the annotations for the patch that points `volume` at `successor`."""
+def leaving_annotations(
+    volume: PersistentVolume, successor: Place, heir: PersistentVolume | None = None
+) -> dict[str, str]:
+    """Return the annotations for the patch that points `volume` at `successor`.
+
+    With `heir`, the volume stays where it is, and its PVC has got that one instead.
+    """
     revision = max(int(volume.metadata.resource_version or 0), last_switch(volume).revision + 1)
     mark = Mark(
         node=local_path.owner(volume.metadata.annotations),
@@ -119,9 +134,10 @@ def leaving_annotations(volume: PersistentVolume, successor: Place) -> dict[str,
         successor=successor,
         revision=revision,
         namespace=volume.claim_key.partition("/")[0],
-        owners=own_keys(volume),
+        owners=own_keys(volume) if heir is None else (*own_keys(volume), owner_key(heir)),
     )
-    return {SWITCHED: encode(Switch(revision)), annotation_key(ORDER, mark.directory): encode(mark)}
+    switch = Switch(revision, is_displaced=heir is not None)
+    return {SWITCHED: encode(switch), annotation_key(ORDER, mark.directory): encode(mark)}
 
 
 def inherited_mark(volume: PersistentVolume, marks: Iterable[Mark]) -> Mark | None:

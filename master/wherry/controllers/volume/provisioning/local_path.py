@@ -35,7 +35,11 @@ from wherry.controllers.volume.provisioning.backend import (
     ProvisionRequest,
     WrongNodeError,
 )
-from wherry.controllers.volume.provisioning.local_path_marks import MarkCourier, MarkFollower
+from wherry.controllers.volume.provisioning.local_path_marks import (
+    DisplacementMarker,
+    MarkCourier,
+    MarkFollower,
+)
 from wherry.controllers.volume.provisioning.local_path_origin import (
     OriginRecorder,
     origin_annotation,
@@ -59,6 +63,7 @@ def local_path_controllers() -> tuple[Controller, ...]:
         StorageClassPublisher(),
         OriginRecorder(NAME),
         UseRecorder(NAME),
+        DisplacementMarker(NAME),
         MarkCourier(NAME),
         MarkFollower(NAME),
     )

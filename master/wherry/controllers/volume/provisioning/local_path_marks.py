@@ -12,17 +12,20 @@ import msgspec
 from wherry.api import local_path
 from wherry.api.kinds import NODE
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.claim_hold import NEXT, Next, annotation_patch
-from wherry.api.volumes.kept import owner_key
+from wherry.api.volumes.kept import DISPLACED, RESTORING, owner_key
 from wherry.api.volumes.superseded import (
     MAX_OWNERS,
     ORDER,
     STALE,
     Mark,
+    Place,
     StaleReport,
     Switch,
     last_switch,
+    leaving_annotations,
     parse,
     with_prefix,
 )
@@ -34,8 +37,10 @@ from wherry.control.framework import (
     Patch,
     Result,
     Source,
+    own_key,
 )
 from wherry.control.guarded import patch, warning
+from wherry.controllers.volume.pvc_indexes import VOLUMES_BY_CLAIM, volumes_bound_to_claim
 
 _RETRY_S: Final = 1.0
 
@@ -94,6 +99,49 @@ class MarkCourier:
         return Result(actions)
 
 
+def _displaced_volume_keys(caches: Caches, _old: Any, new: Any) -> Iterable[str]:
+    if new is None or not new.bound:
+        return ()
+    return [
+        each.metadata.name
+        for each in volumes_bound_to_claim(caches, new.metadata.key)
+        if DISPLACED in each.metadata.annotations
+    ]
+
+
+class DisplacementMarker:
+    """Orders a mark for each volume whose PVC has got another one from `wherry undo`."""
+
+    indices = (VOLUMES_BY_CLAIM,)
+    sources = (
+        Source(VOLUME, own_key),
+        Source(CLAIM, _displaced_volume_keys),
+        Source(NODE, lambda *_: ()),
+    )
+
+    def __init__(self, name: str) -> None:
+        self.name = f"{name}-displaced"
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Order the mark for the volume `key` once, when the next PVC of that name has files."""
+        volume: PersistentVolume | None = env.caches[VOLUME].get(key)
+        if volume is None or DISPLACED not in volume.metadata.annotations:
+            return NOTHING
+        claim = env.caches[CLAIM].get(volume.claim_key)
+        if claim is None or not claim.bound or last_switch(volume).is_displaced:
+            return NOTHING
+        heir: PersistentVolume | None = env.caches[VOLUME].get(claim.spec.volume_name)
+        if heir is None or RESTORING in claim.metadata.annotations:
+            return Result(again_s=_RETRY_S) if heir is None else NOTHING
+        node = local_path.owner(heir.metadata.annotations)
+        if heir is volume or not (node and local_path.owner(volume.metadata.annotations)):
+            return NOTHING
+        labels = found.metadata.labels if (found := env.caches[NODE].get(node)) else {}
+        successor = Place(node, labels.get(local_path.HOSTNAME, node), local_path.path_of(heir))
+        notes = leaving_annotations(volume, successor, heir)
+        return Result([patch(VOLUME, volume.metadata, {"metadata": {"annotations": notes}})])
+
+
 def place_to_follow(node: str, report: StaleReport, volume: PersistentVolume) -> Next | None:
     """Return where `volume` goes; None if it is not where the reporting `node` says.
 
@@ -104,14 +152,15 @@ def place_to_follow(node: str, report: StaleReport, volume: PersistentVolume) ->
         return None
     mark = report.mark
     newer = PurePosixPath(mark.successor.path)
-    path = newer.parent / f"{volume.metadata.name}{newer.suffix}"
+    suffix = newer.suffix.removeprefix(".") or f"r{mark.revision}"
+    path = newer.parent / f"{volume.metadata.name}.{suffix}"
     if (mark.successor.node, str(path)) == (node, report.directory):
         return None
     known = last_switch(volume)
     aliases = dict.fromkeys((*known.aliases, *mark.owners[-1:]))
     aliases.pop(owner_key(volume), None)
     return Next(
-        id=newer.suffix.removeprefix("."),
+        id=suffix,
         node=mark.successor.node,
         hostname=mark.successor.hostname,
         path=str(path),

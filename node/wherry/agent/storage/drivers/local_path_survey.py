@@ -127,6 +127,9 @@ class DirectorySurvey:
         if local_path.owner(volume.metadata.annotations) != self._kept.node:
             return None
         mark = await self._kept.read_mark(path)
+        if mark is not None and not set(own_keys(volume)) & set(mark.owners):
+            await self._kept.remove_mark(path)  # a displaced volume was bound to a PVC again
+            mark = None
         if mark is None and self.directories.owns(volume):
             if await self._kept.threads.call(path, path.exists) or await self._take_back(volume):
                 return None

@@ -287,8 +287,14 @@ class KeptVolumes:
 
         await self._exclusively(write)
 
+    async def remove_mark(self, directory: Path) -> None:
+        await self._exclusively(self._marks.remove, directory)
+
     async def is_superseded(self, directory: Path) -> bool:
         return await self.threads.call(directory, self._marks.has, directory)
+
+    async def has_damaged_mark(self, directory: Path) -> bool:
+        return await self.is_superseded(directory) and await self.read_mark(directory) is None
 
     async def read_mark(self, directory: Path) -> Mark | None:
         return await self.threads.call(directory, self._marks.read, directory)
