@@ -135,7 +135,7 @@ def test_each_of_ten_backups_opens_with_every_row_that_was_committed_before_it(h
         ]
         assert len(snapshots) == BACKUPS
         for number, snapshot in enumerate(snapshots):
-            spare.run("wherry", "volume", "restore", claim, "--snapshot", snapshot, "--whole-set")
+            spare.run("wherry", "volume", "restore", claim, "--snapshot", snapshot)
             found = rows(claim)
             print(
                 f"{claim} {snapshot}: {len(committed[number][claim])} rows before it, {len(found)} "

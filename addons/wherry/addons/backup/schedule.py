@@ -169,7 +169,7 @@ def restore_lost_volumes(world: BackupClusterView, now: float) -> Iterator[Creat
                 yield annotation_patch(NODE, node.metadata, {key: None})
             elif _is_set_lost(world, claim, asked):
                 yield from _warn_claim_once(meta, backup.REFILLED, "VolumeRefilled", name, now)
-                body = task_body("Restore", meta.name, node=name, ifMissing=True, wholeSet=True)
+                body = task_body("Restore", meta.name, node=name, ifMissing=True)
                 yield from _create_next_attempt(world, claim, f"refill-{uid[:8]}", body, now)
 
 

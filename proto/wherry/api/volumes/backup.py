@@ -107,7 +107,7 @@ class TaskSpec(View, frozen=True, kw_only=True):
     snapshot: str = ""
     node: str = ""
     if_missing: bool = False
-    whole_set: bool = False
+    only: bool = False
     accept_damage: bool = False
     empty: bool = False
 

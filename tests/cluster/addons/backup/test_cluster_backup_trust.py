@@ -57,16 +57,16 @@ def test_pvcs_of_one_pod_are_backed_up_together_and_restored_together(volume: Ba
     volume.pod()
     volume("backup", "data")
     assert len(starts()[0]) == 3, "one stop for each backup"
-    assert "forms a set with wal" in volume.warns("restore", "data", "--snapshot", first)
+    assert not volume.warns("restore", "data", "--snapshot", first, "--only")
     assert tuple(map(len, starts())) == (2, 4)
-    assert not volume.warns("restore", "wal", "--whole-set", "--node=node-2")
+    assert not volume.warns("restore", "wal", "--node=node-2")
     data, wal = starts()
     assert (len(data), data, volume.pod()["spec"]["nodeName"]) == (3, wal, "node-2")
 
     # Half a set is not refilled, since it would not fit the other half.
     shutil.rmtree(volume.path("wal"))
     volume.kubectl("delete", "pods", "-lapp=app")
-    until(lambda: "--whole-set" in volume.kubectl("get", "events"), "the refused mount")
+    until(lambda: "is lost too" in volume.kubectl("get", "events"), "the refused mount")
     assert "refill" not in volume.kubectl("get", "backuptasks")
     shutil.rmtree(volume.path("data"))
     volume.kubectl("delete", "pods", "-lapp=app")
@@ -91,9 +91,10 @@ def test_backup_from_release_0_2_is_restored_and_verified(volume: Backups) -> No
     assert volume.restic("tag", host, f"--remove={new}").returncode == 0
     assert volume("backups", "data").split()[-5:-3] == ["-", "-"]
     assert "is intact" in volume("verify", "data")
-    assert "was not made together with wal" in volume.fails("restore", "data", "--whole-set")
+    refusal = volume.fails("restore", "data")
+    assert "forms a set with wal" in refusal
     volume.shell("rm /data/a")
-    assert "forms a set with wal" in volume.warns("restore", "data")
+    volume.remedy(refusal, "wherry volume restore")
     assert volume.shell(SUMS) == files
 
 

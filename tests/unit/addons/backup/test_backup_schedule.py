@@ -163,7 +163,6 @@ def test_only_a_volumes_own_node_can_trigger_its_automatic_restore() -> None:
         "claim": "db",
         "node": "n1",
         "ifMissing": True,
-        "wholeSet": True,
     }
     dropped = {"annotations": {backup.MISSING + "pv": None}}
     assert answer("n2") == answer("n1", "an earlier claim") == dropped

@@ -30,8 +30,8 @@ spec:
                 - {rule: "!(self.action in ['Restore', 'Verify']) || has(self.claim)", message: Restore and Verify need a claim}
                 - rule: >-
                     self.action == 'Restore' || !(has(self.snapshot) || has(self.node) || has(self.ifMissing)
-                    || has(self.wholeSet) || has(self.acceptDamage) || has(self.empty))
-                  message: only Restore takes snapshot, node, ifMissing, wholeSet, acceptDamage and empty
+                    || has(self.only) || has(self.acceptDamage) || has(self.empty))
+                  message: only Restore takes snapshot, node, ifMissing, only, acceptDamage and empty
               properties:
                 action: {type: string, enum: [Backup, Restore, List, Verify]}
                 claim:
@@ -50,8 +50,8 @@ spec:
                 ifMissing:
                   description: Change nothing if the volume has files on that node.
                   type: boolean
-                wholeSet:
-                  description: Also restore the claims that were copied at the same moment.
+                only:
+                  description: Leave the other claims of the set as they are. By default, all go back to the same moment.
                   type: boolean
                 acceptDamage:
                   description: Use the backup even if some of its files cannot be restored.
