@@ -55,8 +55,6 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
         helps = f"if node {home} is lost for good: wherry volume restore {named}"
         if backup.has_only_dumps(meta):
             helps += f" --empty, and load the dump that 'wherry volume dump {named} FOLDER' fetches"
-        elif backup.SET in meta.annotations:
-            helps += " --whole-set"
         yield Answer(about, HINT, "BackupAvailable", cause, helps)
 
 

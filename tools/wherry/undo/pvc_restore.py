@@ -68,7 +68,8 @@ class ClaimRestore:
             raise ConfigError(task.status.message)
 
     async def _restore(self, name: str, snapshot: str, node: str) -> BackupTask:
-        body = backup.task_body("Restore", self._ref.name, snapshot=snapshot, node=node)
+        # The plan has a step for each PVC of a set, and may have found newer files for the others.
+        body = backup.task_body("Restore", self._ref.name, snapshot=snapshot, node=node, only=True)
         return await self._wait_for_task(await self._post(body | {"metadata": {"name": name}}))
 
     async def _newest_snapshot(self, uid: str) -> str:
@@ -104,6 +105,5 @@ class ClaimRestore:
             if task.status.message not in ("", said):
                 self._say(f"{self._ref}: {(said := task.status.message)}")
         for warning in task.status.warnings:
-            if "forms a set with" not in warning:  # the plan knows which others are restored
-                self._say(f"warning: {warning}")
+            self._say(f"warning: {warning}")
         return task

@@ -8,7 +8,6 @@ import orjson
 
 from wherry.addons.backup.backup_runs import BackupRun
 from wherry.addons.backup.restore_target import (
-    BOUND_BY_TASK,
     STATIC_VOLUME,
     BackupOrigin,
     choose_volume,
@@ -20,6 +19,7 @@ from wherry.api import Json
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
 from wherry.api.objects import Decoder
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
+from wherry.api.volumes.kept import BOUND_BY_TASK
 from wherry.client.claim_hold import provision, read_claim
 
 _BIND_S: Final = 90.0

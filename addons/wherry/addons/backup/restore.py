@@ -1,4 +1,4 @@
-"""Restores a claim, or its whole set. It deletes nothing, and may be interrupted anywhere.
+"""Restores a claim with its whole set. It deletes nothing, and may be interrupted anywhere.
 
     volume                            the files go                     what was there
     local-path                        to a new directory, and then     stays in its directory
@@ -21,7 +21,6 @@ from wherry.addons.backup.backup_runs import BackupRun, ResticSnapshot
 from wherry.addons.backup.claim_binding import create_or_mark_claim, origin_of, wait_until_bound
 from wherry.addons.backup.copy_pods import DAMAGED, ScriptReport
 from wherry.addons.backup.restore_target import (
-    BOUND_BY_TASK,
     is_bound_by_chance,
     is_provisioned_for,
 )
@@ -39,6 +38,7 @@ from wherry.api.objects import Decoder, ObjectMeta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
 from wherry.api.times import format_time
 from wherry.api.volumes import backup
+from wherry.api.volumes.kept import BOUND_BY_TASK
 from wherry.client.claim_hold import read_claim
 
 _decode = Decoder(PersistentVolume)
@@ -84,11 +84,10 @@ async def restore(work: TaskAttempt) -> str:
         return await _give_empty_directory(work, claim)
     run, snapshot = await _choose_backup(work, claim)
     wanted = [(spec.claim, claim, run, snapshot)]
-    for name, other in (await _companion_runs(work, claim, run, snapshot)).items():
-        if other.files and (
-            (found := await _read_claim_if_exists(work, name)) or not spec.if_missing
-        ):
-            wanted.append((name, found, other, other.files))
+    for name, (other, files) in (await _companion_runs(work, claim, run, snapshot)).items():
+        found = await _read_claim_if_exists(work, name)
+        if not spec.if_missing or _are_on_one_node(work.world(), claim, found):
+            wanted.append((name, found, other, files))
     async with contextlib.AsyncExitStack() as stack:
         copies: list[_VolumeRestore] = []
         # A claim that has to be made follows the others to their node.
@@ -141,36 +140,50 @@ async def _choose_backup(
 
 async def _companion_runs(
     work: TaskAttempt, claim: PersistentVolumeClaim | None, run: BackupRun, snapshot: ResticSnapshot
-) -> dict[str, BackupRun]:
-    """Return by claim the runs to restore together with `run`; warn if they are not asked for."""
+) -> dict[str, tuple[BackupRun, ResticSnapshot]]:
+    """Return by claim the runs and files to restore together with `run`.
+
+    Raises:
+        TaskError: the backup does not have one moment of the whole set, and no part was asked for.
+    """
     spec = work.task.spec
-    own = snapshot is run.files and run.tag_value("claim") == spec.claim
-    names = run.companion_claims if own else []
-    now = work.world().companion_claims(claim) if claim else []
-    if not spec.whole_set:
-        if names or now:
-            work.warnings.append(
-                f"PVC {spec.claim} forms a set with {', '.join(names or now)}, and only it was "
-                "restored: a database may not start on them. --whole-set restores all to one "
-                "moment"
-            )
+    if spec.only:
         return {}
-    if now and not names and not spec.if_missing:
-        raise TaskError(
-            f"that backup was not made together with {', '.join(now)}: restore each separately"
-        )
-    found = (
-        {r.tag_value("claim"): r for r in await work.list_runs(f"run={run.tag_value('run')}")}
-        if names
-        else {}
+    is_own = snapshot is run.files and run.tag_value("claim") == spec.claim
+    names = run.companion_claims if is_own else []
+    present = work.world().companion_claims(claim) if claim else []
+    alone = (
+        f"To restore this PVC alone: wherry volume restore {spec.claim} -n {work.namespace} "
+        f"--snapshot {snapshot.id[:8]} --only"
     )
+    if present and not names and not spec.if_missing:
+        raise TaskError(
+            f"nothing was restored: PVC {spec.claim} forms a set with {', '.join(present)}, and "
+            f"that backup was not made together with {'it' if len(present) == 1 else 'them'}, so "
+            f"a database may not start on the result. {alone}"
+        )
+    runs = await work.list_runs(f"run={run.tag_value('run')}") if names else []
+    by_claim = {each.tag_value("claim"): each for each in runs if each.files}
+    found = {}
     for name in names:
-        if name not in found or not found[name].is_of_one_moment:
+        files = by_claim[name].files if name in by_claim else None
+        if files is None or (run.is_of_one_moment and not by_claim[name].is_of_one_moment):
             raise TaskError(
-                f"that backup has no copy of PVC {name} from the same moment: choose another "
-                "with --at"
+                f"nothing was restored: that backup has no copy of PVC {name} from the same "
+                f"moment, so choose another with --at. {alone}"
             )
-    return {name: found[name] for name in names}
+        found[name] = by_claim[name], files
+    if names and (newer := sorted(set(present) - set(names))):
+        work.warnings.append(
+            f"PVC {', '.join(newer)} was not in the set at that time, and keeps its files"
+        )
+    return found
+
+
+def _are_on_one_node(world: BackupClusterView, *claims: PersistentVolumeClaim | None) -> bool:
+    """Tell whether all claims exist on one node; one that has moved away has not lost its files."""
+    volumes = [world.bound_volume(each) if each else None for each in claims]
+    return all(volumes) and len({world.node_with_files(each) for each in volumes if each}) == 1
 
 
 async def _prepare_claim(
@@ -388,12 +401,12 @@ class _VolumeRestore:
             ACCEPT="yes" if work.task.spec.accept_damage else "",
         )
         if outcome.code == DAMAGED:
-            whole = " --whole-set" if work.task.spec.whole_set else ""
+            only = " --only" if work.task.spec.only else ""
             raise TaskError(
                 f"PVC {claim.name} is unchanged, because {describe_damaged_files(outcome.report)} "
                 f"({outcome.said}). The other files stay in {staged} on node {self.node}, and "
                 f"are not fetched again. To use them: wherry volume restore {claim.name} -n "
-                f"{claim.namespace} --snapshot {source.id[:8]}{whole} --accept-damage"
+                f"{claim.namespace} --snapshot {source.id[:8]}{only} --accept-damage"
             )
         if outcome.code:
             raise TaskError(f"the restore has failed on node {self.node}: {outcome.said}")

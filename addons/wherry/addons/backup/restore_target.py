@@ -32,8 +32,6 @@ from wherry.api.volumes import backup
 
 STATIC_VOLUME: Final = "static-volume"
 """The restic tag with the name of a PVC's volume, unless a provisioner made that."""
-BOUND_BY_TASK: Final = "volume.wherry.io/bound-by-restore"
-"""On a PVC: the restore that found it without a volume. Its next attempt may find it bound."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,7 +84,7 @@ def describe_loss(loss: Loss) -> str:
 def _backup_remedy(loss: Loss) -> str:
     others = backup.own_annotations(loss.claim).get(backup.SET)
     tasks = f"(kubectl get backuptasks -n {loss.claim.namespace})"
-    restore = f"wherry volume restore {loss.named}{' --whole-set' if others else ''}"
+    restore = f"wherry volume restore {loss.named}"
     if backup.has_only_dumps(loss.claim):
         return f"'wherry volume dump {loss.named} FOLDER' fetches its dump"
     if loss.is_gone and others:

@@ -22,16 +22,18 @@ from wherry.api.objects import Decoder, ObjectMeta
 from wherry.api.quantity import format_size
 from wherry.api.volumes import backup
 from wherry.api.volumes.backup import BACKUP_TASK, Action, BackupTask, Listed
-from wherry.api.volumes.kept import KEEP
+from wherry.api.volumes.kept import BOUND_BY_TASK, KEEP, RESTORED_FROM
 from wherry.cli.shared_flags import MOMENT, MOMENTS, Cell, print_table
 from wherry.cli.volume.import_export import check_empty, export_to_folder
 from wherry.cli.volume.kept import restore_claims
 from wherry.cli.volume.options import with_cluster
+from wherry.client.claim_hold import read_claim
 from wherry.client.clock import SystemClock
 from wherry.client.rest import RestApi
 from wherry.control.framework import controller_reference
 from wherry.explain.answer import printable_line
 from wherry.process.flags import Argument, Command, Directory, Flag, Output, Word
+from wherry.undo.user_written_fields import UNDONE_BACKUP
 
 _POLL_S: Final = 0.3
 _PATIENCE_S: Final = 20.0
@@ -92,11 +94,50 @@ def newest_run_snapshots(found: Sequence[Listed], moment: float, *, dump: bool) 
     return [each for each in fit if each.time == fit[-1].time]
 
 
-def _choose_snapshots(listing: BackupTask, at: str, *, dump: bool) -> list[Listed]:
+def rival_backup(found: Sequence[Listed], chosen: Listed, present: ObjectMeta) -> Listed | None:
+    """Return the last backup of an earlier PVC of the same name, if the user may mean that one.
+
+    A PVC that was deleted and applied again starts empty, and the next night saves that. One that a
+    restore has filled goes on with the earlier files, so its own backups are the right ones.
+    """
+    is_heir = {BOUND_BY_TASK, RESTORED_FROM, UNDONE_BACKUP} & present.annotations.keys()
+    if is_heir and present.uid == chosen.uid:
+        return None
+    others = [s for s in found if s.complete and s.dump == chosen.dump and s.uid != chosen.uid]
+    return others[-1] if others else None
+
+
+async def _refuse_two_claims(api: RestApi, listing: BackupTask, chosen: Listed) -> None:
+    claim = listing.spec.claim
+    namespace = listing.metadata.namespace
+    present = ObjectMeta()
+    with contextlib.suppress(NotFoundError):
+        present = (await read_claim(api, namespace, claim)).metadata
+    if (rival := rival_backup(listing.status.snapshots, chosen, present)) is None:
+        return
+
+    def describe(each: Listed) -> str:
+        size = "" if each.bytes is None else f" ({format_size(each.bytes)})"
+        words = f"dump {claim} FOLDER" if each.dump else f"restore {claim}"
+        choice = f"--at {each.time}" if each.dump else f"--snapshot {each.id}"
+        return f"of {each.time}{size}: wherry volume {words} -n {namespace} {choice}"
+
+    raise ConfigError(
+        f"nothing was restored: more than one PVC has had the name {claim}, and the later one may "
+        f"have started empty. For the earlier PVC's last backup, {describe(rival)}. For the later "
+        f"PVC's, {describe(chosen)}"
+    )
+
+
+async def _choose_snapshots(
+    api: RestApi, listing: BackupTask, at: str, *, dump: bool
+) -> list[Listed]:
     namespace = listing.metadata.namespace
     claim = listing.spec.claim
     moment = parse_moment(at, SystemClock().now()) if at else float("inf")
     if chosen := newest_run_snapshots(listing.status.snapshots, moment, dump=dump):
+        if not at:
+            await _refuse_two_claims(api, listing, chosen[-1])
         for each in listing.status.snapshots:
             if each.future and each.complete and each.dump == dump and each not in chosen:
                 click.echo(
@@ -194,7 +235,9 @@ async def restore(
     node: Annotated[
         str, "The node for the volume.  [default: the PVC's; another if that is not Ready]"
     ] = "",
-    whole_set: Annotated[bool, "Also the PVCs that were copied together with it."] = False,
+    only: Annotated[
+        bool, "Leave the other PVCs of its set as they are; a database may not start on that."
+    ] = False,
     accept_damage: Annotated[
         bool, "Continue without the files that cannot be read from the backup."
     ] = False,
@@ -204,16 +247,17 @@ async def restore(
 ) -> None:
     """Restore the files of CLAIM from a backup, even if it was deleted or its node is gone.
 
-    Its pods are stopped and started again. The claim's present files are kept on its node.
+    The PVCs that were saved together with it, such as a database's log, go back to the same
+    moment. Their pods are stopped and started again. The present files are kept on their node.
     --kept needs no backup, and restores several claims in one stop.
     """
     if not all(claims):
         raise click.UsageError("name a PVC")
     if kept:
-        if at or snapshot or node or whole_set or accept_damage or empty:
-            raise click.UsageError("--kept takes only --id, --replace and --other-namespace")
+        if at or snapshot or node or accept_damage or empty:
+            raise click.UsageError("--kept takes --id, --replace, --only and --other-namespace")
         await restore_claims(
-            api, namespace, claims, ids, replace=replace, other_namespace=other_namespace
+            api, namespace, claims, ids, replace=replace, only=only, other_namespace=other_namespace
         )
         return
     claim, *more = claims
@@ -221,13 +265,12 @@ async def restore(
         raise click.UsageError("several PVCs, --id, --replace and --other-namespace need --kept")
     if at and snapshot:
         raise click.UsageError("give --at or --snapshot, not both")
-    if empty and (at or snapshot or whole_set or accept_damage):
+    if empty and (at or snapshot or only or accept_damage):
         raise click.UsageError("--empty restores no backup, and takes only --node")
     if not (snapshot or empty):
-        snapshot = _choose_snapshots(await run_task(api, namespace, "List", claim), at, dump=False)[
-            -1
-        ].id
-    flags = {"wholeSet": whole_set, "acceptDamage": accept_damage, "empty": empty}
+        listing = await run_task(api, namespace, "List", claim)
+        snapshot = (await _choose_snapshots(api, listing, at, dump=False))[-1].id
+    flags = {"only": only, "acceptDamage": accept_damage, "empty": empty}
     task = await run_task(api, namespace, "Restore", claim, snapshot=snapshot, node=node, **flags)
     click.echo(printable_line(task.status.message))
 
@@ -252,7 +295,7 @@ async def fetch(
     """Download the last dump saved for CLAIM's pod into FOLDER, which must be missing or empty."""
     check_empty(folder)
     listing = await run_task(api, namespace, "List", claim)
-    dumps = _choose_snapshots(listing, at, dump=True)
+    dumps = await _choose_snapshots(api, listing, at, dump=True)
     for each in dumps:
         target = folder if len(dumps) == 1 else folder / each.id
         async with _scratch_claim(api, listing.metadata) as scratch:

@@ -25,6 +25,7 @@ from wherry.api.objects import Meta
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 from wherry.api.quantity import format_size
 from wherry.api.times import format_time
+from wherry.api.volumes import backup
 from wherry.api.volumes.kept import (
     ALL_NAMESPACES,
     DISPLACED,
@@ -37,7 +38,7 @@ from wherry.cli.shared_flags import Cell, Yes, print_table
 from wherry.cli.volume.import_export import POLL_S, monotonic, print_status
 from wherry.cli.volume.listing import list_volumes
 from wherry.cli.volume.options import with_cluster
-from wherry.client.claim_hold import read_claim
+from wherry.client.claim_hold import pods_of, read_claim
 from wherry.client.kept_volumes import erase_kept, keeping_nodes, list_kept, restore_kept
 from wherry.client.rest import RestApi
 from wherry.explain.answer import printable_line
@@ -212,6 +213,24 @@ async def _release_displaced(
     return places
 
 
+async def _refuse_part_of_set(api: RestApi, namespace: str, claims: Sequence[str]) -> None:
+    """Refuse to replace the files of some of a pod's PVCs, while the others keep theirs."""
+    others: set[str] = set()
+    for name in claims:
+        with suppress(NotFoundError):
+            meta = (await read_claim(api, namespace, name)).metadata
+            if RESTORING not in meta.annotations:  # else a restore is being repeated
+                others.update(backup.own_annotations(meta).get(backup.SET, "").split(","))
+                for pod in await pods_of(api, namespace, name):
+                    others.update(each.partition("/")[2] for each in pod.claim_keys)
+    if left := sorted(others - {"", *claims}):
+        raise ConfigError(
+            f"nothing was restored: PVC {', '.join(claims)} forms a set with {', '.join(left)}, "
+            "and a database may not start on files of different times. Name all of them, or add "
+            "--only"
+        )
+
+
 async def restore_claims(
     api: RestApi,
     namespace: str,
@@ -219,6 +238,7 @@ async def restore_claims(
     ids: Sequence[str],
     *,
     replace: bool,
+    only: bool,
     other_namespace: bool,
 ) -> None:
     """Give each of `claims` the kept files of its name, or those of its entry in `ids`."""
@@ -232,6 +252,8 @@ async def restore_claims(
             f"namespace {namespace} is gone: create it, and add --other-namespace"
         ) from error
     scope = ALL_NAMESPACES if ids and other_namespace else namespace
+    if replace and not only:
+        await _refuse_part_of_set(api, namespace, claims)
     released = await _release_displaced(api, scope, ids)
     found = await _ask_nodes(api, scope)
     by_path = {(each.node, each.directory): each.id for each in found.volumes}

@@ -100,9 +100,7 @@ async def restore_volumes(
                         "the cluster runs, and no PVC is restored, because this machine cannot "
                         "pull images: run this command again with --registry-mirror HOST:PORT"
                     )
-                body = backup.task_body(
-                    "Restore", meta.name, node=here, ifMissing=True, wholeSet=True
-                )
+                body = backup.task_body("Restore", meta.name, node=here, ifMissing=True)
                 made = await api.create(backup.BACKUP_TASK, orjson.dumps(body), meta.namespace)
                 tasks.append(_decode_task(made))
             else:
