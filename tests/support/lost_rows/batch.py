@@ -8,14 +8,21 @@ import threading
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from importlib.resources import files
 from pathlib import Path
 from random import Random
 
+import yaml
+
 from support import forks
 from support.clusters.hollow import HollowCluster, first_port, lasting_cluster
-from support.lost_rows.site import Node
+from support.lost_rows.set_story import SetStory
+from support.lost_rows.site import Rest, Site
 from support.lost_rows.story import Story
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
+
+AnyStory = Story | SetStory
 
 
 @contextmanager
@@ -46,14 +53,20 @@ def _restore_store(cluster: HollowCluster, file: Path) -> None:
     )
 
 
+def _define_backup_tasks(cluster: HollowCluster) -> None:
+    text = (files("wherry.addons.backup") / "manifests/definitions.yaml").read_text()
+    with closing(Rest(cluster, "")) as rest:
+        assert rest.send("POST", CUSTOM_RESOURCE_DEFINITION, "", yaml.safe_load(text))
+
+
 def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
     """Play a story for each seed; return the transcript of each that has broken a promise."""
     port = first_port()
     failures = dict[int, str]()
     rng = Random(seeds[0])
 
-    def everyone(part: Callable[[Story], None]) -> None:
-        def attempt(story: Story) -> None:
+    def everyone(part: Callable[[AnyStory], None]) -> None:
+        def attempt(story: AnyStory) -> None:
             try:
                 if story.seed not in failures:
                     part(story)
@@ -68,11 +81,12 @@ def play(seeds: Sequence[int], home: Path) -> dict[int, str]:
 
     with _event_loop() as loop, ExitStack() as running, ExitStack() as nodes:
         cluster = master()
-        stories = list[Story]()
+        _define_backup_tasks(cluster)
+        stories = list[AnyStory]()
         for seed in seeds:
-            node = Node(cluster, f"story-{seed}", home / str(seed), loop)
-            stories.append(Story(seed, cluster, node))
-            nodes.callback(node.stop)
+            site = Site(cluster, f"story-{seed}", home / str(seed), loop)
+            stories.append((SetStory if seed % 3 == 2 else Story)(seed, cluster, site))
+            nodes.callback(site.stop)
             nodes.callback(stories[-1].rest.close)
         before = rng.randint(0, 2)
         between = rng.randint(2, 4)

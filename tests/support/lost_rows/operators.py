@@ -27,10 +27,10 @@ class Operator:
     secret: str
     pod: str
 
-    def __init__(self, rest: Rest, kind: Kind, node: str) -> None:
+    def __init__(self, rest: Rest, kind: Kind, selector: dict[str, str]) -> None:
         self._rest = rest
         self.kind = kind
-        self._pod_settings = {"nodeSelector": {"kubernetes.io/hostname": node}}
+        self._pod_settings = {"nodeSelector": selector}
         self._has_written = False
 
     def reconcile(self) -> bool:

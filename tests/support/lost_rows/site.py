@@ -1,11 +1,14 @@
-"""One story's namespace, and its hollow node with a disk and a clock of its own."""
+"""One story's namespace, and its two hollow nodes with disks and clocks of their own."""
 
 import asyncio
 import json
+import shutil
 import threading
 import time
+from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from random import Random
@@ -18,12 +21,17 @@ from wherry.agent.node.eviction.evictor import EvictionPolicy
 from wherry.agent.node.eviction.kept_volume_room import PATIENCE_S, KeptVolumeRoom
 from wherry.agent.node.node_and_lease import NodeIdentity
 from wherry.agent.resources.machine_info import Filesystem, ResourceSupply
+from wherry.agent.server.kept_volumes import KeptVolumeHandler
+from wherry.agent.server.routes import create_server
+from wherry.agent.server.volume_transfer import VolumeFiles
 from wherry.agent.storage.directory_tree import measure_tree
 from wherry.agent.storage.projection import MountError
+from wherry.api import local_path
 from wherry.api.errors import WherryError
-from wherry.api.kinds import Kind
+from wherry.api.kinds import PERSISTENT_VOLUME, Kind
 from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
+from wherry.client.interactive.volume_stream import Done
 from wherry.pki.tls import TlsFiles, server_context
 
 GIB = 1 << 30
@@ -79,8 +87,9 @@ class MovableClock(SystemClock):
 
 @dataclass(frozen=True)
 class Start:
-    """A pod has got the volume of the PVC with this uid, which had these rows."""
+    """A pod has got the volume of the PVC with this name and uid, which had these rows."""
 
+    claim: str
     claim_uid: str
     rows: frozenset[str]
 
@@ -91,15 +100,21 @@ def rows_in(directory: Path) -> list[str]:
     return []
 
 
+class _Files(VolumeFiles):
+    """Copies from the other node's disk, since hollow nodes have no addresses that reach it."""
+
+    async def _fetch_from_peer(self, transfer) -> Done:
+        volume = json.loads(await self._api.get(PERSISTENT_VOLUME, transfer.volume))
+        target = self._root / f"{transfer.volume}.{transfer.parameter('id')}"
+        copy = partial(shutil.copytree, copy_function=shutil.copyfile)
+        await transfer.run_in_thread(copy, volume["spec"]["local"]["path"], target)
+        return Done(node=self._node)
+
+
 class Node:
-    """Runs a hollow agent in `loop`; the methods are called from a story's thread.
+    """Runs a hollow agent in `loop`; the methods are called from a story's thread."""
 
-    Attributes:
-        starts: Each volume that was given to a pod.
-        refusals: By a PVC's uid, why its pod waits; "" once it has started.
-    """
-
-    def __init__(self, cluster: HollowCluster, name: str, home: Path, loop) -> None:
+    def __init__(self, cluster: HollowCluster, name: str, home: Path, loop, site: "Site") -> None:
         self.name = name
         self.home = home
         self.clock = MovableClock()
@@ -108,8 +123,7 @@ class Node:
         self._cluster = cluster
         self._loop = loop
         self._port = claim(1)[0]
-        self.starts: list[Start] = []
-        self.refusals: dict[str, str] = {}
+        self._site = site
         self._runtimes: dict[str, Any] = {}
         self._lock = threading.Lock()
         self.root.mkdir(parents=True)
@@ -137,16 +151,32 @@ class Node:
 
         async def observed(volume) -> None:
             uid = volume.spec.claim_ref.uid
+            self._site.checked_by[uid] = self.name
             try:
                 await check(volume)
             except MountError as error:
-                self.refusals[uid] = str(error)
+                self._site.refusals[uid] = str(error)
                 raise
             await guard.make_directory(volume)  # as a real node does
-            self.starts.append(Start(uid, frozenset(rows_in(Path(volume.spec.local.path)))))
-            self.refusals[uid] = ""
+            path = Path(volume.spec.local.path)
+            name = volume.spec.claim_ref.name
+            self._site.starts.append(Start(name, uid, frozenset(rows_in(path))))
+            self._site.mounted[uid] = path
+            self._site.refusals[uid] = ""
 
         guard.check = observed
+        volume_files = _Files(self.name, self.root, self.home / "pods", self._api, ())
+        await volume_files.run()
+        fleet.server = create_server(
+            list(fleet.agents.values()),
+            self._api,
+            self.clock,
+            host=config.host,
+            port=config.port,
+            tls=config.tls,
+            files=volume_files,
+            kept={self.name: KeptVolumeHandler(self._api, guard)},
+        )
         self._task = asyncio.create_task(fleet.run())
         await fleet.server.listening.wait()
 
@@ -182,7 +212,8 @@ class Node:
                 if is_known:
                     (self.home / ".disks").write_text(str(self.root))
             self._runtimes[self.name].lose_power()
-            self.refusals.clear()
+            for uid in [uid for uid, name in self._site.checked_by.items() if name == self.name]:
+                self._site.refusals.pop(uid, None)
             self._call(self._start())
 
     def move_clock(self, *, date_s: float = 0.0, passed_s: float = 0.0) -> None:
@@ -213,10 +244,63 @@ class Node:
         with self._lock:
             self._call(fill())
 
-    def rows_on_disk(self) -> dict[str, Path]:
-        """Return the directory of each row, whether its disk is mounted or not."""
+    def rows_on_disk(self) -> list[tuple[str, Path]]:
         with self._lock:
             return self._call(self._kept._exclusively(self._read_rows))
 
-    def _read_rows(self) -> dict[str, Path]:
-        return {row: f.parent for f in self.home.glob("**/rows") for row in rows_in(f.parent)}
+    def _read_rows(self) -> list[tuple[str, Path]]:
+        return [(row, f.parent) for f in self.home.glob("**/rows") for row in rows_in(f.parent)]
+
+
+class Site:
+    """The nodes `NAME` and `NAME-b`. What happens to one happens to both.
+
+    Attributes:
+        selector: The label that the story gives them.
+        starts: Each volume that was given to a pod.
+        mounted: By a PVC's uid, the directory of its last start.
+        refusals: By a PVC's uid, why its pod waits; "" once it has started.
+        checked_by: By a PVC's uid, the node that has last looked at its volume.
+    """
+
+    def __init__(self, cluster: HollowCluster, name: str, home: Path, loop) -> None:
+        self.name = name
+        self.selector = {"story": name}
+        self.starts: list[Start] = []
+        self.mounted: dict[str, Path] = {}
+        self.refusals: dict[str, str] = {}
+        self.checked_by: dict[str, str] = {}
+        self.nodes = [Node(cluster, each, home / each, loop, self) for each in (name, f"{name}-b")]
+
+    def other_node(self, volume: Any) -> str:
+        """Return the node that does not have this PersistentVolume."""
+        owner = local_path.owner(volume["metadata"]["annotations"])
+        return next(each.name for each in self.nodes if each.name != owner)
+
+    def stop(self) -> None:
+        for node in self.nodes:
+            node.stop()
+
+    def kill_agents(self) -> None:
+        for node in self.nodes:
+            node.kill_agent()
+
+    def reboot(self, *, with_disk: bool, is_known: bool = True) -> None:
+        for node in self.nodes:
+            node.reboot(with_disk=with_disk, is_known=is_known)
+
+    def move_clock(self, *, date_s: float = 0.0, passed_s: float = 0.0) -> None:
+        for node in self.nodes:
+            node.move_clock(date_s=date_s, passed_s=passed_s)
+
+    def fill_disk(self, *, for_long: bool) -> None:
+        for node in self.nodes:
+            node.fill_disk(for_long=for_long)
+
+    def rows_on_disk(self) -> dict[str, list[Path]]:
+        """Return the directories that have each row, whether their disk is mounted or not."""
+        found = defaultdict(list)
+        for node in self.nodes:
+            for row, directory in node.rows_on_disk():
+                found[row].append(directory)
+        return dict(found)

@@ -11,21 +11,16 @@ not work with files of another identity.
 
 import re
 import shlex
-import tempfile
-import threading
-import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import yaml
 
-from support import forks
-from support.clusters.hollow import HollowCluster
 from support.clusters.kit import WIDGETS, named
 from support.lost_rows.operators import Owning, Unowning, is_terminating
-from support.lost_rows.site import Node, Rest, rows_in
+from support.lost_rows.site import rows_in
+from support.lost_rows.teller import Teller
 from support.waiting import until
 from wherry.api import kinds as k
 from wherry.api.kinds import Kind
@@ -33,10 +28,8 @@ from wherry.api.volumes.backup import ALLOW_EMPTY
 
 DAY_S = 86_400
 CLAIM = k.PERSISTENT_VOLUME_CLAIM
-_RECONCILE_S = 0.3
 _MAX_COMMANDS = 5
 _ADVICE = re.compile(r"[:.] (wherry (?:undo|volume restore) .*?)(?:\. [A-Z].*)?$", re.MULTILINE)
-_FORKING = threading.Lock()
 
 
 @dataclass
@@ -47,19 +40,13 @@ class Mistake:
     rows: set[str]
 
 
-@dataclass
-class Story:
-    seed: int
-    cluster: HollowCluster
-    node: Node
-    log: list[str] = field(default_factory=list)
-
+class Story(Teller):
     def __post_init__(self) -> None:
-        self.name = self.node.name
-        self._rng = Random(self.seed)
-        self.rest = Rest(self.cluster, self.name)
+        super().__post_init__()
         self._kind = Kind(f"{self.name}.example.com", "v1", "Widget", "widgets")
-        self._operator = (Owning, Unowning)[self.seed % 2](self.rest, self._kind, self.name)
+        self._operator = (Owning, Unowning)[self.seed % 2](
+            self.rest, self._kind, self.site.selector
+        )
         self._had: dict[str, set[str]] = {}
         self._saved: dict[str, set[str]] = {}
         self._mistake: Mistake | None = None
@@ -69,7 +56,7 @@ class Story:
     # -- the plot --------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        until(lambda: self.rest.get(k.NODE, self.name), "the node")
+        self.wait_for_nodes()
         self._do(self.apply)
 
     def go_on(self, steps: int) -> None:
@@ -79,6 +66,7 @@ class Story:
                 self.undo: 5 if self._mistake else 0,
                 self.apply: 4 if self._mistake else 0.5,
                 self.scale: 1,
+                self.move: 4,
                 self.boot_without_disk: 1,
                 self.fill_disk: 1,
                 self.move_clock: 1.5,
@@ -104,17 +92,7 @@ class Story:
             self._do(self.undo)
         self._do(lambda: self.scale(1))
 
-    def _do(self, step) -> None:
-        """Take a step, perhaps under the agent's death; then the pod writes a row if it runs."""
-        killer = threading.Timer(self._rng.random(), self.node.kill_agent)
-        if is_killed := self._rng.random() < 0.1:
-            self.log.append("the agent is killed during the next step")
-            killer.start()
-        try:
-            step()
-        finally:
-            if is_killed:
-                killer.join()
+    def _after_step(self) -> None:
         self._settle()
         self._answer_waiting_pod()
         self._write_row()
@@ -140,8 +118,18 @@ class Story:
             self.log.append(f"scale to {instances}")
             self.rest.send("PATCH", self._kind, "pg", {"spec": {"instances": instances}})
 
+    def move(self) -> None:
+        claim = self.rest.get(CLAIM, self._operator.claim)
+        if not (volume := self._volume()) or is_terminating(claim):
+            return
+        rows = self._live_rows()
+        to = f"--to={self.site.other_node(volume)}"
+        code, _ = self._run_through_deaths(["volume", "move", self._operator.claim, to, "--yes"])
+        assert code == 0 or not rows, "the move has failed"
+        assert self._live_rows() == rows, "the move has lost rows"
+
     def restart_pod(self) -> None:
-        self.node.refusals.clear()
+        self.site.refusals.clear()
         self.rest.send("DELETE", k.POD, self._operator.pod)
 
     def delete(self) -> None:
@@ -176,35 +164,35 @@ class Story:
     def boot_without_disk(self) -> None:
         is_known = self._rng.random() < 0.5
         self.log.append(f"boot without the disk, {'a known' if is_known else 'no'} mount point")
-        self.node.reboot(with_disk=False, is_known=is_known)
+        self.site.reboot(with_disk=False, is_known=is_known)
         self._settle()
         if is_known and self._mistake:
             self._check_words(self._mistake, *self._run(self._undo_words(self._mistake)))
             self._settle()
         self.log.append("boot with the disk")
-        self.node.reboot(with_disk=True)
+        self.site.reboot(with_disk=True)
 
     def fill_disk(self) -> None:
         for_long = self._rng.random() < 0.3
-        before = self.node.rows_on_disk()
+        before = self.site.rows_on_disk()
         self.log.append(f"fill the disk for {'long' if for_long else 'a moment'}")
-        self.node.fill_disk(for_long=for_long)
+        self.site.fill_disk(for_long=for_long)
         self._check_nothing_erased(before if not for_long else self._rows_of_present_claim(before))
 
     def move_clock(self) -> None:
         if self._rng.random() < 0.3:
             self.let_a_day_pass()
             return
-        before = self.node.rows_on_disk()
+        before = self.site.rows_on_disk()
         days = self._rng.choice((-2, 2, 400))
         self.log.append(f"step the clock by {days} days")
-        self.node.move_clock(date_s=days * DAY_S)
+        self.site.move_clock(date_s=days * DAY_S)
         self._check_nothing_erased(before)
 
     def let_a_day_pass(self) -> None:
         self.log.append("a day passes")
-        before = self._rows_of_present_claim(self.node.rows_on_disk())
-        self.node.move_clock(passed_s=DAY_S + 3600)
+        before = self._rows_of_present_claim(self.site.rows_on_disk())
+        self.site.move_clock(passed_s=DAY_S + 3600)
         self._check_nothing_erased(before)
 
     def undo(self) -> None:
@@ -212,7 +200,7 @@ class Story:
         mistake = self._mistake
         self._mistake = None
         assert mistake
-        before = self.node.rows_on_disk()
+        before = self.site.rows_on_disk()
         waiting = [self._undo_words(mistake)]
         replaced = self._live_rows() - mistake.rows
         for _ in range(_MAX_COMMANDS):
@@ -239,10 +227,10 @@ class Story:
         """Do what the Event of a pod says whose files are missing."""
         claim = self.rest.get(CLAIM, self._operator.claim)
         uid = claim["metadata"]["uid"] if claim else ""
-        if not (self.rest.get(k.POD, self._operator.pod) and self.node.refusals.get(uid)):
+        if not (self.rest.get(k.POD, self._operator.pod) and self.site.refusals.get(uid)):
             return
-        self.log.append(f"the pod waits: {(message := self.node.refusals[uid])}")
-        wanted = self._had.get(uid, set()) & self.node.rows_on_disk().keys()
+        self.log.append(f"the pod waits: {(message := self.site.refusals[uid])}")
+        wanted = self._had.get(uid, set()) & self.site.rows_on_disk().keys()
         for command in re.findall(r"wherry (volume restore .*?)\. ", message) if wanted else ():
             if not wanted <= self._live_rows():
                 self._run(shlex.split(command))
@@ -273,8 +261,8 @@ class Story:
     # -- the promises ----------------------------------------------------------------------------
 
     def _check_starts(self) -> None:
-        while self.node.starts:
-            start = self.node.starts.pop(0)
+        while self.site.starts:
+            start = self.site.starts.pop(0)
             missing = self._had.get(start.claim_uid, set()) - start.rows
             assert not missing, f"a pod has started without {sorted(missing)}"
 
@@ -284,17 +272,16 @@ class Story:
             is_success = code == 0 and re.search(r"^[1-9]\d* object\(s\) restored", text, re.M)
             assert not is_success, f'it says "restored" without {sorted(missing)}'
 
-    def _check_nothing_erased(self, rows) -> None:
-        erased = set(rows) - self.node.rows_on_disk().keys()
-        assert not erased, f"{sorted(erased)} were erased"
-
     def _check_listed(self, rows: set[str]) -> None:
         if not rows:
             return
         listed = self._run(["volume", "list", "--kept"])[1]
-        for row, directory in self.node.rows_on_disk().items():
-            name = directory.parent.name if directory.name == "files" else directory.name
-            assert row not in rows or name in listed, f"{row} in {directory} is not listed"
+        for row, directories in self.site.rows_on_disk().items():
+            names = (
+                each.parent.name if each.name == "files" else each.name for each in directories
+            )
+            is_listed = any(name in listed for name in names)
+            assert row not in rows or is_listed, f"{row} in {directories} is not listed"
 
     # -- observations ----------------------------------------------------------------------------
 
@@ -311,7 +298,7 @@ class Story:
         return set(self._live_list())
 
     def _missing(self, mistake: Mistake) -> set[str]:
-        return (mistake.rows & self.node.rows_on_disk().keys()) - self._live_rows()
+        return (mistake.rows & self.site.rows_on_disk().keys()) - self._live_rows()
 
     def _rows_of_present_claim(self, on_disk) -> set[str]:
         claim = self.rest.get(CLAIM, self._operator.claim)
@@ -321,17 +308,8 @@ class Story:
         note = self.rest.get(k.CONFIG_MAP, "identity")
         return note and note["data"]["first"]
 
-    def _settle(self) -> None:
-        def is_calm() -> bool:
-            time.sleep(_RECONCILE_S / 2)
-            self._obstacle = "the operator" if self._operator.reconcile() else self._find_obstacle()
-            return not self._obstacle
-
-        try:
-            until(is_calm, "calm", timeout_s=90)
-        except AssertionError as error:
-            raise AssertionError(f"no calm, because of {self._obstacle}") from error
-        self._check_starts()
+    def _meanwhile(self) -> bool:
+        return self._operator.reconcile()
 
     def _find_obstacle(self) -> str:
         """Return what is still on its way: a deletion, or the start or the end of the pod."""
@@ -354,33 +332,14 @@ class Story:
                 return "a released volume"
         if not (widget and widget["spec"]["instances"]):
             return "the pod's end" if pod and widget else ""
-        refusal = self.node.refusals.get(claim["metadata"]["uid"]) if claim else None
+        refusal = self.site.refusals.get(claim["metadata"]["uid"]) if claim else None
         if not pod or refusal is None or not (refusal or pod["status"]["phase"] == "Running"):
             return "the pod's start"
-        return ""
+        if "Its volume follows" in refusal:
+            return refusal
+        path = (self._volume() or {"spec": {}})["spec"].get("local", {}).get("path")
+        is_mounted = str(self.site.mounted.get(claim["metadata"]["uid"])) == path
+        return "" if refusal or is_mounted or not path else "the mount of the new directory"
 
     def _undo_words(self, mistake: Mistake) -> list[str]:
         return ["undo", mistake.what]
-
-    def _run(self, words: list[str]) -> tuple[int, str]:
-        """Run a `wherry` command, while the operator goes on."""
-        self.log.append(f"$ wherry {shlex.join(words)}")
-        flags = [f"-n{self.name}", f"--kubeconfig={self.cluster.kubeconfig}"]
-        if words[0] == "undo":
-            flags += ["--yes", "--timeout=0", f"--data-dir={self.cluster.directory}"]
-        with tempfile.TemporaryFile("a+") as out:
-            with _FORKING:
-                process = forks.popen([*forks.WHERRY, *words, *flags], stdout=out, stderr=out)
-            with process:
-                try:
-                    deadline = time.perf_counter() + forks.DEADLINE_S
-                    while process.poll() is None:
-                        assert time.perf_counter() < deadline, "the command does not end"
-                        self._operator.reconcile()
-                        time.sleep(_RECONCILE_S)
-                finally:
-                    process.kill()
-                    out.seek(0)
-                    self.log.append(f"{(text := out.read())}exit code {process.returncode}")
-        assert "Traceback" not in text
-        return process.returncode, text
