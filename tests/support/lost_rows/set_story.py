@@ -164,7 +164,11 @@ class SetStory(Teller):
         return text
 
     def _kept(self) -> list[dict[str, Any]]:
-        return json.loads(self._succeed("list", "--kept", "--output=json"))
+        """The command also asks the nodes of other stories, which may be restarting."""
+        if self._killer:
+            self._killer.join()
+        _, text = self._run(["volume", "list", "--kept", "--output=json"])
+        return json.JSONDecoder().raw_decode(text)[0]
 
     def _volumes(self) -> dict[str, Any]:
         names = {name: self.rest.get(CLAIM, name)["spec"].get("volumeName") for name in CLAIMS}

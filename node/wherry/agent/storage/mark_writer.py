@@ -17,7 +17,7 @@ from wherry.api import local_path
 from wherry.api.errors import WherryError
 from wherry.api.kinds import NODE
 from wherry.api.objects import Node
-from wherry.api.volumes.superseded import ORDER, Mark, parse, with_prefix
+from wherry.api.volumes.superseded import ORDER, Arrival, Mark, parse_order, with_prefix
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.process.failure_log import FailureLogger
@@ -51,8 +51,8 @@ class MarkWriter:
             delay_s = None
             try:
                 for name, guard in self._guards.items():
-                    for key, mark in _open_orders(self._nodes.get(name)).items():
-                        await self._write(guard, key, mark)
+                    for key, order in _open_orders(self._nodes.get(name)).items():
+                        await self._obey(guard, key, order)
                 self.trouble.record_success()
             except (WherryError, OSError) as error:
                 self.trouble.record_failure(f"a superseded directory is not marked: {error}")
@@ -61,15 +61,18 @@ class MarkWriter:
                 async with asyncio.timeout(delay_s):
                     await self._due.wait()
 
-    async def _write(self, guard: LostVolumeGuard, key: str, mark: Mark) -> None:
+    async def _obey(self, guard: LostVolumeGuard, key: str, order: Mark | Arrival) -> None:
         kept = guard.survey.directories.kept
         if disk := await guard.unmounted_disk(kept.root):
             raise MountError(f"mount the disk of the volumes at {disk}")
-        await kept.mark_superseded(mark)
+        if isinstance(order, Mark):
+            await kept.mark_superseded(order)
+        elif volume := await guard.survey.read_volume(order.volume):
+            await guard.survey.find_files(volume)
         patch = {"metadata": {"annotations": {key: local_path.DONE}}}
         await self._api.patch(NODE, kept.node, orjson.dumps(patch))
 
 
-def _open_orders(node: Node | None) -> dict[str, Mark]:
+def _open_orders(node: Node | None) -> dict[str, Mark | Arrival]:
     orders = with_prefix(node.metadata.annotations, ORDER) if node else {}
-    return {key: mark for key, text in orders.items() if (mark := parse(text, Mark))}
+    return {key: order for key, text in orders.items() if (order := parse_order(text))}

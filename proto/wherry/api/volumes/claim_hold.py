@@ -29,7 +29,7 @@ from wherry.api import local_path
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.volumes.kept import RESTORING
-from wherry.api.volumes.superseded import SWITCHED, Place, Switch, encode, leaving_annotations
+from wherry.api.volumes.superseded import Place, Switch, following_annotations, leaving_annotations
 
 HOLD: Final = "volume.wherry.io/hold"
 NEXT: Final = "volume.wherry.io/next"
@@ -109,7 +109,7 @@ def volume_move_patch(volume: PersistentVolume, place: Next) -> dict[str, Any]:
     if place.follows is None:
         notes = leaving_annotations(volume, Place(place.node, place.hostname, place.path))
     else:
-        notes = {SWITCHED: encode(place.follows)}
+        notes = following_annotations(volume, place.node, place.follows)
     return {
         "metadata": {"annotations": {NEXT: None, local_path.OWNER: place.node, **notes}},
         "spec": {

@@ -13,6 +13,7 @@ A volume that points at a marked directory follows the mark, also over several n
 
     agent:        mounts nothing, and sets `STALE` + key with a `StaleReport` on its Node
     provisioner:  announces the mark's place as `claim_hold.NEXT`, which then needs no hold
+    the switch:   sets `ORDER` + key with an `Arrival`, so that the next node looks at its own marks
     agent:        deletes a pod that is now on the wrong node, if a controller replaces it
 
 The files may have changed their volume in between. Take a snapshot with volume X on node-1. X is
@@ -69,6 +70,13 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     owners: tuple[str, ...]
 
 
+class Arrival(msgspec.Struct, frozen=True, kw_only=True):
+    """Tells `node` that `volume` has followed a mark to it; a volume needs no pod to go on."""
+
+    node: str
+    volume: str
+
+
 class StaleReport(msgspec.Struct, frozen=True, kw_only=True):
     """An agent's word that `volume`, while it points at `directory`, has to follow `mark`."""
 
@@ -95,7 +103,7 @@ def annotation_key(prefix: str, directory: str) -> str:
     return prefix + hashlib.sha256(directory.encode()).hexdigest()[:16]
 
 
-def encode(value: Mark | StaleReport | Switch) -> str:
+def encode(value: Mark | Arrival | StaleReport | Switch) -> str:
     return msgspec.json.encode(value).decode()
 
 
@@ -105,6 +113,10 @@ def parse(text: str, type_: type[T]) -> T | None:
         return msgspec.json.decode(text, type=type_)
     except msgspec.MsgspecError:
         return None
+
+
+def parse_order(text: str) -> Mark | Arrival | None:
+    return parse(text, Mark) or parse(text, Arrival)
 
 
 def with_prefix(annotations: Mapping[str, str], prefix: str) -> dict[str, str]:
@@ -138,6 +150,13 @@ def leaving_annotations(
     )
     switch = Switch(revision, is_displaced=heir is not None)
     return {SWITCHED: encode(switch), annotation_key(ORDER, mark.directory): encode(mark)}
+
+
+def following_annotations(volume: PersistentVolume, node: str, switch: Switch) -> dict[str, str]:
+    """Return the annotations for the patch that sends `volume` after its files, to `node`."""
+    name = volume.metadata.name
+    key = annotation_key(ORDER, f"{name} {node} {volume.metadata.resource_version}")
+    return {SWITCHED: encode(switch), key: encode(Arrival(node=node, volume=name))}
 
 
 def inherited_mark(volume: PersistentVolume, marks: Iterable[Mark]) -> Mark | None:

@@ -20,13 +20,13 @@ from wherry.api.volumes.superseded import (
     MAX_OWNERS,
     ORDER,
     STALE,
-    Mark,
     Place,
     StaleReport,
     Switch,
     last_switch,
     leaving_annotations,
     parse,
+    parse_order,
     with_prefix,
 )
 from wherry.control.framework import (
@@ -52,8 +52,8 @@ def _annotate_node(name: str, annotations: Mapping[str, str | None]) -> Patch:
 def _orders(volume: PersistentVolume | None) -> Iterator[tuple[str, str, str]]:
     """Yield the node, the key and the text of each order on a volume."""
     for key, text in with_prefix(volume.metadata.annotations if volume else {}, ORDER).items():
-        if mark := parse(text, Mark):
-            yield mark.node, key, text
+        if order := parse_order(text):
+            yield order.node, key, text
 
 
 def _ordered_node_keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
