@@ -1,10 +1,11 @@
-"""Finds the values of past versions of Secrets on a master; the history has none.
+"""Finds the values of past versions of Secrets on a master; the API serves none.
 
 A version is known by its uid and its resourceVersion, which is the store's revision of that write.
 An older copy may hold a password that was replaced, so the newest of those is only a last resort,
 which needs a consent. The places are tried in this order, until each very version is found:
 
     the running store         it keeps replaced revisions for five to ten minutes
+    the history's file        it keeps them for a day
     files given by --from
     scheduled snapshots
     backups                   the last `wherry backup`, the daily ones, the one before an upgrade
@@ -27,6 +28,9 @@ from wherry.api.errors import ConfigError, ForbiddenError, WherryError
 from wherry.api.volumes import backup
 from wherry.apiserver.encryption.config import EncryptionPolicy
 from wherry.apiserver.encryption.store import decode
+from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
+from wherry.apiserver.history.database import DiskError, read_secret_blocks
+from wherry.apiserver.history.version_blocks import HistoryCorruptError, unpack_block
 from wherry.client.rest import RestApi
 from wherry.control.explanation import Ref
 from wherry.kinds.catalogue import BUILT_IN
@@ -78,6 +82,10 @@ class SecretValueSearch:
                 await self._search_store(directory)
             except (WherryError, OSError) as error:
                 self._warn(f"cannot read the store: {error}")
+            try:
+                self._search_history(directory / "history" / HISTORY_FILE)
+            except (DiskError, HistoryCorruptError) as error:
+                self._warn(f"cannot read the history's file: {error}")
         for file in files:
             self._search_file(file)
         for file in _snapshot_and_backup_files(directory) if directory else ():
@@ -118,6 +126,14 @@ class SecretValueSearch:
                             version, next(iter(found.kvs), None), [self._encryption], "the store"
                         )
                         break
+
+    def _search_history(self, file: Path) -> None:
+        for version, key in list(self._keys.items()) if os.path.exists(file) else ():  # noqa: PTH110
+            revision = int(version[1])
+            for block in read_secret_blocks(file, key.decode(), revision):
+                [(value, _)] = unpack_block(self._encryption, block)
+                kv = KeyValue(key, value, 0, revision, 0)
+                self._decrypt_if_matching(version, kv, [EncryptionPolicy()], "the history")
 
     def _search_file(self, file: Path, place: str = "") -> None:
         if not self._keys:
@@ -175,7 +191,7 @@ class SecretValueSearch:
                     self.found[version] = SecretCopy(secret, place, kv.mod_revision < wanted)
                     self._older_revisions[version] = kv.mod_revision
                     if kv.mod_revision == wanted:
-                        del self._keys[version]
+                        self._keys.pop(version, None)
                 return
 
 

@@ -9,6 +9,7 @@ which answers questions about them. Ordinary API requests never wait for the his
     database        the SQLite file; the only module that speaks SQL
     recorded_keys   decides what is recorded
     version_blocks  packs and encrypts the versions of objects
+    secret_values   keeps the values of deleted Secrets for a day, for `wherry undo`
     difference      names the fields that a change touched
     flags           the limits of the history's age and size
     trimming        chooses the namespace that loses its oldest changes when the history is full

@@ -3,6 +3,7 @@
     changes      a row for each change: time, key, and the place of its version in a block
     blocks       the versions; a block goes with its last row
     namespaces   since when each namespace has had its uid
+    secrets      the blocks with former values of Secrets (`secret_values.py`)
     state        one row: how far the recorder has come, and its gaps
 
 Times are microseconds, and each row has its own. The state at time T is each key's last row up to
@@ -28,10 +29,11 @@ from pathlib import Path
 from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from wherry.apiserver.history import trimming
+from wherry.apiserver.history import secret_values, trimming
 from wherry.apiserver.history.recorded_keys import NAMESPACES
+from wherry.apiserver.history.secret_values import SecretValue
 from wherry.apiserver.history.version_blocks import HistoryCorruptError, VersionBlock
 
 T = TypeVar("T")
@@ -56,6 +58,12 @@ CREATE TRIGGER IF NOT EXISTS last_row AFTER DELETE ON changes
 PRAGMA user_version = {_FORMAT};
 COMMIT;
 """  # noqa: S608
+_SECRETS_SCHEMA: Final = (
+    "CREATE TABLE IF NOT EXISTS secrets(time INTEGER PRIMARY KEY, key, revision, deleted, size)",
+    "CREATE TRIGGER IF NOT EXISTS secret_row AFTER DELETE ON secrets"
+    " BEGIN DELETE FROM blocks WHERE id = -old.time; END",
+)
+"""The files of release 0.6.0 lack this, and that release can use one that has it."""
 _ROWS: Final = "SELECT json_group_array(json_array(time, key, type, revision, block, slot)) FROM"
 _ROW_BYTES: Final = 150
 """About what a row of `changes` takes with its indexes."""
@@ -134,11 +142,12 @@ class RecorderState(msgspec.Struct, frozen=True):
 
 
 class HistoryBatch(msgspec.Struct):
-    """The change rows, blocks and namespaces (name, uid, time) that one transaction appends."""
+    """What one transaction appends; `namespaces` has (name, uid, time)."""
 
     rows: list[tuple[int, str, int, int, int, int]] = []
     blocks: list[VersionBlock] = []
     namespaces: list[tuple[str, str, int]] = []
+    secrets: list[SecretValue] = []
 
 
 class HistoryTables:
@@ -253,6 +262,7 @@ class HistoryTables:
         """
         self._insert("changes", batch.rows)
         self._insert("blocks", batch.blocks)
+        self._append_secrets(batch.secrets, secret_values.byte_limit(most_bytes))
         for namespace in batch.namespaces:
             if self.namespace_uid_and_start(namespace[0])[0] != namespace[1]:
                 self._execute("REPLACE INTO namespaces VALUES (?, ?, ?)", namespace)
@@ -273,6 +283,24 @@ class HistoryTables:
             state = self._drop_before(state, horizon or state.until)
         return self._save_state(state)
 
+    def _append_secrets(self, values: Sequence[SecretValue], limit_bytes: int) -> None:
+        self._insert("secrets", [astuple(each) for each in values])
+        if (self._query_scalar("SELECT sum(size) FROM secrets") or 0) > limit_bytes:
+            rows = "json_array(time, key, revision, json(iif(deleted, 'true', 'false')), size)"
+            found = self._query_scalar(f"SELECT json_group_array({rows}) FROM secrets")  # noqa: S608
+            kept = msgspec.json.decode(found, type=list[SecretValue])
+            for each in secret_values.over_limit(kept, limit_bytes):
+                self._execute("DELETE FROM secrets WHERE time = ?", (each.time,))
+
+    def drop_secrets_before(self, time: int) -> None:
+        """Forget the values that Secrets lost before `time`."""
+        self._execute("DELETE FROM secrets WHERE time < ?", (time,))
+
+    def secret_blocks(self, key: str, revision: int) -> list[VersionBlock]:
+        """Return the blocks with that version of a Secret; stores may have shared a revision."""
+        query = "SELECT -time FROM secrets WHERE key = ? AND revision = ?"
+        return [self.read_block(each) for (each,) in self._execute(query, (key, revision))]
+
     def truncate_after(self, time: int, reason: str) -> RecorderState:
         """Delete the changes after `time`, and open a gap at the last remaining change."""
         state = self.load_state()
@@ -284,6 +312,7 @@ class HistoryTables:
         until = min(until, state.until)
         self._execute("DELETE FROM changes WHERE time > ?", (until,))
         self._execute("DELETE FROM namespaces WHERE time > ?", (until,))
+        self._execute("DELETE FROM secrets WHERE time > ?", (until,))
         gaps = tuple(gap for gap in state.gaps if gap[1] <= until)
         return self._save_state(
             RecorderState(
@@ -472,6 +501,8 @@ def _initialize_database(connection: sqlite3.Connection) -> None:
         connection.executescript(_SCHEMA)
     elif found != _FORMAT:
         raise HistoryCorruptError(f"the file has format {found}, and this release reads {_FORMAT}")
+    for statement in _SECRETS_SCHEMA:
+        connection.execute(statement)
 
 
 def _try_lock(descriptor: int) -> bool:
@@ -501,3 +532,16 @@ def read_provider_counts(path: Path) -> list[tuple[str, str, int]]:
     uri = f"{path.absolute().as_uri()}?mode=rw"
     with _translate_errors(path), closing(sqlite3.connect(uri, uri=True)) as connection:
         return HistoryTables(connection).block_counts_by_provider() if path.stat().st_size else []
+
+
+def read_secret_blocks(path: Path, key: str, revision: int) -> list[VersionBlock]:
+    """Return the history file's blocks with one version of a Secret.
+
+    A running server may be using the file. Raises `DiskError` or `HistoryCorruptError`.
+    """
+    uri = f"{path.absolute().as_uri()}?mode=rw"
+    with _translate_errors(path), closing(sqlite3.connect(uri, uri=True)) as connection:
+        connection.execute("BEGIN")
+        if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'secrets'").fetchone():
+            return []
+        return HistoryTables(connection).secret_blocks(key, revision)

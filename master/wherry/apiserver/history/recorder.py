@@ -28,6 +28,7 @@ from wherry.api.errors import ConfigError, WherryError
 from wherry.api.times import format_time
 from wherry.apiserver.cache.entry_codec import IndexedFields
 from wherry.apiserver.encryption.config import EncryptionPolicy
+from wherry.apiserver.history import secret_values
 from wherry.apiserver.history.database import (
     FOUND,
     ChangeType,
@@ -168,9 +169,23 @@ class _BatchBuilder:
                 continue
             change = _DELETED if event.deleted else _ADDED if kv.version == 1 else _MODIFIED
             self.add(kv, change, time, author if kv.mod_revision == authored else b"")
+            if event.prev is not None and kv.key.startswith(SECRETS.encode()):
+                self._add_secret_value(event.prev, is_deleted=event.deleted)
             if change == _ADDED and kv.key.startswith(NAMESPACES.encode()):
                 # The rest of this revision is the namespace's content.
                 author = with_server_as_author(author)
+
+    def _add_secret_value(self, former: KeyValue, *, is_deleted: bool) -> None:
+        """Keep the version of a Secret that the last change has replaced or deleted."""
+        if not former.value or locate_key(former.key) is None:
+            return
+        key = former.key.decode(errors="replace")
+        value = secret_values.SecretValue(self.last, key, former.mod_revision, is_deleted, 0)
+        block = pack_block(self._encryption, value.block, SECRETS, [(former.value, b"")])
+        self._batch.blocks.append(block)
+        size = len(block.data) + len(key) + secret_values.ROW_BYTES
+        self._batch.secrets.append(replace(value, size_bytes=size))
+        self.size_bytes += size
 
     def take_batch(self) -> HistoryBatch:
         """Return the collected batch with all its blocks packed, and start an empty one."""
@@ -457,13 +472,16 @@ class HistoryRecorder:
         after = replace(state, last=packer.last)
         age_s = self._flags.history_max_age
         oldest = 0
+        oldest_secret = 0
         if self._seconds_since_clock_jump() >= min(age_s, _DOUBT_S):
             oldest = self.now_microseconds() - age_s * 1_000_000
             oldest -= oldest % (age_s * 2000)  # drop in 500 steps, not in every round
+            oldest_secret = self.now_microseconds() - min(age_s, secret_values.KEEP_S) * 1_000_000
 
         def append(tables: HistoryTables) -> RecorderState:
             if tables.load_state() != self._in_file:
                 raise HistoryCorruptError("the file was deleted")
+            tables.drop_secrets_before(oldest_secret)
             most_bytes = self._flags.history_max_bytes
             return tables.append_batch(batch, after, oldest=oldest, most_bytes=most_bytes)
 
