@@ -87,7 +87,12 @@ def answering(*answers: bool) -> dict[str, object]:
         ({"problems": {"clock": "it jumped"}}, 1, "it jumped"),
         ({"free_bytes": 500 * MIB}, 1, "only 500.0 MiB free"),
         ({"free_bytes": 200 * MIB}, 2, "free space on the disk of /d"),
-        ({"read_only": True}, 2, "read-only"),
+        ({"unwritable": "cannot write /d"}, 2, "cannot write /d"),
+        (
+            {"unwritable": "cannot write /d", "processes": []},
+            2,
+            "waits until the disk takes writes",
+        ),
         ({"stored_bytes": 820 * MIB}, 1, "(80 %): delete objects"),
         ({"stored_bytes": 1025 * MIB}, 2, "writes are refused"),
         ({"quota_bytes": -1}, 0, "without a quota"),

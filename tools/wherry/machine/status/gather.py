@@ -1,6 +1,7 @@
 """Gathers the facts for `wherry status` from the data directory and the running processes."""
 
 import asyncio
+import errno
 import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
@@ -54,11 +55,13 @@ from wherry.machine.status.report import (
 from wherry.machine.status.rotation import unfinished_rotation_problem
 from wherry.machine.status.rows import StatusRow
 from wherry.machine.status.users import fetch_user_rows
+from wherry.machine.unwritable_disk import why_unwritable
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles
 from wherry.process import health
 from wherry.store.backup.schedule import format_name, parse_name
 from wherry.system.text_decoding import read_text
+from wherry.system.write_probe import WriteProbe
 
 _NEEDED: Final = ("ca.crt", "sa.key")
 _ASKS: Final = 3
@@ -117,7 +120,7 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         usable=not unfinished,
         started_at_s=record.stat().st_mtime if record.exists() else None,
         free_bytes=disk.f_bavail * disk.f_frsize,
-        read_only=bool(disk.f_flag & os.ST_RDONLY),
+        unwritable=_why_unwritable(directory),
         stored_bytes=None if stored is None else int(stored),
         quota_bytes=int(metrics.get("etcd_server_quota_backend_bytes", 0)),
         certificates=certificates,
@@ -150,6 +153,21 @@ async def gather_facts(directory: Path, now_s: float) -> StatusFacts:
         else _newest_snapshot(settings.snapshots.snapshot_dir or directory / "snapshots", name),
         snapshot_interval_s=0 if etcd else settings.snapshots.snapshot_interval,
     )
+
+
+def _why_unwritable(directory: Path) -> str:
+    """Write a nameless file on each disk of the data directory; "" if all take it.
+
+    The mount's flags do not tell: an ext4 that has failed still shows `rw`. Nor can `wherry up`,
+    whose report is a file on that disk. A user who may only read learns nothing about the disk.
+    """
+    places = (directory, directory / "store", directory / "agent", directory / "agent/storage")
+    by_disk = {each.stat().st_dev: each for each in reversed(places) if os.path.isdir(each)}  # noqa: PTH112  # never raises
+    for place in by_disk.values():
+        why = why_unwritable(WriteProbe(place, period=1))
+        if why and os.strerror(errno.EACCES) not in why:
+            return why
+    return ""
 
 
 async def _fetch_with_retries(port: int, path: str) -> tuple[bool, str] | None:

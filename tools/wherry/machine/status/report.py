@@ -141,7 +141,7 @@ class StatusFacts:
     etcd_certificates: Sequence[CertificateStatus] = ()
     started_at_s: float | None = None
     free_bytes: int
-    read_only: bool = False
+    unwritable: str = ""
     stored_bytes: int | None = None
     quota_bytes: int = 0
     certificates: Sequence[CertificateStatus] = ()
@@ -257,6 +257,9 @@ def _master_as_json(master: MasterStatus, versions: Mapping[str, str]) -> dict[s
 def _process_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     if not facts.holder:
         yield StatusRow("processes", Severity.CRITICAL, _why_stopped(facts))
+    elif not facts.processes and facts.unwritable:
+        text = f"{facts.holder} waits until the disk takes writes, and then starts its processes"
+        yield StatusRow("processes", Severity.CRITICAL, text)
     elif not facts.processes:
         text = (
             f"{facts.holder} has locked the directory and lists no processes: ask again later, "
@@ -353,9 +356,8 @@ def _is_already_reported(problem: str, facts: StatusFacts) -> bool:
 def _disk_rows(facts: StatusFacts) -> Iterator[StatusRow]:
     free = f"{format_size(facts.free_bytes)} free"
     snapshot = (facts.stored_bytes or 0) * 3 // 2
-    if facts.read_only:
-        text = "read-only: see 'dmesg' for the cause, and mount it for writing"
-        yield StatusRow("disk", Severity.CRITICAL, text)
+    if facts.unwritable:
+        yield StatusRow("disk", Severity.CRITICAL, facts.unwritable)
     elif facts.free_bytes < _LEAST_FREE_BYTES + snapshot:
         text = f"{free}, too little to keep writing: free space on the disk of {facts.directory}"
         yield StatusRow("disk", Severity.CRITICAL, text)
