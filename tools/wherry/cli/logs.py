@@ -1,6 +1,7 @@
 """`wherry logs`: searches and follows the logs of many pods, including deleted pods."""
 
 import asyncio
+import re
 import sys
 from collections import deque
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from typing import Annotated, Final, Literal
 
 import click
 import orjson
+from msgspec import structs
 
 from wherry.api.discovery import find_kind
 from wherry.api.errors import ForbiddenError, NotFoundError
@@ -35,6 +37,12 @@ TIMEOUT_S: Final = 60.0
 """The timeout of a log search: longer than the API server waits for an agent, whose failure it
 can describe better."""
 _MOST_TAIL: Final = 10**9
+_COLOUR: Final = r"\x1b\[[0-9;:]*m"
+_CONTROL: Final = re.compile(
+    rf"({_COLOUR})|[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
+)
+"""A colour, or else a control character other than a tab. Those of Unicode reorder a line."""
+_RESET: Final = "\x1b[0m"
 
 
 def _parse_time_ns(text: str) -> int:
@@ -84,7 +92,7 @@ def command(
         owner, selector, container, grep, _parse_time_ns(since), _parse_time_ns(until), follow
     )
     held = None if tail < 0 else deque[LogLine](maxlen=tail)
-    printer = _LogPrinter(namespace, output, timestamps, held)
+    printer = _LogPrinter(namespace, output, timestamps, held, sys.stdout.isatty())
 
     async def run() -> None:
         async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
@@ -105,6 +113,7 @@ class _LogPrinter:
     output: str
     timestamps: bool
     held: deque[LogLine] | None
+    is_terminal: bool = False
     failed: bool = False
 
     async def print_lines(self, lines: Sequence[LogLine]) -> None:
@@ -113,7 +122,11 @@ class _LogPrinter:
             return
         if self.output == "json":
             data = b"".join([format_json(x, x.namespace or self.namespace) for x in lines])
+            if self.is_terminal:  # JSON escapes only the control characters of ASCII below a space
+                data = b"".join(map(_escape_json, data.splitlines()))
         else:
+            if self.is_terminal:
+                lines = [structs.replace(x, text=escape_for_terminal(x.text)) for x in lines]
             raw = self.output == "raw"
             stamps = self.timestamps
             wide = self.namespace == ALL_NAMESPACES
@@ -213,6 +226,20 @@ def _parse_object_argument(text: str, config: ClientConfig) -> tuple[Kind, str]:
         raise click.BadParameter(f"{text!r} is neither POD nor TYPE/NAME")
     with closing(RestReader(config, SystemClock())) as server:
         return find_kind(word, server.served_kinds()), name
+
+
+def escape_for_terminal(text: str) -> str:
+    """Escape what could move the cursor or erase text, and so pose as another pod's line.
+
+    Tabs and colours stay. A colour ends with its line, so that it cannot hide the next one.
+    """
+    text = text.removesuffix("\r")  # of a container with a terminal
+    safe = _CONTROL.sub(lambda found: found[1] or found[0].encode("unicode_escape").decode(), text)
+    return safe + _RESET if "\x1b" in safe and not safe.endswith(_RESET) else safe
+
+
+def _escape_json(line: bytes) -> bytes:
+    return _CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", line.decode()).encode() + b"\n"
 
 
 def format_text(line: LogLine, *, raw: bool, timestamps: bool, namespace: bool = False) -> str:
