@@ -22,8 +22,8 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.client.kubeconfig import user_files
-from wherry.machine import kubeconfig_file, preflight
-from wherry.machine.default_directory import default_up_directory
+from wherry.machine import addons, kubeconfig_file, preflight
+from wherry.machine.default_directory import default_up_directory, is_installed
 from wherry.machine.last_exit import record_exit
 from wherry.machine.lock import lock_data_directory
 from wherry.machine.process_plan import (
@@ -64,6 +64,10 @@ class _CommandWithSettings(click.Command):
         if config is not None and not os.path.lexists(config):  # click reports that, too
             return super().parse_args(ctx, args)
         values = effective_flags(given, config)
+        directory = Path(str(values.get("data-dir") or default_up_directory()))
+        is_scratch = values.get("ephemeral") and "data-dir" not in values
+        if not (is_scratch or is_installed(directory)):  # there, `wherry install` has decided
+            values = addons.keep_backups(values, given, directory)
         ctx.meta[_GIVEN] = values, config, tuple(args)
         return super().parse_args(ctx, as_arguments(values))
 

@@ -325,6 +325,8 @@ def create_arguments(
     flags = [f"--address={at[part]}"]
     if is_master(part):
         flags += [f"--enable={addon}" for addon in spec.enable]
+        if "backup" not in spec.enable:  # the owner's list is complete, so `wherry up` keeps none
+            flags.append("--enable=")
         if spec.api_address not in (LOOPBACK, EVERYWHERE):
             flags.append(f"--tls-san={spec.api_address}")
     flags += [

@@ -27,6 +27,7 @@ from wherry.machine.masters.address_files import write_if_changed
 from wherry.machine.pki_layout import addon_identity, addon_user
 from wherry.machine.ports import ListenPort, parse_ports
 from wherry.machine.process_plan import Addon, MachineConfig
+from wherry.machine.settings.flag_merging import Values, as_list, without_names
 from wherry.pki.certificates import issue
 from wherry.pki.request import certificate_matches_key
 from wherry.pki.subject import KeyPair, Subject
@@ -35,6 +36,7 @@ from wherry.system.text_decoding import read_text, read_yaml_source
 log = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")
 """A valid name of an add-on, which must fit into the names of modules, files and API objects."""
+_BACKUP: Final = "backup"
 _OTHER_PACKAGES: Final = {"alerts": "wherry.alerts"}
 _ON: Final = "# `wherry up --enable {name}` writes this file at each start.\n"
 _ON_BEFORE: Final = "# `wherry up --{name}` writes this file at each start.\n"
@@ -197,6 +199,27 @@ def write_manifests(directory: Path, enabled: Sequence[Addon]) -> None:
         name = path.stem.removeprefix("wherry-")
         if all(addon.name != name for addon in enabled) and _is_generated(path, name):
             write_if_changed(path, _OFF.format(name=name).encode())
+
+
+def keep_backups(flags: Values, given: Values, directory: Path) -> Values:
+    """Return a machine's `flags` with the add-on `backup` still on, unless the owner ends it.
+
+    Nobody notices that backups have ended until one is needed. So if the last start in the data
+    `directory` had the add-on, only `--disable backup` or an empty `--enable` among the `given`
+    flags removes it.
+    """
+    enabled = as_list(flags.get("enable"))
+    if _BACKUP in as_list(given.get("disable")) or _BACKUP in as_list(flags.get("disable")):
+        if _BACKUP in as_list(given.get("enable")) and _BACKUP in as_list(given.get("disable")):
+            raise ConfigError(f"--enable and --disable both name {_BACKUP}")
+        return without_names(without_names(flags, "disable", [_BACKUP]), "enable", [_BACKUP])
+    is_master = "master" in (as_list(flags.get("role")) or ["master"])
+    if _BACKUP in enabled or "" in as_list(given.get("enable")) or not is_master:
+        return flags
+    if not _is_generated(directory / "manifests" / f"wherry-{_BACKUP}.yaml", _BACKUP):
+        return flags
+    log.warning("the add-on backup stays on, as at the last start; --disable backup ends it")
+    return {**flags, "enable": [*enabled, _BACKUP]}
 
 
 def _is_generated(path: Path, name: str) -> bool:

@@ -105,6 +105,9 @@ class SetFlags:
             words = [word for flag in pairs for word in self._installer_flags(*flag)]
             return f"run 'sudo wherry install {' '.join(words)}'{self.service.on_machine_phrase}"
         words = [f"--{flag}={shlex.quote(value)}" for flag, value in pairs]
+        wanted = [name for flag, value in pairs if flag == "enable" for name in value.split(",")]
+        if wanted and "backup" in self.enabled and "backup" not in wanted:
+            words.append("--disable=backup")
         verb = "restart" if self.service.name else "start"
         return f"{verb} 'wherry up'{self.service.on_machine_phrase} with {' '.join(words)}"
 

@@ -42,8 +42,8 @@ def merge_given_flags(kept: Values, given: Values, addons: Collection[str] = ())
     if off := set(as_list(given.get("disable"))).intersection(addons):
         if both := off.intersection(as_list(given.get("enable"))):
             raise ConfigError(f"--enable and --disable both name {min(both)}")
-        kept = _without_names(kept, "enable", off)
-        given = _without_names(given, "disable", off)
+        kept = without_names(kept, "enable", off)
+        given = without_names(given, "disable", off)
         if "ingress" in off:
             kept.pop("ingress", None)
     merged = dict(kept)
@@ -73,7 +73,8 @@ def is_same_list(first: Sequence[str], second: Sequence[str]) -> bool:
     return one == other
 
 
-def _without_names(flags: Values, flag: str, names: Collection[str]) -> Values:
+def without_names(flags: Values, flag: str, names: Collection[str]) -> Values:
+    """Return `flags` without these items of the list `flag`."""
     left = [name for name in as_list(flags.get(flag)) if name not in names]
     return {**flags, flag: left} if left else {k: v for k, v in flags.items() if k != flag}
 

@@ -122,14 +122,15 @@ class MachineSettings:
     enable: Annotated[
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
-        "that add-on, as 'wherry install --disable NAME' does. "
+        "that add-on, as 'wherry install --disable NAME' does; only 'backup' stays until --disable "
+        "names it. "
         f"There are: {', '.join(addons.installed_addons())}.",
         Flag(metavar="NAME", parse=addons.parse_names),
     ] = ()
     disable: Annotated[
         tuple[str, ...],
         "Built-in components to disable, with commas or repeated; the same on every machine: "
-        f"{', '.join(PARTS)}.",
+        f"{', '.join(PARTS)}. The name backup ends that add-on.",
         Flag(metavar="NAME", parse=parse_parts),
     ] = ()
     disable_network_policy: Annotated[bool, "The same as --disable network-policy."] = False
