@@ -70,6 +70,7 @@ def desired_installation(given: Values, *, joining: bool = False) -> DesiredInst
     if given.get(ENDPOINT) == "":
         given = {**dict.fromkeys(FILES, ""), **given}
     merged = merge_given_flags(kept.flags, given, addons.installed_addons())
+    merged = addons.keep_backups(merged, given, data_dir)
     have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
     joined: dict[str, object] | None = None
     if have is not None and kept.identity:
