@@ -1,16 +1,17 @@
 """The second half of `wherry install --restore`: the running cluster gets its volumes back.
 
-A node that still answers has newer files than any backup, so its claims are left alone. The others
-get the taint by which Kubernetes knows a node that is shut down, and their claims come to this
-machine. A node that was only switched off loses nothing by that: its directories stay.
+A node that still answers has newer files than any backup, so its claims are left alone. So has one
+that is only switched off, as after a power cut, and nothing here can tell that from a lost one. Its
+claims therefore come to this machine only when the owner calls it lost. It then gets the taint by
+which Kubernetes knows a node that is shut down. So does a silent node that has no volumes.
 """
 
 import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import orjson
 
@@ -35,6 +36,14 @@ _ANSWER_S: Final = 10.0
 _LOOK_S: Final = 1.0
 _NODE_LOOKS: Final = 180
 _decode_task: Final = Decoder(backup.BackupTask)
+Fate = Literal["answers", "kept", "undecided", "lost"]
+_FATE_TEXTS: Final[dict[Fate, str]] = {
+    "answers": "answers, and keeps its pods and PVCs",
+    "kept": "keeps its pods and PVCs",
+    "undecided": "does not answer, and keeps its PVCs, because it may only be switched off",
+    "lost": "does not answer: its PVCs are restored here. When it is back: "
+    f"kubectl taint node {{name}} {OUT_OF_SERVICE}-",
+}
 
 
 async def restore_volumes(
@@ -43,12 +52,15 @@ async def restore_volumes(
     say: Callable[[str], None],
     *,
     keep_nodes: bool,
+    lost_nodes: Collection[str] = (),
     pulls_images: bool = True,
 ) -> None:
     """Restore the backed-up claims of this node and of lost nodes, and wait for all of them.
 
+    `keep_nodes` lets the restore end although a silent node has claims.
+
     Raises:
-        ConfigError: some were not restored.
+        ConfigError: some were not restored, or the owner has to say whether a node is lost.
     """
     settings = last_settings(directory)
     here = settings.name
@@ -59,22 +71,22 @@ async def restore_volumes(
         trust = ssl.create_default_context(cafile=directory / "pki" / "ca.crt")
         trust.check_hostname = False
         answers = await asyncio.gather(*(_is_agent_alive(node, address, trust) for node in others))
-        spared = set()
-        for node, alive in zip(others, answers, strict=True):
-            name = node["metadata"]["name"]
-            if alive or keep_nodes:
-                spared.add(name)
-                say(f"node {name} {('answers, and ' if alive else '')}keeps its pods and PVCs")
-            else:
-                await _taint_out_of_service(api, node)
-                back = f"kubectl taint node {name} {OUT_OF_SERVICE}-"
-                say(
-                    f"node {name} does not answer: its PVCs are restored here. When it is back: "
-                    f"{back}"
-                )
-        tasks = []
+        silent = [
+            node["metadata"]["name"]
+            for node, alive in zip(others, answers, strict=True)
+            if not alive
+        ]
         await _wait_for_node(api, here)
         world = await _read_cluster_state(api)
+        fates = decide_fates(world, here, silent, lost_nodes)
+        if keep_nodes:
+            fates |= {name: "kept" for name in silent if name not in lost_nodes}
+        for name, fate in sorted(fates.items()):
+            if fate == "lost":
+                await _taint_out_of_service(api, name)
+            say(f"node {name} {_FATE_TEXTS[fate].format(name=name)}")
+        spared = {name for name, fate in fates.items() if fate != "lost"}
+        tasks = []
         for key, claim in world.claims.items():
             meta = claim.metadata
             volume = world.bound_volume(claim)
@@ -120,6 +132,40 @@ async def restore_volumes(
             f"the cluster runs, and {restored.count(False)} PVCs are not restored; their pods "
             "wait: fix the cause, and run this command again"
         )
+    if undecided := sorted(name for name, fate in fates.items() if fate == "undecided"):
+        flags = " ".join(f"--lost-node {name}" for name in undecided)
+        raise ConfigError(
+            f"the cluster runs, and the pods with PVCs on {', '.join(undecided)} wait, because "
+            "their files there are newer than any backup. Switch each of those nodes on, and run "
+            f"this command again. If they are lost for good, add: {flags}. To end the restore "
+            "without them, add --keep-nodes"
+        )
+
+
+def decide_fates(
+    world: BackupClusterView, here: str, silent: Sequence[str], lost: Collection[str]
+) -> dict[str, Fate]:
+    """Return what becomes of each other node; `lost` has those that the owner has given up.
+
+    Raises:
+        ConfigError: one of `lost` answers, or is unknown.
+    """
+    if wrong := sorted(set(lost) - set(silent)):
+        why = "answers" if wrong[0] in world.nodes else "does not exist"
+        names = ", ".join(silent) or "none"
+        raise ConfigError(f"--lost-node: node {wrong[0]} {why}; the silent nodes are: {names}")
+    volumes = filter(None, map(world.bound_volume, world.claims.values()))
+    with_files = {world.node_with_files(each) for each in volumes}
+    fates: dict[str, Fate] = {}
+    for name in world.nodes.keys() - {here}:
+        is_given_up = any(each.key == OUT_OF_SERVICE for each in world.nodes[name].spec.taints)
+        if name not in silent:
+            fates[name] = "answers"
+        elif name in lost or is_given_up or name not in with_files:
+            fates[name] = "lost"
+        else:
+            fates[name] = "undecided"
+    return fates
 
 
 async def _list_objects(api: Api, kind: Kind) -> list[Json]:
@@ -167,13 +213,12 @@ async def _is_agent_alive(node: Json, own_address: str, trust: ssl.SSLContext) -
     return False
 
 
-async def _taint_out_of_service(api: Api, node: Json) -> None:
+async def _taint_out_of_service(api: Api, name: str) -> None:
     """Taint a lost node `node.kubernetes.io/out-of-service`, which removes and repels pods."""
+    node = orjson.loads(await api.get(kinds.NODE, name))
     taints = [each for each in node["spec"].get("taints", ()) if each["key"] != OUT_OF_SERVICE]
     taints.append({"key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"})
-    await api.patch(
-        kinds.NODE, node["metadata"]["name"], orjson.dumps({"spec": {"taints": taints}})
-    )
+    await api.patch(kinds.NODE, name, orjson.dumps({"spec": {"taints": taints}}))
 
 
 async def _await_restore_task(
