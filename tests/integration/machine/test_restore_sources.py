@@ -173,7 +173,6 @@ def test_an_installing_restore_continues_only_itself(
         (master.directory / "rehearsal").touch()
     with pytest.raises(ConfigError, match=refusal):
         restore_machine(
-            *(source, master.directory, RestoreRequest(), ConsentFlags(yes=True), print),
+            *(source, master.directory, RestoreRequest(rehearse=rehearse), ConsentFlags(), print),
             installer=Installer(installs=True),
-            rehearse=rehearse,
         )

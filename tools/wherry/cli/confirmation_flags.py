@@ -12,12 +12,20 @@ from wherry.api.errors import ConfigError
 from wherry.cli.shared_flags import Yes
 from wherry.machine.step_back.consequences import StepBackPlan
 from wherry.machine.step_back.plan_format import format_plan, raise_refusal
-from wherry.process.flags import FILE
+from wherry.process.flags import FILE, Flag
 
 T = TypeVar("T")
 NOTHING_CHANGED: Final = "--dry-run: nothing was changed"
 RecoveryFileFlag = Annotated[
     Path | None, FILE, "Opens an encrypted archive, unless this master's store has the key."
+]
+KeepNodesFlag = Annotated[
+    bool, "With a recovery file: finish although nodes with PVCs do not answer; their pods wait."
+]
+LostNodeFlag = Annotated[
+    tuple[str, ...],
+    "With a recovery file: a node that is lost for good, whose PVCs come here; repeat for several.",
+    Flag(metavar="NAME"),
 ]
 EtcdObjectsFlag = Annotated[
     Literal["keep", "replace"] | None,

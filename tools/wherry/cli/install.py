@@ -26,6 +26,8 @@ from wherry.cli.confirmation_flags import (
     NOTHING_CHANGED,
     ConsentFlags,
     EtcdObjectsFlag,
+    KeepNodesFlag,
+    LostNodeFlag,
     RecoveryFileFlag,
 )
 from wherry.machine.backup.archive_key import key_for_backup
@@ -94,9 +96,8 @@ def command(
         "With --restore: while the original cluster still runs. Saves nothing, and starts pods "
         "only when asked.",
     ] = False,
-    keep_nodes: Annotated[
-        bool, "With --restore: do not move PVCs here from other nodes, even if those do not answer."
-    ] = False,
+    keep_nodes: KeepNodesFlag = False,
+    lost_node: LostNodeFlag = (),
     force: Annotated[bool, "With --restore: even if a quorum of the old masters answers."] = False,
     etcd_objects: EtcdObjectsFlag = None,
     registry_mirror: Annotated[
@@ -155,20 +156,21 @@ def command(
     if refused := [flag for flag in NOT_KEPT if flag in given]:
         raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
     token = _read_join_token(server, token, token_file)
-    if source is None and (keep_nodes or force or rehearse or recovery_file or etcd_objects):
+    of_real_restore = keep_nodes or lost_node or force or etcd_objects
+    if source is None and (of_real_restore or rehearse or recovery_file):
         raise click.UsageError(
-            "--rehearse, --keep-nodes, --force, --recovery-file and --etcd-objects need --restore "
-            "SOURCE"
+            "--rehearse, --keep-nodes, --lost-node, --force, --recovery-file and --etcd-objects "
+            "need --restore SOURCE"
         )
     if source is not None and server is not None:
         raise click.UsageError("--restore creates the first master, and the others --join it")
     if plain_backup and not daily_backup:
         raise click.UsageError("--plain-backup needs --daily-backup DIR")
     reaches_out = given.keys() & {"enable", "api-address", "datastore-endpoint"}
-    if rehearse and (keep_nodes or force or etcd_objects or daily_backup or reaches_out):
+    if rehearse and (of_real_restore or daily_backup or reaches_out):
         raise click.UsageError(
-            "--rehearse takes none of --keep-nodes, --force, --etcd-objects, --daily-backup, "
-            "--enable, --api-address and --datastore-endpoint"
+            "--rehearse takes none of --keep-nodes, --lost-node, --force, --etcd-objects, "
+            "--daily-backup, --enable, --api-address and --datastore-endpoint"
         )
     if registry_mirror:
         file_templates.render_mirror_hosts(registry_mirror)
@@ -192,6 +194,9 @@ def command(
         datastore=Datastore.from_flags(given) if ENDPOINT in given else None,
         etcd_objects=etcd_objects,
         recovery_file=recovery_file,
+        keep_nodes=keep_nodes,
+        lost_nodes=lost_node,
+        rehearse=rehearse,
     )
     with as_root("install"):
         if server is not None:
@@ -208,8 +213,6 @@ def command(
                 agreed,
                 click.echo,
                 installer=installer,
-                rehearse=rehearse,
-                keep_nodes=keep_nodes,
             )
         if consent.dry_run:
             _print_dry_run(installer, server)

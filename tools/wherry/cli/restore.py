@@ -11,6 +11,8 @@ from wherry.cli.confirmation_flags import (
     NOTHING_CHANGED,
     ConsentFlags,
     EtcdObjectsFlag,
+    KeepNodesFlag,
+    LostNodeFlag,
     RecoveryFileFlag,
 )
 from wherry.machine.backup.prepare import RestoreRequest
@@ -48,6 +50,8 @@ def command(
             "rotate'."
         ),
     ] = False,
+    keep_nodes: KeepNodesFlag = False,
+    lost_node: LostNodeFlag = (),
     force: Annotated[
         bool,
         ("Even if a quorum of the old cluster answers, or revoked credentials become valid again."),
@@ -71,6 +75,8 @@ def command(
         datastore=None if given is ParameterSource.DEFAULT else datastore,
         etcd_objects=etcd_objects,
         recovery_file=recovery_file,
+        keep_nodes=keep_nodes,
+        lost_nodes=lost_node,
     )
     installer = _installer_for(source, directory)
     with as_root("restore") if installer else nullcontext():

@@ -59,6 +59,8 @@ class RestoreRequest:
         keep_credentials: The directory's keys, certificates, tokens and encryption keys stay.
         datastore: Where the objects go; by default to the etcd of this master or of the backup.
         recovery_file: Opens an encrypted archive; by default this master's store has the key.
+        keep_nodes, lost_nodes: As for `restore_volumes`.
+        rehearse: The result is a copy that runs beside the living cluster.
     """
 
     name: str = ""
@@ -68,6 +70,9 @@ class RestoreRequest:
     datastore: Datastore | None = None
     etcd_objects: EtcdObjects | None = None
     recovery_file: Path | None = None
+    keep_nodes: bool = False
+    lost_nodes: tuple[str, ...] = ()
+    rehearse: bool = False
 
     @property
     def keeps_objects(self) -> bool:

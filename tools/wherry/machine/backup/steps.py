@@ -12,6 +12,7 @@ start. So it writes `recovery.unfinished`, and its next run continues with step 
 """
 
 import asyncio
+import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -75,8 +76,6 @@ def restore_machine(
     say: Callable[[str], None],
     *,
     installer: Installer | None,
-    rehearse: bool = False,
-    keep_nodes: bool = False,
 ) -> None:
     """Restore the source at `path`. Without an `installer`, the owner stops and starts the master.
 
@@ -84,6 +83,7 @@ def restore_machine(
         ConfigError: the source is unusable, the plan has a refusal, or a step has failed.
     """
     recovery = recovery_file_at(path)
+    rehearse = request.rehearse
     name = recovery.cluster if recovery else str(path.resolve())
     is_begun = is_in_stage(directory, Stage.RESTORING)
     marker = stage_marker_file(directory, Stage.RECOVERING)
@@ -114,6 +114,8 @@ def restore_machine(
 
     if is_written:
         say("the objects are restored already: go on with the start")
+    elif recovery and consent.dry_run and not shutil.which("restic"):
+        say("warning: cannot tell what is lost or restored: install restic to see it")
     else:
         if installer is None and not consent.dry_run:
             lock.require_unused(directory)
@@ -136,9 +138,15 @@ def restore_machine(
         return
     installer.start()
     if recovery:
-        pulls = installer.step_runner.pulls_images
         asyncio.run(
-            restore_volumes(recovery, directory, say, keep_nodes=keep_nodes, pulls_images=pulls)
+            restore_volumes(
+                recovery,
+                directory,
+                say,
+                keep_nodes=request.keep_nodes,
+                lost_nodes=request.lost_nodes,
+                pulls_images=installer.step_runner.pulls_images,
+            )
         )
     end_stage(directory, Stage.RECOVERING)
 
