@@ -25,7 +25,7 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
     """
     claim = msgspec.convert(obj, PersistentVolumeClaim)
     meta = claim.metadata
-    if meta.annotations.get(backup.UID) != meta.uid or not _is_backup_enabled(reader):
+    if meta.annotations.get(backup.UID) != meta.uid or not is_backup_enabled(reader):
         return
     about = Ref.of(kind, meta)
     named = f"{meta.name} -n {meta.namespace}"
@@ -58,7 +58,8 @@ def check_backup(kind: Kind, obj: Json, reader: CachedReader) -> Iterator[Answer
         yield Answer(about, HINT, "BackupAvailable", cause, helps)
 
 
-def _is_backup_enabled(reader: CachedReader) -> bool:
+def is_backup_enabled(reader: CachedReader) -> bool:
+    """Tell whether the add-on is on; a user who may not see that is told of backups anyway."""
     try:
         return reader.get_object(CLUSTER_ROLE_BINDING, Meta, _BINDING) is not None
     except ForbiddenError:

@@ -22,6 +22,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from wherry.api import Object
+from wherry.api.volumes.host_paths import is_system_path
 from wherry.stack.model import (
     ComposeMapping,
     ComposeProject,
@@ -42,11 +43,6 @@ _COPY: Final = (
 )
 """The script that fills an empty claim. The service's user is unknown, so every user may write."""
 _SOCKETS: Final = ("docker.sock", "podman.sock", "docker_engine")
-_SYSTEM: Final = re.compile(
-    r"/(etc|var)?|/etc/(localtime|machine-id|os-release|passwd|group|hostname|hosts|ssl/certs)"
-    r"|/(dev|proc|sys|run|boot|lib|var/(run|log)|tmp/\.X11-unix)(/.*)?"
-    r"|/usr/(src|lib|share/(zoneinfo|ca-certificates|fonts))(/.*)?"
-)
 _FILE_NAME: Final = re.compile(
     r".*\.(ya?ml|json|toml|ini|conf|cfg|cnf|config|env|xml|properties|txt|sh|js|py|php|sql"
     r"|html|pem|crt|key|db|sqlite3?|log|sock)|.*/[A-Z][a-z]+file"
@@ -54,11 +50,6 @@ _FILE_NAME: Final = re.compile(
 _UNITS: Final = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30}
 _NO_DOCKER: Final = "remove the mount, or the service if it only manages containers"
 _UPLOAD: Final = "is not in the project's folder; --upload PATH allows reading it"
-
-
-def is_system_path(path: str) -> bool:
-    """Tell whether a path belongs to the operating system, so that every node has its own."""
-    return _SYSTEM.fullmatch(path) is not None
 
 
 def volume_claims(project: ComposeProject) -> dict[str, str]:

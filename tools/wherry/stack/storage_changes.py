@@ -15,8 +15,8 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from wherry.api import Object
+from wherry.api.volumes.host_paths import is_system_path
 from wherry.stack.model import Stack, service_containers
-from wherry.stack.mounts import is_system_path
 
 REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _NODE_KEYS: Final = ("metadata.name", "kubernetes.io/hostname")

@@ -7,5 +7,6 @@ Each module describes one agreement between those components. Read `claim_hold.p
     superseded       keeps a volume from going back to a directory that it has left
     old_directories  tells which of a node's directories no PersistentVolume uses
     backup           the kind BackupTask, and the annotations of the backup add-on
+    host_paths       finds the data in hostPath volumes, which no backup has
     rehearsal        marks a cluster that was restored as a rehearsal
 """
