@@ -18,6 +18,7 @@ import orjson
 from wherry.addons.backup import periodic_jobs, schedule, task_queue
 from wherry.addons.backup.backup_runs import snapshot_status_entries
 from wherry.addons.backup.copy_pods import BackupPodRunner
+from wherry.addons.backup.host_path_report import HostPathReport
 from wherry.addons.backup.one_moment import AgentHolder
 from wherry.addons.backup.replica_turns import overruled_budgets
 from wherry.addons.backup.restic import LIST_S, Restic
@@ -87,10 +88,12 @@ async def serve(api: Api, clock: Clock, rng: Random, master: MasterContext) -> N
     master.health.add_problem("backup-location", report.location_problem)
     master.health.add_problem("backup-claims", report.claims_problem)
     master.health.add_problem("backup-databases", report.databases_problem)
+    master.health.add_problem("backup-host-paths", report.host_paths.problem)
     for job in () if report.rehearses else periodic_jobs.JOBS:
         master.health.add_problem(f"backup-{job}", partial(report.job_problem, job))
     async with asyncio.TaskGroup() as group:
         group.create_task(report.claims.run())
+        group.create_task(report.host_paths.run())
         for informer in (report.state, *report.secrets.values()):
             group.create_task(informer.run())
         await master.elect(lambda: Controller(api, clock, rng, master, report).run())
@@ -111,6 +114,7 @@ class BackupHealth:
         self._clock = clock
         self._cache = master.directory / "restic-cache"
         self.claims = Informer(api, kinds.PERSISTENT_VOLUME_CLAIM, PersistentVolumeClaim, rng=rng)
+        self.host_paths = HostPathReport(api, rng)
         self.secrets = {
             n: _single_object_informer(api, rng, kinds.SECRET, n)
             for n in (VOLUMES_SECRET, MASTERS_SECRET)
@@ -376,6 +380,7 @@ class Controller:
             work.warnings += task.status.warnings
             if task.status.phase == "Failed":
                 failed.append(f"PVC {namespace}/{task.spec.claim}: {task.status.message}")
+        work.warnings += self._report.host_paths.lines()
         await work.report_progress("saving the masters' archive")
         failure, record = await self._run_job("archive")
         work.final_actions.append(record)
